@@ -6,6 +6,8 @@ import os
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from taskmq import App, JobState
 from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError
@@ -134,10 +136,9 @@ class Inspection:
 
 def pages(engine: App, wanted: JobFilter, most: int | None = None) -> Iterator[JobRecord]:
     """All that match, page by page, or the first ``most``."""
-    fields = {name: getattr(wanted, name) for name in wanted.__struct_fields__}
     after, seen = None, 0
     while most is None or seen < most:
-        page = engine.transport.find(JobFilter(**{**fields, "after": after, "limit": PAGE}))
+        page = engine.transport.find(replace(wanted, after=after, limit=PAGE))
         yield from page
         if len(page) < PAGE:
             return

@@ -30,7 +30,7 @@ def add_autoretry_behaviour(task: Task, **options: Any) -> None:
     retried = tuple(option("autoretry_for", ()))
     if not retried or hasattr(task, "_orig_run"):
         return
-    excepted = (Ignore, Retry, *option("dont_autoretry_for", ()))
+    excepted: tuple[type[BaseException], ...] = (Ignore, Retry, *option("dont_autoretry_for", ()))
     retry_kwargs = dict(option("retry_kwargs", {}))
     backoff = option("retry_backoff", False)
     factor = int(max(1.0, float(backoff))) if backoff else 0

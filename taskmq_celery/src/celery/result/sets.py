@@ -73,7 +73,8 @@ class ResultSet(ResultBase):
         self.results[:] = []
 
     def __iter__(self) -> Iterator[Any]:
-        return iter(self.results)
+        results: Iterator[Any] = iter(self.results)
+        return results
 
     def __getitem__(self, index: int) -> Any:
         return self.results[index]

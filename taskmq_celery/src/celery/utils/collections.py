@@ -133,7 +133,7 @@ class ChainMap(MutableMapping[Any, Any]):
     _observers: Any = ()
 
     def __init__(self, *maps: Any, **kwargs: Any) -> None:
-        layers = list(maps or [{}])
+        layers: list[Any] = list(maps or [{}])
         self.__dict__.update(
             key_t=kwargs.get("key_t"),
             maps=layers,

@@ -27,7 +27,7 @@ def is_concrete(items: Any) -> bool:
     return not isinstance(items, _regen) or items.is_done
 
 
-class _regen(UserList[Any], list[Any]):  # type: ignore[misc]  # noqa: N801  # Celery's name
+class _regen(UserList[Any], list[Any]):  # noqa: N801  # Celery's name
     """What `regen` gives for a generator. A list for `isinstance`, and for JSON.
 
     It knows one item more than it was asked for, if that can be, so as to know whether there are

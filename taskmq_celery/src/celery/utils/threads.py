@@ -131,7 +131,8 @@ class Local:
         object.__setattr__(self, "__ident_func__", get_ident)
 
     def __iter__(self) -> Iterator[tuple[int, dict[str, Any]]]:
-        return iter(self.__storage__.items())
+        storage: dict[int, dict[str, Any]] = self.__storage__
+        return iter(storage.items())
 
     def __call__(self, proxy: str) -> Any:
         """A proxy for the attribute of that name."""

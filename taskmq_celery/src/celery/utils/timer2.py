@@ -54,8 +54,8 @@ class Timer(threading.Thread):
     def _next_entry(self) -> float | None:
         """Call what is due; seconds until there is more."""
         with self.not_empty:
-            delay: float | None
-            delay, entry = next(self.scheduler)
+            upcoming: tuple[float | None, Any] = next(self.scheduler)
+            delay, entry = upcoming
             if entry is None:
                 if delay is None:
                     self.not_empty.wait(1.0)

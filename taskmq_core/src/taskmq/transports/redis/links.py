@@ -232,7 +232,7 @@ class Sentinels(Sentinel):
     them together take no longer than what is left of the call."""
 
     def __init__(self, options: Options, **settings: Any) -> None:
-        super().__init__((), **settings)  # type: ignore[no-untyped-call]  # of the driver
+        super().__init__((), **settings)
         self._options = options
         self._addresses = list(options.addresses)
 
@@ -289,7 +289,7 @@ def _pool(options: Options, protocol: int) -> ConnectionPool:
     if options.service is not None:
         named = NamedTlsConnection if options.tls else NamedConnection
         sentinels = Sentinels(options, connection_class=named, **settings)
-        client = sentinels.master_for(options.service)  # type: ignore[no-untyped-call]
+        client = sentinels.master_for(options.service)
         pool: ConnectionPool = client.connection_pool
         return pool
     if options.unix_socket is not None:
