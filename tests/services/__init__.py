@@ -15,6 +15,7 @@ the machine's packages; one that is missing raises `MissingProgram`.
 from .cluster import RedisCluster
 from .group import Group, wait_until
 from .home import TEMPORARY, Home
+from .moto import Moto
 from .network import Network, NoNetworks
 from .pgbouncer import PgBouncer
 from .postgres import Postgres
@@ -31,6 +32,7 @@ __all__ = [
     "Group",
     "Home",
     "MissingProgram",
+    "Moto",
     "Network",
     "NoNetworks",
     "PgBouncer",

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import socket
+import ssl
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from urllib.parse import quote
@@ -17,7 +19,8 @@ class Redis(Service):
     `options` are lines of its configuration file by name; nothing is saved unless they say so.
     `password` is that of the default user. `users` are lines of an ACL file
     (``"user app on >secret ~app:* +@all"``): with one, the default user's password and rights are
-    said there too. `unix_socket` adds one, at `unix_path`.
+    said there too. `unix_socket` adds one, at `unix_path`. With `tls` the port accepts only TLS;
+    clients verify the server against `certificate`.
     """
 
     program = "redis-server"
@@ -29,6 +32,7 @@ class Redis(Service):
         password: str | None = None,
         users: Sequence[str] = (),
         unix_socket: bool = False,
+        tls: bool = False,
         home: Home | None = None,
         place: Place | None = None,
     ) -> None:
@@ -37,10 +41,17 @@ class Redis(Service):
         self.password = password
         self.users = tuple(users)
         self.unix_socket = unix_socket
+        self.tls = tls
 
     @property
     def url(self) -> str:
-        return f"redis://{self.login}{HOST}:{self.port}/0"
+        scheme = "rediss" if self.tls else "redis"
+        return f"{scheme}://{self.login}{HOST}:{self.port}/0"
+
+    @property
+    def certificate(self) -> Path:
+        """The self-signed certificate of a TLS server, valid for 127.0.0.1 and localhost."""
+        return self.folder / "certificate.pem"
 
     @property
     def unix_path(self) -> Path:
@@ -71,12 +82,43 @@ class Redis(Service):
             settings["requirepass"] = f'"{self.password}"'
         if self.unix_socket:
             settings |= {"unixsocket": str(self.unix_path), "unixsocketperm": 777}
+        if self.tls:
+            settings |= self._prepare_tls()
         if self.users:
             path = self.folder / "users.acl"
             path.write_text("".join(f"{line}\n" for line in self.users))
             settings["aclfile"] = str(path)
         lines = [f"{name} {value}\n" for name, value in (settings | self.options).items()]
         self.configuration.write_text("".join(lines))
+
+    def _prepare_tls(self) -> dict[str, str | int]:
+        key = self.folder / "key.pem"
+        self.run(
+            find_program("openssl"),
+            *("req", "-x509", "-nodes", "-days", "2", "-subj", "/CN=localhost"),
+            *("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"),
+            *("-addext", f"subjectAltName=IP:{HOST},DNS:localhost"),
+            *("-keyout", key, "-out", self.certificate),
+        )
+        return {
+            "port": 0,
+            "tls-port": self.port,
+            "tls-cert-file": str(self.certificate),
+            "tls-key-file": str(key),
+            "tls-ca-cert-file": str(self.certificate),
+            "tls-auth-clients": "no",
+        }
+
+    def exchange(self, request: bytes, port: int) -> bytes:
+        if not self.tls:
+            return super().exchange(request, port)
+        context = ssl.create_default_context(cafile=self.certificate)
+        with (
+            socket.create_connection((HOST, port), timeout=2) as plain,
+            context.wrap_socket(plain, server_hostname=HOST) as connection,
+        ):
+            connection.sendall(request)
+            return connection.recv(256)
 
     def command(self) -> Sequence[str | Path]:
         return [find_program(self.program), self.configuration]
@@ -90,4 +132,6 @@ class Redis(Service):
         command: list[str | Path] = [find_program("redis-cli"), "-e", "-p", str(self.port)]
         if self.password is not None:
             command += ["--no-auth-warning", "-a", self.password]
+        if self.tls:
+            command += ["--tls", "--cacert", self.certificate]
         return self.run(*command, *map(str, arguments)).rstrip("\n")
