@@ -2,12 +2,13 @@
 
 PYTHON ?= $(firstword $(foreach name,python3 python3.13 python3.12 python3.11 python3.10,$(shell command -v $(name))))
 BIN := .venv/bin
+WORKSPACE := celery taskmq-celery taskmq-migrate taskmq-py
 # Further arguments for pytest, as in: make test ARGS="-m 'not slow'"
 ARGS ?=
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env servers demo test test-all compat compat-ci lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo test test-all compat compat-ci lint contracts typecheck format coverage bench dist clean
 
 # $(call step,what is done,command,what to say when it fails)
 step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
@@ -18,6 +19,15 @@ help: ## list the targets
 env: ## make or refresh the virtual environment .venv
 	@test -n "$(PYTHON)" || { echo "make: no Python found: install Python 3.10 or newer" >&2; exit 1; }
 	@$(PYTHON) tools/environment.py
+
+lock: ## update requirements-dev.lock after a requirement changed; other pins stay
+	@test -x $(BIN)/uv || $(MAKE) --no-print-directory env
+	@$(BIN)/uv pip compile --quiet --universal --python-version 3.10 --no-annotate \
+		--custom-compile-command "make lock" $(WORKSPACE:%=--no-emit-package %) \
+		--output-file requirements-dev.lock requirements-dev.txt $(ARGS)
+
+upgrade: ## move every pin in requirements-dev.lock to the newest release, and install them
+	@$(MAKE) --no-print-directory lock env ARGS=--upgrade
 
 servers: env ## install the servers that tests use (as root), or say which are missing
 	@$(BIN)/python -m tools.install_servers
@@ -47,7 +57,7 @@ lint: env ## ruff: rules and formatting
 contracts: env ## import-linter: the layers of the architecture
 	$(call step,import contracts,$(BIN)/lint-imports --no-logo,an import breaks a contract of pyproject.toml)
 
-typecheck: env ## mypy
+typecheck: env ## mypy, on source only
 	$(call step,mypy,$(BIN)/mypy,mypy found problems)
 
 format: env ## mend style and formatting in place

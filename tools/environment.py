@@ -22,8 +22,10 @@ from pathlib import Path
 VERSIONS = ("3.13", "3.12", "3.11", "3.10")
 TOP = Path(__file__).resolve().parent.parent
 REQUIREMENTS = TOP / "requirements-dev.txt"
+LOCK = TOP / "requirements-dev.lock"
 CONTENTS = (
     REQUIREMENTS,
+    LOCK,
     TOP / "taskmq_core" / "pyproject.toml",
     TOP / "taskmq_celery" / "pyproject.toml",
     TOP / "taskmq_celery" / "provider" / "pyproject.toml",
@@ -146,7 +148,7 @@ class Environment:
         say(f"installing the workspace into {short(self.folder)}")
         # Editable installs of this kind came with pip 21.3; the first 3.10 releases have 21.2.
         self.install("pip>=22.3")
-        self.install("--requirement", str(REQUIREMENTS))
+        self.install("--requirement", str(REQUIREMENTS), "--constraint", str(LOCK))
         self.stamp.write_text(self.wanted())
 
     def install(self, *what: str) -> None:
