@@ -177,7 +177,7 @@ def test_urls_of_payload_stores() -> None:
 
 def test_without_fsspec_it_is_told_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "fsspec", None)
-    with pytest.raises(ConfigError, match=r"pip install 'taskmq-py\[fsspec\]'"):
+    with pytest.raises(ConfigError, match=r"pip install fsspec"):
         open_payload_store("s3://bucket")
 
 

@@ -443,7 +443,7 @@ def test_another_event_loop_is_used_if_it_is_asked_for(monkeypatch: pytest.Monke
         return make_pool("asyncio", 1, setting)
 
     monkeypatch.setitem(sys.modules, "uvloop", None)
-    with pytest.raises(ConfigError, match=r"uvloop.* is not installed: pip install 'taskmq-py\["):
+    with pytest.raises(ConfigError, match=r"uvloop.* is not installed: pip install uvloop"):
         make()
     uvloop: Any = ModuleType("uvloop")
     uvloop.new_event_loop = Loop

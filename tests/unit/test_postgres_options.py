@@ -77,5 +77,5 @@ def test_missing_driver_names_the_extra() -> None:
         "except ConfigError as error:\n    print(error)"
     )
     told = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
-    assert "pip install 'taskmq-py[postgres]'" in told.stdout, told.stderr
+    assert "pip install 'psycopg[binary]>=3.3'" in told.stdout, told.stderr
     assert told.stdout.count("\n") == 1

@@ -35,7 +35,7 @@ class FsspecPayloadStore:
             self._fsspec: Any = importlib.import_module("fsspec")
         except ModuleNotFoundError:
             raise ConfigError(
-                f"the payload store {self._name} needs fsspec: pip install 'taskmq-py[fsspec]', "
+                f"the payload store {self._name} needs fsspec: pip install fsspec, "
                 "and the driver (for s3:// that is s3fs)"
             ) from None
         self._opened: tuple[int, Any, str] | None = None

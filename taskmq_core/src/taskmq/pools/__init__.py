@@ -56,9 +56,7 @@ def _event_loop_factory(kind: str) -> Callable[[], asyncio.AbstractEventLoop]:
     try:
         module = importlib.import_module(kind)
     except ModuleNotFoundError:
-        raise ConfigError(
-            f"event_loop {kind!r} is not installed: pip install 'taskmq-py[{kind}]'"
-        ) from None
+        raise ConfigError(f"event_loop {kind!r} is not installed: pip install {kind}") from None
     factory: Callable[[], asyncio.AbstractEventLoop] = module.new_event_loop
     return factory
 

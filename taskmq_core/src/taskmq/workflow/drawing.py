@@ -56,9 +56,7 @@ def to_svg(status: WorkflowStatus) -> str:
     try:
         graphviz = importlib.import_module("graphviz")
     except ModuleNotFoundError:
-        raise ConfigError(
-            "SVG needs the Python package graphviz: pip install 'taskmq-py[graph]'"
-        ) from None
+        raise ConfigError("SVG needs the Python package graphviz: pip install graphviz") from None
     try:
         drawn: str = graphviz.Source(to_dot(status)).pipe(format="svg", encoding="utf-8")
     except graphviz.ExecutableNotFound:

@@ -32,8 +32,7 @@ def from_url(url: str, *, clock: Clock) -> Transport:
     except ImportError as error:
         scheme = url.partition("://")[0]
         raise ConfigError(
-            f"{scheme}:// needs kombu, which cannot be imported ({error}): "
-            "pip install 'taskmq-py[amqp]'"
+            f"{scheme}:// needs kombu, which cannot be imported ({error}): pip install kombu"
         ) from error
     state = open_transport(options.state, clock=clock)
     try:

@@ -15,7 +15,7 @@ try:
 except ImportError as error:
     raise ConfigError(
         "postgresql:// needs the driver psycopg, which is not installed or lacks libpq; run: "
-        "pip install 'taskmq-py[postgres]'"
+        "pip install 'psycopg[binary]>=3.3'"
     ) from error
 
 from .transport import PostgresTransport, from_url
