@@ -201,6 +201,8 @@ class Verdicts:
     def _payload(self, envelope: Envelope, result: Any) -> Payload:
         if result is None:
             return NULL
+        if type(result) is Payload:  # the task has encoded it
+            return result
         return self._codecs.encode(result, envelope.codec)
 
 

@@ -7,7 +7,7 @@ import sys
 
 from taskmq import UnknownJob
 from taskmq.diagnose import diagnose
-from taskmq.records import QueueStats
+from taskmq.records import JobFilter, QueueStats
 
 from .apps import open_store
 from .exits import CommandFailed, Exit
@@ -23,6 +23,8 @@ def inspect(arguments: argparse.Namespace) -> int:
     """All that is known of one job, and why it is not running."""
     app = open_store(arguments)
     (job,) = app.transport.get([arguments.job])
+    if job is None:  # it may still be a message in a broker's queue
+        job = next(iter(app.transport.find(JobFilter(ids=(arguments.job,), limit=1))), None)
     findings = diagnose(job, situation_of(app, job))
     if job is None:
         raise UnknownJob(f"no job {arguments.job}: {findings[0].text}")

@@ -56,9 +56,11 @@ class Credit:
 
     def resize(self, slots: int) -> None:
         """From now on so many slots."""
-        self.slots = slots
         if self._prefetch is None:
             self._ceiling = max(slots, MOST_HELD)
+        elif self._ceiling >= self.slots:  # it kept every slot busy, and goes on doing so
+            self._ceiling = max(slots, self._prefetch)
+        self.slots = slots
 
     def observe(self, count: int, total: float) -> None:
         """``count`` jobs took ``total`` seconds together."""

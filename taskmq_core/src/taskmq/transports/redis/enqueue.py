@@ -21,14 +21,16 @@ __all__ = ["enqueue", "refusal"]
 TURNS = b"turns"
 
 
-def enqueue(server: Server, sealed: Sequence[Sealed], now: float | None) -> list[Enqueued]:
-    """See `taskmq.transport.Producer.enqueue`."""
+def enqueue(
+    server: Server, sealed: Sequence[Sealed], now: float | None, lists: object = None
+) -> list[Enqueued]:
+    """See `taskmq.transport.Producer.enqueue`. ``lists``: see inbound.py."""
     if all_plain(sealed, is_plain):
         answer = _enqueue_plain(server, sealed, now)
         if answer != TURNS:
             return _answers(sealed, answer)
     entries = [entry_of(each) for each in sealed]
-    return _answers(sealed, server.run("enqueue", {"now": now, "entries": entries}))
+    return _answers(sealed, server.run("enqueue", {"now": now, "entries": entries, "lists": lists}))
 
 
 def _enqueue_plain(server: Server, sealed: Sequence[Sealed], now: float | None) -> Any:

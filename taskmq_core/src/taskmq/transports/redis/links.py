@@ -31,6 +31,7 @@ from redis.sentinel import (
 
 from taskmq.patience import left, within
 
+from .failover import FailoverLink
 from .options import Address, Options
 from .resp import packed_command
 
@@ -57,6 +58,8 @@ class Link(Protocol):
 
 def open_link(options: Options, key: str) -> Link:
     """A link to the server that holds ``key``. Connects when it is first used."""
+    if options.alternates:
+        return FailoverLink([ServerLink(each) for each in (options, *options.alternates)])
     return ClusterLink(options, key) if options.cluster else ServerLink(options)
 
 
@@ -253,9 +256,11 @@ class Sentinels(Sentinel):
     def _sentinels(self, seconds: float) -> Sentinel:
         return Sentinel(
             self._addresses,
+            min_other_sentinels=self._options.min_other_sentinels,
             sentinel_kwargs={
                 "username": self._options.sentinel_username,
                 "password": self._options.sentinel_password,
+                **self._options.sentinel_driver,
                 "retry": Retry(NoBackoff(), 0),
                 "socket_connect_timeout": seconds,
                 "socket_timeout": seconds,
@@ -315,4 +320,4 @@ def _settings(options: Options, protocol: int) -> dict[str, Any]:
     for name, value in options.tls_options.items():
         is_flag = name == "ssl_check_hostname"
         settings[name] = value.lower() in ("1", "true") if is_flag else value
-    return settings
+    return settings | options.driver

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import re
 from dataclasses import dataclass, field
+from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from taskmq.checks import nearest
@@ -21,6 +22,8 @@ NAMESPACE = re.compile(r"[A-Za-z0-9_.:-]{1,100}")
 TLS = ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile", "ssl_cert_reqs", "ssl_check_hostname")
 KNOWN = (
     "namespace",
+    "key_prefix",
+    "failure_ttl",
     "db",
     "cluster",
     "connect_timeout",
@@ -57,6 +60,16 @@ class Options:
     """How long to wait for an answer, in seconds."""
     protocol: int = 3
     tls_options: dict[str, str] = field(default_factory=dict)
+    key_prefix: str = ""
+    """Comes before the namespace, for servers whose ACL allows only some keys."""
+    failure_ttl: float | None = None
+    """Seconds after which a dead letter with the reason ``error`` is deleted; ``None``: never."""
+    alternates: tuple[Options, ...] = ()
+    """Servers to fail over to, in order."""
+    driver: dict[str, Any] = field(default_factory=dict, repr=False)
+    """Further arguments for redis-py's connections."""
+    sentinel_driver: dict[str, Any] = field(default_factory=dict, repr=False)
+    min_other_sentinels: int = 0
 
     @property
     def where(self) -> str:
@@ -106,6 +119,10 @@ def parse(url: str) -> Options:
         namespace=_namespace(url, given.get("namespace", Options.namespace)),
         connect_timeout=_seconds(url, given, "connect_timeout", Options.connect_timeout),
         timeout=_seconds(url, given, "timeout", Options.timeout),
+        key_prefix=given.get("key_prefix", ""),
+        failure_ttl=_seconds(url, given, "failure_ttl", 0, 10**9)
+        if "failure_ttl" in given
+        else None,
         protocol=_protocol(url, given.get("protocol", "3")),
         tls_options={name: given[name] for name in TLS if name in given},
     )
@@ -163,14 +180,14 @@ def _flag(url: str, given: dict[str, str], name: str) -> bool:
     return text in ("1", "true")
 
 
-def _seconds(url: str, given: dict[str, str], name: str, default: float) -> float:
+def _seconds(url: str, given: dict[str, str], name: str, default: float, most: int = 3600) -> float:
     try:
         seconds = float(given.get(name, default))
     except ValueError:
         seconds = math.nan
-    if not 0 < seconds <= 3600:
+    if not 0 < seconds <= most:
         raise ConfigError(
-            f"{_shown(url)}: {name} must be more than 0 and at most 3600 seconds, "
+            f"{_shown(url)}: {name} must be more than 0 and at most {most} seconds, "
             f"got {given[name]!r}"
         )
     return seconds

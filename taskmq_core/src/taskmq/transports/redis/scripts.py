@@ -20,10 +20,10 @@ READING = ("modules", "store")
 LANES = (*READING, "jobs", "signals", "gates", "passes", "fair", "lanes", "moves")
 ALL = (*LANES, "dependencies", "endings", "tidy")
 COMMANDS: dict[str, tuple[str, ...]] = {
-    "enqueue": (*ALL, "room", "intake"),
+    "enqueue": (*ALL, "room", "intake", "inbound"),
     "enqueue_one": (),
     "enqueue_plain": (),
-    "exchange": ("marks", "lone", *ALL, "room", "intake", "plain", "settle", "reserve"),
+    "exchange": ("marks", "lone", *ALL, "room", "intake", "plain", "settle", "reserve", "inbound"),
     "extend": LANES,
     "get": (*READING, "records"),
     "find": (*READING, "records"),
@@ -113,5 +113,6 @@ MODULES: dict[str, Callable[[], str] | None] = {
     "plain": None,
     "settle": None,
     "reserve": None,
+    "inbound": None,
 }
 """The files that make functions of a table of their name, and the constants that they need."""

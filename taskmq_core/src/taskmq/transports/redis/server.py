@@ -38,7 +38,7 @@ class Server:
     def __init__(self, options: Options) -> None:
         self.where = options.where
         self.namespace = options.namespace
-        self.prefix = f"{{{options.namespace}}}:"
+        self.prefix = f"{options.key_prefix}{{{options.namespace}}}:"
         self._key = self.name("jobs")
         # A key that never is. While a cluster moves the slot elsewhere, a script that names a key
         # which is not there is refused as a whole: some of the others may be on the other node.
@@ -75,9 +75,13 @@ class Server:
 
     def ask(self, command: str, key: str, *values: bytes | str) -> Any:
         """Send a plain command. Raises `TransportError`."""
+        return self.call(command, self.name(key), *values)
+
+    def call(self, *command: bytes | str) -> Any:
+        """Send a command with its keys as they are given. Raises `TransportError`."""
         self._check()
         try:
-            return self._link.call(command, self.name(key), *values)
+            return self._link.call(*command)
         except FAILURES as error:
             raise self.translated(error) from error
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -94,6 +95,7 @@ class RedisTransport:
     def __init__(self, options: Options, clock: Clock) -> None:
         self._clock = None if isinstance(clock, SystemClock) else clock
         self._server = Server(options)
+        self._failure_ttl = options.failure_ttl
         self._hub = Hub(self._server)
         self._asked: tuple[Reservation | None, str, bytes] = (None, "", b"")
         """What was reserved last without a settlement, by whom, and how that was said."""
@@ -119,16 +121,17 @@ class RedisTransport:
     ) -> Exchange:
         if not settlements and reservation is None:
             return Exchange()
+        arguments = self._encoded(settlements, reservation)
         if is_lone(settlements, reservation):
-            arguments = self._encoded(settlements, reservation)
-            data, *handed = self._server.send("exchange", arguments, LONE)
-        else:
-            data, *handed = self._server.send("exchange", self._encoded(settlements, reservation))
+            return self._exchanged(*self._server.send("exchange", arguments, LONE))
+        return self._exchanged(*self._server.send("exchange", arguments))
+
+    def _exchanged(self, data: bytes, *handed: Any) -> Exchange:
         answer = _decode_answer(data)
         if answer.error:
             raise refusal(data)
         return Exchange(
-            settled=[SETTLED[outcome] for outcome in answer.settled] if settlements else (),
+            settled=[SETTLED[outcome] for outcome in answer.settled] if answer.settled else (),
             deliveries=deliveries_of(answer, *handed) if answer.deliveries else (),
             dropped=[Dropped(*each) for each in answer.dropped] if answer.dropped else (),
             readied=[Readied(*each) for each in answer.readied] if answer.readied else (),
@@ -142,19 +145,26 @@ class RedisTransport:
         asked, before, encoded = self._asked
         if not settlements and now is None and reservation == asked and sender == before:
             return encoded
-        arguments: Arguments = {"now": now}
-        if settlements:
-            arguments["settlements"] = [settlement_of(each) for each in settlements]
-        if reservation is not None:
-            arguments["reservation"] = reservation_of(reservation)
-            arguments["sender"] = sender
-        encoded = encode(arguments)
+        encoded = encode(self._arguments(settlements, reservation))
         if not settlements and now is None and reservation is not None:
             kept = replace(
                 reservation, queues=dict(reservation.queues), quotas=dict(reservation.quotas)
             )
             self._asked = kept, sender, encoded
         return encoded
+
+    def _arguments(
+        self, settlements: Sequence[Settlement], reservation: Reservation | None
+    ) -> Arguments:
+        arguments: Arguments = {"now": self._now()}
+        if settlements:
+            arguments["settlements"] = [settlement_of(each) for each in settlements]
+            if self._failure_ttl is not None:
+                arguments["failure_ttl"] = self._failure_ttl
+        if reservation is not None:
+            arguments["reservation"] = reservation_of(reservation)
+            arguments["sender"] = self._server.sender()
+        return arguments
 
     def reserve(self, reservation: Reservation) -> Sequence[Delivery]:
         return self.exchange((), reservation).deliveries

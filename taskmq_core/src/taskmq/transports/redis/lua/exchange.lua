@@ -35,6 +35,7 @@ end
 call('DEL', KEYS[2])
 
 local answer, refused = {}, nil
+if ARGS.unrecorded then Inbound.keep_no_record(ARGS.unrecorded) end
 if ARGS.settlements then
   answer.settled, refused = Settle.all(ARGS.settlements)
   if refused then
@@ -54,8 +55,10 @@ local names = respect_pauses(wanted.queues)
 answer.dropped = {}
 local is_untidy = Tidy.is_due(names) and Tidy.run(names, answer.dropped)
 if is_loaded(Gates) then Gates.refill() end
+local messages = ARGS.lists and Inbound.take(wanted)
 local leased, is_unfinished
 leased, answer.lines, is_unfinished = Reserve.run(wanted, answer.dropped)
+for _, job in ipairs(messages or {}) do leased[#leased + 1] = job end
 answer.waiting = Reserve.top()
 answer.due = next_due(names)
 if is_unfinished or is_untidy then answer.due = NOW end

@@ -57,6 +57,7 @@ function Lanes.place(job, is_quiet)
   elseif READY[state] then
     if job.visible_at <= NOW then
       Store.write('ZADD', 'ready:' .. queue, 0 - job.priority, Lanes.member(job))
+      if ARGS.lists and job.workflow and job.token == 0 then Inbound.add_placeholder(job) end
     else
       Store.write('ZADD', 'delayed:' .. queue, job.visible_at, id)
     end

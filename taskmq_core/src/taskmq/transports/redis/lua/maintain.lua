@@ -44,6 +44,11 @@ for _, job in ipairs(forsaken) do
   dead = dead + 1
 end
 local past = Jobs.all(due('finished'))
+local failures = due('failure_ends')
+for _, job in ipairs(Jobs.all(failures)) do  -- unless it was replayed since
+  if job.state == 'FAILED' and job.expiring_failure == job.finished_at then past[#past + 1] = job end
+end
+Store.send('ZREM', 'failure_ends', failures)
 for _, job in ipairs(past) do Endings.discard(job) end
 Fair.forget_served()
 Store.ask('ZREMRANGEBYSCORE', 'rates', '-inf', NOW)

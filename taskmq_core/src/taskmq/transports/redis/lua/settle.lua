@@ -56,10 +56,15 @@ end
 
 function APPLY.dead(job, settlement)
   Endings.give_up(job, unpack(settlement, 4, 6))
+  if ARGS.failure_ttl and job.dead_reason == 'error' then
+    job.expiring_failure = NOW
+    Store.write('ZADD', 'failure_ends', NOW + ARGS.failure_ttl, job.id)
+  end
 end
 
 function APPLY.defer(job, settlement)
   local delay, park, park_ttl = unpack(settlement, 4, 6)
+  if ARGS.lists and delay == 0 and not park and Inbound.give_back(job) then return end
   job.deliveries = job.deliveries - 1
   if park then
     job.parked_reason, job.park_ttl = park, park_ttl
@@ -69,6 +74,7 @@ function APPLY.defer(job, settlement)
 end
 
 function APPLY.release(job)
+  if ARGS.lists and Inbound.give_back(job) then return end
   job.deliveries = job.deliveries - 1
   job.yields = job.yields + 1
   Endings.back(job, 'release', job.visible_at)

@@ -120,6 +120,7 @@ local function commit()
     Gates.refill()
     Gates.save()
   end
+  if is_loaded(Inbound) then Inbound.save() end
   if is_loaded(Jobs) then Jobs.save_all() end
   Store.flush_all()
   if is_loaded(Signals) then Signals.send() end

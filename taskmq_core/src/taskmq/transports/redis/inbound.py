@@ -1,0 +1,134 @@
+"""A Redis store that also takes JSON messages from lists that other programs push to.
+
+One script pops a message and leases it as a job, so no crash can lose it in between. The job has
+the id and task of the message's ``headers``, and an envelope that wraps the message as it was.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import msgspec
+
+from taskmq.clock import Clock
+from taskmq.envelope import Sealed
+from taskmq.transport import Delivery, Enqueued, Exchange, Reservation, Settlement
+
+from .enqueue import enqueue
+from .list_watcher import ListWatcher
+from .options import Options
+from .transport import RedisTransport
+from .wire import encode
+
+__all__ = ["InboundStore", "Lists", "wrapped_message"]
+
+HEAD = b'{"v":1,"codec":"inbound","id":'
+PAGE = 1000
+DELETE_LIST = (
+    "local size = redis.call('LLEN', KEYS[1]) redis.call('UNLINK', KEYS[1]) "
+    "local marked = redis.call('HGET', KEYS[2], KEYS[1]) redis.call('HDEL', KEYS[2], KEYS[1]) "
+    "return math.max(0, size - tonumber(marked or 0))"
+)
+
+
+class Lists(msgspec.Struct, kw_only=True):
+    """Where messages wait: one list per queue and priority step, ``prefix + queue + suffix``."""
+
+    prefix: str
+    steps: Sequence[int]
+    """Ascending; the first is the most urgent. A job's priority is its step, negated."""
+    suffixes: Sequence[str]
+    keys: dict[str, str] = {}
+    """Replaces ``prefix + queue`` for some queues."""
+    in_order: bool
+    """Whether a queue is emptied before the next one; otherwise queues take turns."""
+    counts_steps: bool
+    """Whether ready workflow steps push a ``placeholder``, which contains ``placeholder_tag``."""
+    placeholder: str
+    placeholder_tag: str
+    result_ttl: float
+
+    def of(self, queue: str) -> dict[int, str]:
+        """The keys of a queue's lists, by step."""
+        base = self.keys.get(queue) or self.prefix + queue
+        return {step: base + end for step, end in zip(self.steps, self.suffixes, strict=True)}
+
+
+def wrapped_message(envelope: bytes) -> bytes | None:
+    """The message inside the envelope of an inbound job; ``None`` for any other envelope."""
+    return envelope[envelope.index(b"\n") + 1 : -2] if envelope.startswith(HEAD) else None
+
+
+class InboundStore(RedisTransport):
+    """`RedisTransport` with inbound lists. A released job goes back to the head of its list."""
+
+    def __init__(self, options: Options, clock: Clock, lists: Lists) -> None:
+        super().__init__(options, clock)
+        self.lists = lists
+        self._watchers: set[ListWatcher] = set()
+
+    def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
+        return enqueue(self._server, sealed, self._now(), lists=self.lists) if sealed else []
+
+    def exchange(
+        self,
+        settlements: Sequence[Settlement] = (),
+        reservation: Reservation | None = None,
+        unrecorded: Sequence[Delivery] = (),
+    ) -> Exchange:
+        """``unrecorded`` are inbound jobs among the successes that are to leave no record."""
+        if not settlements and reservation is None:
+            return Exchange()
+        arguments = self._arguments(settlements, reservation)
+        arguments["lists"] = self.lists
+        if unrecorded:
+            arguments["unrecorded"] = [(each.job_id, each.token) for each in unrecorded]
+        answer = self._exchanged(*self._server.send("exchange", encode(arguments)))
+        if reservation is not None and len(answer.deliveries) < reservation.limit:
+            for watcher in tuple(self._watchers):
+                watcher.arm()
+        return answer
+
+    def watch(
+        self, queues: Sequence[str], jobs: Sequence[str], kinds: Sequence[str]
+    ) -> ListWatcher:
+        """Like `listen`, and also wakes for messages in the lists of these queues."""
+        keys = [key for queue in queues for key in self.lists.of(queue).values()]
+        watcher = ListWatcher(self._server, keys, self.listen(queues, jobs, kinds))
+        watcher.on_close.append(lambda: self._watchers.discard(watcher))
+        self._watchers.add(watcher)
+        return watcher
+
+    def claim(self, key: str, owner: str, ttl: float) -> bool:
+        """Whether ``owner`` is the first to claim a key, which then expires after ``ttl``."""
+        self._server.ask("SET", f"claim:{key}", owner, "NX", "EX", str(int(ttl)))
+        return self._server.ask("GET", f"claim:{key}") in (None, owner.encode())
+
+    def purge(self, queue: str) -> int:
+        counters = self._server.name("placeholders")
+        keys = self.lists.of(queue).values()
+        messages: int = sum(self.command("EVAL", DELETE_LIST, "2", key, counters) for key in keys)
+        return messages + super().purge(queue)
+
+    def command(self, *words: bytes | str) -> Any:
+        """Send one command, whose keys are outside the namespace. Raises `TransportError`."""
+        return self._server.call(*words)
+
+    def depths(self, queue: str) -> dict[int, int]:
+        """How many messages wait in a queue's lists, by step; empty lists are left out."""
+        keys = self.lists.of(queue)
+        marked = self._server.ask("HMGET", "placeholders", *keys.values())
+        sizes = {
+            step: self.command("LLEN", key) - int(count or 0)
+            for (step, key), count in zip(keys.items(), marked, strict=True)
+        }
+        return {step: size for step, size in sizes.items() if size > 0}
+
+    def messages(self, queue: str) -> Iterator[tuple[int, bytes]]:
+        """Step and bytes of the waiting messages, in the order in which they will be taken."""
+        tag = self.lists.placeholder_tag.encode()
+        for step, key in self.lists.of(queue).items():
+            for end in range(self.command("LLEN", key), 0, -PAGE):
+                page = self.command("LRANGE", key, str(max(0, end - PAGE)), str(end - 1))
+                yield from ((step, each) for each in reversed(page) if tag not in each)
