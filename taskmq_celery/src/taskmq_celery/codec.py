@@ -8,6 +8,7 @@ can be used where the app accepts it (``accept_content``); nothing is unpickled 
 from __future__ import annotations
 
 import json
+from collections.abc import Iterable
 from typing import Any, NamedTuple
 
 import msgspec
@@ -17,7 +18,15 @@ from kombu.utils import json as kombu_json
 
 from taskmq.codec import FINITE
 
-__all__ = ["PREFIX", "JsonCodec", "Kept", "KombuCodec", "codec_name"]
+__all__ = [
+    "PREFIX",
+    "JsonCodec",
+    "Kept",
+    "KombuCodec",
+    "accepts_codec",
+    "codec_name",
+    "content_types",
+]
 
 PREFIX = "kombu-"
 
@@ -38,6 +47,19 @@ def codec_name(serializer: str) -> str:
     return PREFIX + serializer
 
 
+def content_types(accept: Iterable[str] | None) -> set[str] | None:
+    """``accept_content`` as content types; ``None`` accepts every enabled serializer."""
+    if accept is None:
+        return None
+    return {registry.name_to_type.get(each, each) for each in accept}
+
+
+def accepts_codec(accept: Iterable[str] | None, codec: str) -> bool:
+    """Whether ``accept_content`` allows the serializer behind a codec."""
+    serializer, allowed = codec.removeprefix(PREFIX), content_types(accept)
+    return allowed is None or registry.name_to_type.get(serializer, serializer) in allowed
+
+
 class Kept(NamedTuple):
     """A result with the results of what the task has called, as tuples. Whoever decodes it gets
     the value alone, unless they ask for both."""
@@ -55,6 +77,13 @@ class JsonCodec:
 
     name = codec_name("json")
     is_json = True
+
+    @staticmethod
+    def is_registered() -> bool:
+        """Whether kombu still reads and writes JSON with its own functions."""
+        encoder = getattr(registry._encoders.get("json"), "encoder", None)
+        decoder = registry._decoders.get("application/json")
+        return encoder is kombu_json.dumps and decoder is kombu_json.loads
 
     def encode(self, value: Any) -> bytes:
         if type(value) is Kept:

@@ -15,12 +15,14 @@ from taskmq import Config, ConfigError
 
 from .brokers import UnsupportedBroker, broker_url
 from .settings import SETTINGS
+from .wire.mode import broker_kind, first_url
 
 __all__ = [
     "NOT_USED",
     "SettingsError",
     "UnsupportedBroker",
     "broker_url",
+    "failure_ttl",
     "is_native",
     "is_wanted",
     "native_config",
@@ -50,7 +52,7 @@ def is_native(backend: str) -> bool:
     return backend.partition("://")[0].rstrip(":/") in NATIVE_BACKENDS
 
 
-def result_ttl(expires: Any) -> float:
+def result_ttl(expires: Any, name: str = "result_expires") -> float:
     """``result_expires`` in seconds. Raises `ConfigError`."""
     if isinstance(expires, datetime.timedelta):
         expires = expires.total_seconds()
@@ -59,9 +61,15 @@ def result_ttl(expires: Any) -> float:
     try:
         return float(expires)
     except (TypeError, ValueError):
-        raise ConfigError(
-            f"result_expires must be seconds or a timedelta, got {expires!r}"
-        ) from None
+        raise ConfigError(f"{name} must be seconds or a timedelta, got {expires!r}") from None
+
+
+def failure_ttl(conf: Any) -> float:
+    """Seconds for which Redis keeps a task that failed by its own exception."""
+    for name in ("taskmq_dead_letter_expires", "result_failure_expires"):
+        if conf.get(name) is not None:
+            return result_ttl(conf.get(name), name)
+    return result_ttl(conf.result_expires)
 
 
 def slots(wanted: Any) -> int:
@@ -79,15 +87,24 @@ def slots(wanted: Any) -> int:
 def native_config(conf: Any) -> Config:
     """The engine's configuration for an app's settings. Raises `ConfigError`."""
     return Config(
-        transport=broker_url(
-            conf.broker_write_url, conf.broker_transport_options, conf.result_backend
-        ),
+        transport=_transport_url(conf),
         default_queue=conf.task_default_queue,
         concurrency=slots(conf.worker_concurrency),
         store_results=is_wanted(conf.result_backend),
         result_ttl=result_ttl(conf.result_expires),
         max_message_bytes=MAX_MESSAGE_BYTES,
     )
+
+
+def _transport_url(conf: Any) -> str:
+    """The store's URL. For Celery's brokers it is only a label: see `wire.opening`."""
+    if broker_kind(conf) == "store":
+        url = broker_url(conf.broker_write_url, conf.broker_transport_options)
+        if url.startswith(("redis", "unix")) and "failure_ttl=" not in url:
+            url += f"{'&' if '?' in url else '?'}failure_ttl={failure_ttl(conf):f}"
+        return url
+    url = first_url(conf.broker_write_url)
+    return url if "://" in url else f"{conf.broker_transport or 'amqp'}://{url}"
 
 
 MAX_MESSAGE_BYTES = 64 * 1024 * 1024

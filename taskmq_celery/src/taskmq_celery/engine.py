@@ -24,13 +24,16 @@ from taskmq import JobState, current_task, errors
 from taskmq.builtin import COLLECT, MAP
 from taskmq.codec import Payload
 
-from .codec import JsonCodec, Kept, KombuCodec
+from .codec import JsonCodec, Kept, KombuCodec, codec_name
 from .config import native_config
-from .lifecycle import ENDS, MEMBER_TASK, call_unreached, run_job, run_member
-from .message import waits_longer
+from .lifecycle import ENDS, EXCEPTIONS, MEMBER_TASK, call_unreached, run_job, run_member
+from .message import MESSAGE, task_id_of, waits_longer
 from .premature import premature
 from .rates import rate_of_task
 from .received import Received
+from .wire.mode import wire_of
+from .wire.opening import connection_settings, open_transport
+from .wire.policy import WorkerPolicy
 
 __all__ = [
     "ERRBACKS_TASK",
@@ -90,12 +93,12 @@ class CeleryJob(taskmq.Task[..., Any]):
             over: Exception = TimeLimitExceeded(error.seconds)
         elif isinstance(error, (errors.WorkerLost, WorkerLostError)):
             over = error if isinstance(error, WorkerLostError) else lost_error(error, ctx)
-            self._tell_backend(ctx.id, over)
+            self._tell_backend(ctx, over)
         else:
             return
         eventer = self._eventer(ctx)
         if eventer is not None:
-            eventer.failed(ctx.id, over)
+            eventer.failed(task_id_of(ctx.envelope), over)
 
     def on_lost(self, ctx: taskmq.TaskContext, error: BaseException) -> None:
         logger.error(RAISED, lost_error(error, ctx))
@@ -105,8 +108,11 @@ class CeleryJob(taskmq.Task[..., Any]):
             eventer = self._eventer(ctx)
             if eventer is not None:
                 late = ctx.id in self._late
-                eventer.revoked(ctx.id, terminated=not late, expired=late)
+                eventer.revoked(task_id_of(ctx.envelope), terminated=not late, expired=late)
             self._late.discard(ctx.id)
+            if MESSAGE in ctx.envelope.headers:
+                error = import_module(EXCEPTIONS).TaskRevokedError("terminated")
+                self._tell_unfinished(ctx, "REVOKED", error)
 
     def _eventer(self, ctx: taskmq.TaskContext) -> Any:
         """What tells of this task's runs, if anybody wants to hear of them."""
@@ -114,9 +120,15 @@ class CeleryJob(taskmq.Task[..., Any]):
         wanted = eventer is not None and eventer.tells_of(self._celery_app._tasks.get(self.name))
         return eventer if wanted else None
 
-    def _tell_backend(self, task_id: str, error: Exception) -> None:
-        backend = self._celery_app.backend
-        if getattr(backend, "written_by_worker", False):
+    def _tell_unfinished(self, ctx: taskmq.TaskContext, state: str, error: Exception) -> None:
+        request = Received(ctx.app, ctx.delivery, ctx.envelope, ctx.worker).full_request
+        import_module(ENDS).tell_unfinished(self._celery_app, request, state, error)
+
+    def _tell_backend(self, ctx: taskmq.TaskContext, error: Exception) -> None:
+        backend, task_id = self._celery_app.backend, task_id_of(ctx.envelope)
+        if MESSAGE in ctx.envelope.headers:
+            self._tell_unfinished(ctx, "FAILURE", error)
+        elif getattr(backend, "written_by_worker", False):
             try:
                 backend.mark_as_failure(task_id, error)
             except Exception:
@@ -184,12 +196,16 @@ class CeleryEngine(taskmq.App):
         self._celery_app = app
         self.drafts: dict[str, Any] = {}
         """Of calls, by the name of their task: see `celery.app.drafts`."""
-        accept = tuple(app.conf.accept_content or ())
-        others = [KombuCodec(each, accept) for each in _serializers(app, accept)]
-        made: list[JsonCodec | KombuCodec] = [JsonCodec(), *others]
-        self._codecs = {codec.name: codec for codec in made}
-        for codec in self._codecs.values():
+        self.celery_conf = conf = app.conf
+        self.wire = wire_of(app)
+        serializer = registry.type_to_name.get(conf.result_serializer, conf.result_serializer)
+        self.result_codec = (
+            codec_name(serializer) if conf.value_set_for("result_serializer") else None
+        )
+        """The codec of ``result_serializer``, if that is set."""
+        for codec in _codecs(conf, conf.accept_content).values():
             self.add_codec(codec)
+        self._result_codecs = _codecs(conf, conf.result_accept_content or conf.accept_content)
         self.register(ErrbacksJob(app))
         self.register(MemberJob(app))
         if app.finalized:
@@ -207,7 +223,7 @@ class CeleryEngine(taskmq.App):
 
     def kept(self, payload: Payload) -> Kept:
         """A result with what was kept beside it. Raises `taskmq.errors.DecodeError`."""
-        codec = self._codecs.get(payload.codec)
+        codec = self._result_codecs.get(payload.codec)
         if codec is None:  # there is nothing beside it
             return Kept(self.codecs.decode(payload), [])
         try:
@@ -229,6 +245,7 @@ class _Built(NamedTuple):
     url: str | None
     engine: CeleryEngine
     workers: WeakSet[CeleryEngine]
+    connection: tuple[Any, ...]
 
 
 def engine_for(app: Any, **changes: Any) -> CeleryEngine:
@@ -246,7 +263,8 @@ def engine_for(app: Any, **changes: Any) -> CeleryEngine:
                 built = app._engine = _build(app, built)
     engine: CeleryEngine = built.engine
     if changes:
-        engine = CeleryEngine(app, engine.config.replace(**changes), engine.transport)
+        transport = WorkerPolicy.around(app, engine.transport)
+        engine = CeleryEngine(app, engine.config.replace(**changes), transport)
         built.workers.add(engine)
     return engine
 
@@ -304,22 +322,23 @@ URL have the same queues. A store is there for as long as an app uses it."""
 def _build(app: Any, before: _Built | None) -> _Built:
     conf = app.conf
     conf.load()  # may change the revision
-    config = native_config(conf)
+    wire = wire_of(app)
+    config, connection = native_config(conf), connection_settings(conf, wire)
     transport, workers = None, WeakSet[CeleryEngine]()
     if before is not None and before.pid == os.getpid():
-        if before.engine.config.transport == config.transport:
+        if before.connection == connection:
             # The store stays: what is in memory must not go with a changed setting.
             transport, workers = before.engine.transport, before.workers
-        else:
+        elif not before.workers:
             before.engine.close()
     in_memory = config.transport.startswith("memory://")
     if in_memory and transport is None:
         transport = _memories.get((os.getpid(), config.transport))
-    engine = CeleryEngine(app, config, transport)
+    engine = CeleryEngine(app, config, transport or open_transport(app, wire))
     opened = engine.transport  # opens the store, while no other thread can
     if in_memory:
         _memories[os.getpid(), config.transport] = opened
-    return _Built(os.getpid(), conf.revision, _url_of(conf), engine, workers)
+    return _Built(os.getpid(), conf.revision, _url_of(conf), engine, workers, connection)
 
 
 def _url_of(conf: Any) -> str | None:
@@ -328,7 +347,10 @@ def _url_of(conf: Any) -> str | None:
     return conf.broker_write_url if conf.is_live else None
 
 
-def _serializers(app: Any, accept: Sequence[str]) -> list[str]:
-    """Names of the serializers, besides json, that may be read or written."""
-    names = [registry.type_to_name.get(each, each) for each in (*accept, app.conf.task_serializer)]
-    return [name for name in dict.fromkeys(names) if name not in ("json", "application/json")]
+def _codecs(conf: Any, accept: Sequence[str] | None) -> dict[str, JsonCodec | KombuCodec]:
+    """A codec for each of kombu's serializers. Any can encode; only accepted ones decode."""
+    allowed = tuple(accept or ())
+    configured = (*allowed, conf.task_serializer, conf.result_serializer)
+    names = {*registry.name_to_type, *(registry.type_to_name.get(one, one) for one in configured)}
+    codecs = {codec_name(name): KombuCodec(name, allowed) for name in names if name}
+    return {**codecs, JsonCodec.name: JsonCodec()}

@@ -17,6 +17,7 @@ from taskmq.worker import Worker
 
 from .engine import translated
 from .received import Received
+from .requests import delivery_of
 
 __all__ = ["Active", "Inspection", "pages"]
 
@@ -110,21 +111,7 @@ class Inspection:
     def _waiting(self, record: JobRecord) -> Received | None:
         if record.state not in DELAYED or record.visible_at <= self._engine.clock.now():
             return None
-        return self._received(
-            Delivery(
-                job_id=record.id,
-                queue=record.queue,
-                priority=record.priority,
-                envelope=record.envelope,
-                token=0,  # nobody has it
-                attempt=record.attempt,
-                deliveries=record.deliveries,
-                reclaims=record.reclaims,
-                yields=0,
-                lease_until=0.0,
-            ),
-            eta=record.visible_at,
-        )
+        return self._received(delivery_of(record), eta=record.visible_at)
 
     def _received(self, delivery: Delivery, eta: float | None = None) -> Received | None:
         try:

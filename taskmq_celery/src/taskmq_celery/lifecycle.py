@@ -9,7 +9,7 @@ Celery promises around the body, and says what came of it in the engine's terms:
 | `Ignore` | the job delegates to `NOBODY`: there is no result, and nothing behind it runs |
 | ``Task.replace`` | the job delegates |
 | ``Task.add_to_chord`` | the job succeeds, and is extended |
-| `Retry` | `RetryJob`, with the envelope of the next attempt |
+| `Retry` | `RetryJob`, with the envelope of the next attempt; or a new Celery message |
 | `Reject(requeue=True)` | `RetryJob`, with an envelope that says so |
 | `Reject` | `RejectJob` |
 | failure, or an error in what surrounds the body | the original exception |
@@ -18,7 +18,8 @@ Celery promises around the body, and says what came of it in the engine's terms:
 from __future__ import annotations
 
 import datetime
-from collections.abc import Callable, Iterable, Mapping, Sequence
+import logging
+from collections.abc import Iterable, Mapping, Sequence
 from importlib import import_module
 from typing import Any
 
@@ -31,18 +32,20 @@ from taskmq.errors import RejectJob, RetryJob
 from taskmq.ids import new_id
 from taskmq.states import JobState
 
-from .codec import Kept, codec_name
-from .message import NOBODY, Growth, Member, request_dict, requeued_envelope, retry_envelope
+from .codec import codec_name
+from .message import BODY, MESSAGE, NOBODY, Growth, Member, requeued_envelope, retry_envelope
 from .received import Received
+from .requests import request_dict
+from .result_encoding import ResultEncoder
 from .running import CHECK_RESULT, DONE_BEFORE, GROWTH, PENDING_RETRY
+from .wire.mode import wire_of
 
 __all__ = ["MEMBER_TASK", "call_unreached", "run_job", "run_member"]
 
-PLAIN = frozenset({str, int, bool, type(None)})
-"""Types whose values every codec can encode. Not float: not every codec takes NaN."""
+logger = logging.getLogger("celery.worker.request")
 
-PICKLE = codec_name("pickle")
-
+REPUBLISH_DELAY = 5.0
+PUBLISHING = "celery.app.publishing"
 MEMBER_TASK = "taskmq_celery.member"
 
 TRACE, CALLBACKS, REPLACING = (
@@ -62,13 +65,17 @@ this package stands below ``celery``."""
 def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dict[str, Any]) -> Any:
     """Run ``celery_task`` for one delivery; gives its value or raises what the engine acts upon."""
     trace = celery_task.__trace__ or _tracer(celery_task, ctx.worker)
-    request = request_dict(ctx)
-    request[CHECK_RESULT] = _result_check(ctx)
+    request = request_dict(celery_task.app.conf, ctx.envelope, ctx.delivery, ctx.worker)
+    if BODY in ctx.envelope.headers:
+        args, kwargs = request["args"], request["kwargs"]
     done: list[Any] = []
     if request["delivery_info"]["redelivered"]:
         request[DONE_BEFORE] = done
     if request["ignore_result"] is None:  # called by name, and nobody said
         request["ignore_result"] = bool(celery_task.ignore_result)
+    encoder = ResultEncoder(ctx, ignored=request["ignore_result"])
+    request[CHECK_RESULT] = encoder.check
+    growth = request.get(GROWTH) or Growth()
     eventer = celery_task.app._eventers.get(ctx.worker)
     told = eventer is not None and eventer.tells_of(celery_task)
     own = None
@@ -85,16 +92,16 @@ def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dic
         eventer.ended(request["id"], answer)
     if own is not None:
         import_module(ENDS).tell_end(own, answer)
-    request[GROWTH].is_over = True
+    growth.is_over = True
     outcome = answer.info
     if outcome is None:
         if answer.runtime is None:  # something around the body failed
             raise _exception_in(answer.retval)
         if request[PENDING_RETRY]:  # retry(throw=False): it returned, and wants to run again
-            raise _retry(ctx, celery_task, request[PENDING_RETRY][-1])
-        return _extended(ctx, request[GROWTH], done[0] if done else answer.retval)
+            return _retry(ctx, celery_task, request[PENDING_RETRY][-1])
+        return _extended(ctx, growth, encoder, done[0] if done else answer.retval)
     if outcome.state == "RETRY":
-        raise _retry(ctx, celery_task, outcome.retval)
+        return _retry(ctx, celery_task, outcome.retval)
     if outcome.state == "REJECTED":
         raise _rejection(ctx, outcome.retval)
     if outcome.state == "IGNORED":
@@ -111,11 +118,9 @@ def _replacement(ctx: TaskContext, celery_task: Any, graph: Any) -> Replacement:
     return Replacement(tuple(calls), graph.end.job)
 
 
-def _extended(ctx: TaskContext, growth: Growth, value: Any) -> Any:
+def _extended(ctx: TaskContext, growth: Growth, encoder: ResultEncoder, value: Any) -> Any:
     """The value of a task, with what it has called."""
-    value = _storable(value, ctx.envelope.codec)
-    children = [result.as_tuple() for result in growth.trail]
-    kept = Kept(value, children) if children else value
+    kept = encoder.encode(value, [result.as_tuple() for result in growth.trail])
     if not growth.members:
         return kept
     return Extension(tuple(_member_call(ctx, member) for member in growth.members), kept)
@@ -179,34 +184,6 @@ def _never_ran(ctx: TaskContext, job: str) -> bool:
     return found is not None and found.state is JobState.SKIPPED
 
 
-def _result_check(ctx: TaskContext) -> Callable[[Any], None] | None:
-    """What fails a task whose value cannot be stored, before anybody is told that it succeeded.
-
-    Raises `kombu.exceptions.EncodeError`, as Celery does.
-    """
-    envelope, codecs = ctx.envelope, ctx.app.codecs
-    if not (envelope.store_result or envelope.feeds):
-        return None
-
-    def check(value: Any) -> None:
-        if type(value) in PLAIN:
-            return
-        try:
-            codecs.encode(_storable(value, envelope.codec), envelope.codec)
-        except errors.EncodeError as error:
-            raise EncodeError(str(error.__cause__ or error)) from error
-
-    return check
-
-
-def _storable(value: Any, codec: str) -> Any:
-    """A value as it is stored: of results, which only pickle can store, the ids."""
-    if type(value) in PLAIN or codec == PICKLE:
-        return value
-    as_tuple = getattr(value, "as_tuple", None)
-    return value if as_tuple is None else as_tuple()
-
-
 def _tracer(celery_task: Any, worker: str) -> Any:
     build = import_module(TRACE).build_tracer
     celery_task.__trace__ = build(
@@ -222,15 +199,34 @@ def _exception_in(einfo: Any) -> BaseException:
     return error if isinstance(error, BaseException) else RuntimeError(str(error))
 
 
-def _retry(ctx: TaskContext, celery_task: Any, retry: Any) -> RetryJob:
-    """Celery counts retries itself and has decided already: the engine's own ceiling is off."""
-    return RetryJob(
+def _retry(ctx: TaskContext, celery_task: Any, retry: Any) -> Replacement:
+    """Publish the next attempt as a message, or raise `RetryJob` to have the store keep it.
+
+    Celery has counted the retries already, so the engine's own limit is off.
+    """
+    if MESSAGE in ctx.envelope.headers and retry.sig is not None:
+        is_changed = getattr(retry.sig, "retry_changes", None)
+        if is_changed or wire_of(celery_task.app).canvases:
+            return _publish_retry(ctx, retry.sig)
+    raise RetryJob(
         str(retry),
         delay=_seconds_until(retry.when, ctx.clock.now()),
         error=retry.exc,
         envelope=retry_envelope(ctx, celery_task, retry),
         unlimited=True,
     )
+
+
+def _publish_retry(ctx: TaskContext, signature: Any) -> Replacement:
+    try:
+        with import_module(PUBLISHING).as_messages():
+            signature.apply_async()
+    except EncodeError:
+        raise
+    except Exception as error:  # each broker's client has errors of its own
+        logger.error("Cannot publish the retry of task %s; it will run again: %r", ctx.id, error)
+        raise errors.ReleaseJob("its retry was not published", delay=REPUBLISH_DELAY) from error
+    return Replacement((), NOBODY)
 
 
 def _seconds_until(when: float | datetime.datetime | None, now: float) -> float:

@@ -2,12 +2,11 @@
 
 The headers of a message go into ``Envelope.headers``, less what the envelope says already (id,
 task, eta, expires) and less what is at its default: a plain call stores three short headers.
-`request_dict` puts everything back, for ``task.request``.
+`taskmq_celery.requests` puts everything back, for ``task.request``.
 """
 
 from __future__ import annotations
 
-import datetime
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
@@ -18,26 +17,25 @@ from kombu.utils.json import dumps, loads
 import taskmq
 from taskmq import Dependency, TaskContext
 from taskmq.call import Options
-from taskmq.envelope import AckPolicy, Envelope, Sealed, embed
+from taskmq.envelope import Envelope, Sealed, embed
 
 from .codec import codec_name
-from .running import FOLLOWS, GIVEN_AS_LIST, GROWTH, PENDING_RETRY, TRAIL
+from .wire.priorities import engine_priority
 
 __all__ = [
     "Message",
     "are_listed",
     "call_of",
     "renamed",
-    "request_dict",
     "requeued_envelope",
     "retry_envelope",
     "stamp_values",
     "stamps_of",
+    "task_id_of",
     "waits_longer",
     "with_id",
 ]
 
-UTC = datetime.timezone.utc
 BEST, WORST = 9, -9
 
 DEFAULTS: Mapping[str, Any] = {
@@ -84,6 +82,10 @@ waits for its group, what the caller wants to be shown instead of the arguments 
 ``kwargsrepr``), and how often the task has given itself back (``Reject(requeue=True)``)."""
 LISTED = "taskmq_listed"
 """The header of ours that says that the arguments were given as a list."""
+MESSAGE, BODY = "taskmq_message", "taskmq_body"
+"""Headers of a job that came in a Celery message: see `taskmq_celery.wire.messages`."""
+PRIORITY = "taskmq_priority"
+"""The priority that the caller gave, where the engine's differs (Redis runs 0 first)."""
 NOBODY = "taskmq_celery.nobody"
 """No job has this id. A task that raises `Ignore` leaves its result to that one."""
 JOINED, SPREAD, WITHIN = 1, 2, 3
@@ -91,6 +93,7 @@ JOINED, SPREAD, WITHIN = 1, 2, 3
 that is itself one of several."""
 OF_OURS = frozenset(
     {PROPERTIES, ERRBACKS, RELATIVE, CHILDREN, JOINS, ABOVE, CHORD, REPRS, LISTED, REQUEUED}
+    | {PRIORITY}
 )
 
 
@@ -133,7 +136,6 @@ class Message:
     priority: int | None = None
     eta: Any = None
     expires: Any = None
-    ack: AckPolicy | None = None
     store_result: bool | None = None
     errbacks: list[Any] = field(default_factory=list)
 
@@ -201,7 +203,6 @@ def call_of(
             hard_timeout=hard,
             priority=_priority(message.priority),
             headers=headers,
-            ack=message.ack,
             store_result=message.store_result,
             result_ttl=result_ttl,
             codec=codec_name(message.serializer),
@@ -257,83 +258,9 @@ def _priority(priority: Any) -> int | None:
 # -- and back ------------------------------------------------------------------------------------
 
 
-def request_dict(
-    ctx: TaskContext, args: Any = None, kwargs: Mapping[str, Any] | None = None
-) -> dict[str, Any]:
-    """What ``Context(...)`` makes ``task.request`` from, for one delivery.
-
-    What comes after the job (links, the rest of a chain) is not in it: the engine's settlement
-    starts that. ``args`` and ``kwargs`` are put in if given; the tracer has them anyway.
-    """
-    envelope, delivery = ctx.envelope, ctx.delivery
-    stored = dict(envelope.headers)
-    properties = stored.pop(PROPERTIES, {})
-    errbacks = stored.pop(ERRBACKS, None)
-    children = stored.pop(CHILDREN, None)
-    for ours in (RELATIVE, JOINS, ABOVE):
-        stored.pop(ours, None)
-    chord = stored.pop(CHORD, None)
-    shown = stored.pop(REPRS, {})
-    listed = stored.pop(LISTED, False)
-    requeued = stored.pop(REQUEUED, 0)
-    task_id = stored.get(ID, envelope.id)
-    timelimit = stored.get("timelimit") or (None, None)
-    growth = Growth()
-    request: dict[str, Any] = {
-        **DEFAULTS,
-        **stored,
-        **shown,
-        "id": task_id,
-        "task": envelope.task,
-        "eta": _iso(envelope.eta),
-        "expires": _iso(envelope.expires_at),
-        "retries": stored.get(RETRIES, 0) + delivery.attempt - 1 - requeued,
-        "root_id": stored.get("root_id", task_id),
-        "args": args,
-        "kwargs": kwargs,
-        GIVEN_AS_LIST: listed and delivery.attempt == 1,  # a retry gives a tuple
-        "properties": {**properties, "correlation_id": task_id, "priority": delivery.priority},
-        "correlation_id": task_id,
-        "reply_to": properties.get("reply_to"),
-        "delivery_info": {
-            "exchange": properties.get("exchange", ""),
-            "routing_key": properties.get("routing_key", delivery.queue),
-            "priority": delivery.priority,
-            "redelivered": delivery.reclaims > 0 or requeued > 0,
-        },
-        "hostname": ctx.worker,
-        "timelimit": list(timelimit),
-        "stamps": dict(stored.get("stamps") or {}),
-        "time_limit": timelimit[0],
-        "soft_time_limit": timelimit[1],
-        "callbacks": None,
-        "errbacks": loads(errbacks) if errbacks else None,
-        "chain": None,
-        "chord": None if chord is None else _reference(*chord),
-        "called_directly": False,
-        "is_eager": False,
-        PENDING_RETRY: [],
-        GROWTH: growth,
-        TRAIL: growth.trail,
-        FOLLOWS: children,
-    }
-    return request
-
-
-def _reference(task: str, task_id: str | None) -> dict[str, Any]:
-    """The body of a chord, as the tasks of its header know it."""
-    return {
-        "task": task,
-        "args": [],
-        "kwargs": {},
-        "options": {"task_id": task_id},
-        "subtask_type": None,
-        "immutable": False,
-    }
-
-
-def _iso(at: float | None) -> str | None:
-    return None if at is None else datetime.datetime.fromtimestamp(at, UTC).isoformat()
+def task_id_of(envelope: Envelope) -> str:
+    """The task's id. It differs from the job's when two jobs were published under one id."""
+    return str(envelope.headers.get(ID, envelope.id))
 
 
 def stamp_values(given: Any) -> set[Any]:
@@ -371,7 +298,8 @@ def retry_envelope(ctx: TaskContext, celery_task: Any, retry: Any) -> Sealed | N
     if changes.get("queue"):
         fields["queue"] = str(getattr(changes["queue"], "name", changes["queue"]))
     if changes.get("priority") is not None:
-        fields["priority"] = _priority(changes["priority"])
+        fields["priority"] = _priority(engine_priority(app, changes["priority"]))
+        headers[PRIORITY] = changes["priority"]
     if "expires" in changes:
         fields["expires_at"] = app.amqp.instant(changes["expires"], ctx.clock.now())
     headers.update(changes.get("headers") or {})

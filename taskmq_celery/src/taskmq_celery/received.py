@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from taskmq import App, TaskContext
 from taskmq.envelope import Envelope
 from taskmq.inputs import inject
 from taskmq.transport import Delivery
 
-from .message import request_dict, stamps_of
+from .message import BODY, stamps_of, task_id_of
+from .requests import request_dict
+from .wire.messages import decode_body
 
 __all__ = ["Received"]
 
@@ -17,11 +18,11 @@ __all__ = ["Received"]
 class Received:
     """A job as a worker was handed it. What is in it is decoded when it is asked for."""
 
-    __slots__ = ("_app", "_context", "_envelope", "_eta", "delivery")
+    __slots__ = ("_app", "_envelope", "_eta", "_worker", "delivery")
 
     def __init__(
         self,
-        app: App,
+        app: Any,
         delivery: Delivery,
         envelope: Envelope,
         worker: str,
@@ -33,11 +34,11 @@ class Received:
         self._app = app
         self._envelope = envelope
         self._eta = eta
-        self._context = TaskContext(app, delivery, envelope, worker=worker, clock=app.clock)
+        self._worker = worker
 
     @property
     def id(self) -> str:
-        return self.delivery.job_id
+        return task_id_of(self._envelope)
 
     @property
     def name(self) -> str:
@@ -74,6 +75,11 @@ class Received:
         return self._envelope.codec
 
     @property
+    def headers(self) -> dict[str, Any]:
+        """The envelope's headers."""
+        return self._envelope.headers
+
+    @property
     def stamps(self) -> dict[str, set[Any]]:
         """The stamps that it was given, by name."""
         return stamps_of(self._envelope.headers)
@@ -81,12 +87,20 @@ class Received:
     @property
     def request(self) -> dict[str, Any]:
         """What ``task.request`` will be made of."""
-        return request_dict(self._context)
+        return request_dict(self._app.celery_conf, self._envelope, self.delivery, self._worker)
+
+    @property
+    def full_request(self) -> dict[str, Any]:
+        """`request` with the decoded arguments. Raises `taskmq.errors.DecodeError`."""
+        args, kwargs = self.arguments
+        return {**self.request, "args": args, "kwargs": kwargs}
 
     @property
     def arguments(self) -> tuple[list[Any], dict[str, Any]]:
         """With what the jobs before it have handed over. Raises `taskmq.errors.DecodeError`."""
         app, envelope = self._app, self._envelope
+        if BODY in envelope.headers:
+            return decode_body(app.celery_conf, envelope)[:2]
         args, kwargs = app.arguments_of(envelope)
         if not envelope.after:
             return args, kwargs

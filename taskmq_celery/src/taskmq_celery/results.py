@@ -14,6 +14,7 @@ import math
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
+from importlib import import_module
 from typing import Any
 
 from billiard.exceptions import TimeLimitExceeded, WorkerLostError
@@ -28,10 +29,14 @@ from taskmq.states import TERMINAL
 
 from .codec import Kept
 from .engine import CeleryEngine, engine_for, translated
-from .message import ABOVE, JOINED, JOINS, NOBODY, SPREAD, WITHIN
+from .lifecycle import ENDS
+from .message import ABOVE, JOINED, JOINS, MESSAGE, NOBODY, SPREAD, WITHIN
 from .premature import premature
+from .received import Received
+from .requests import delivery_of
 
 __all__ = [
+    "are_held",
     "are_known",
     "ended",
     "ended_among",
@@ -91,6 +96,22 @@ def is_known(app: Any, task_id: str) -> bool:
 def are_known(app: Any, task_ids: Sequence[Any]) -> bool:
     """Whether the engine has a record of each of these tasks."""
     return None not in _records(app, task_ids)
+
+
+def are_held(app: Any, task_ids: Sequence[Any]) -> bool:
+    """Whether each of these tasks will end in the engine, so that it is safe to wait there.
+
+    A job that came in a message may go back to the broker's queue, and end on a Celery worker.
+    """
+    return all(
+        record is not None and (record.state in TERMINAL or not _is_message(record))
+        for record in _records(app, task_ids)
+    )
+
+
+def _is_message(record: JobRecord) -> bool:
+    envelope = _envelope(record)
+    return envelope is not None and MESSAGE in envelope.headers
 
 
 def _found(app: Any, task_id: Any) -> JobRecord | None:
@@ -213,25 +234,34 @@ def revoke(app: Any, task_ids: list[str], *, terminate: bool = False) -> list[bo
     """Take tasks out; see `taskmq.Result.revoke`."""
     with translated():
         revoked = engine_for(app).transport.revoke(task_ids, terminate=terminate)
-    tell_backend(app, task_ids)
+    tell_backend(app, [each for each, done in zip(task_ids, revoked, strict=True) if done])
     return revoked
 
 
 def tell_backend(app: Any, task_ids: Sequence[str]) -> None:
     """Write the ends of tasks that no run of theirs could tell of (revoked, expired, lost) to the
     result backend, for those who read there alone. A backend that fails is logged."""
-    backend = app.backend
-    if not getattr(backend, "written_by_worker", False):
+    for record in _records(app, task_ids):
+        if record is not None and record.state in LOST:
+            try:
+                _tell_end(app, record)
+            except Exception:
+                logger.exception("The result backend was not told of the end of task %s", record.id)
+
+
+def _tell_end(app: Any, record: JobRecord) -> None:
+    engine, envelope = engine_for(app), _envelope(record)
+    meta = _meta(app, engine, record.id, record)
+    state, error = meta["status"], meta["result"]
+    if state == PENDING:
         return
-    for task_id, meta in ended_among(app, task_ids).items():
-        if meta["status"] == SUCCESS:
-            continue
-        try:
-            backend.store_result(
-                task_id, meta["result"], meta["status"], traceback=meta["traceback"]
-            )
-        except Exception:
-            logger.exception("The result backend was not told of the end of task %s", task_id)
+    if envelope is not None and MESSAGE in envelope.headers:
+        job = Received(engine, delivery_of(record), envelope, record.worker or "")
+        import_module(ENDS).tell_unfinished(app, job.full_request, state, error)
+    elif getattr(app.backend, "written_by_worker", False):
+        if state == REVOKED and app.backend.get_state(record.id) in (SUCCESS, FAILURE):
+            return  # it had ended on another worker
+        app.backend.store_result(record.id, error, state, traceback=meta["traceback"])
 
 
 def tell_of_unknown(app: Any, task_ids: Sequence[str]) -> None:
@@ -290,7 +320,8 @@ def _meta(app: Any, engine: CeleryEngine, task_id: str, record: JobRecord | None
 
 def _failure(record: JobRecord) -> dict[str, Any]:
     failure = record.failure
-    if record.dead_reason == "worker_lost":
+    is_described = failure is not None and failure.type.endswith(".WorkerLostError")
+    if record.dead_reason == "worker_lost" and not is_described:
         deaths = [each.detail for each in record.history if each.event == "nack" and each.detail]
         told = deaths[-1] if deaths else f"it was given out {record.deliveries} times"
         error: BaseException = WorkerLostError(f"{premature(told)} Job: {record.id}.")

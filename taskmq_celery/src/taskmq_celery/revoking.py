@@ -15,8 +15,10 @@ from .inspection import pages
 from .message import stamp_values, stamps_of
 from .results import revoke
 
-__all__ = ["revoke_stamped", "revoked_ids"]
+__all__ = ["REVOKED_HEADER", "revoke_stamped", "revoked_ids"]
 
+REVOKED_HEADER = "taskmq_revoked"
+"""Set by a transport on a delivery whose task was revoked while its message was in the broker."""
 UNFINISHED = (JobState.WAITING, JobState.QUEUED, JobState.RUNNING, JobState.RETRYING)
 MOST_REVOKED = 50_000
 

@@ -18,8 +18,10 @@ CHECK_RESULT = "_check_result"
 """The key of what the tracer calls with the value that the body returned."""
 DONE_BEFORE = "_done_before"
 """The key of where the tracer puts the result of a task that has succeeded before."""
+FROM_MESSAGE = "_from_message"
+"""The key that is true if the task came in a Celery message, which carries its canvas."""
 OF_RUN = frozenset(
-    {PENDING_RETRY, GROWTH, TRAIL, FOLLOWS, GIVEN_AS_LIST, CHECK_RESULT, DONE_BEFORE}
+    {PENDING_RETRY, GROWTH, TRAIL, FOLLOWS, GIVEN_AS_LIST, CHECK_RESULT, DONE_BEFORE, FROM_MESSAGE}
 )
 
 

@@ -287,6 +287,8 @@ WITHOUT_DEFAULT = frozenset(
         "dynamodb_endpoint_url",
         "firestore_project",
         "gcs_threadpool_maxsize",
+        "taskmq_dead_letter_expires",
+        "taskmq_wire",
     }
 )
-"""Settings that Celery documents and reads, and has no default of."""
+"""Known settings without a default: some of Celery's, and our own."""

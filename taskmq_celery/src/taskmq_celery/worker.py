@@ -22,7 +22,9 @@ from .inspection import Inspection
 from .message import limits
 from .received import Received
 from .results import tell_backend
+from .revoking import REVOKED_HEADER
 from .taken import TakenJob, TakenJobs
+from .wire.policy import at_most_once_tasks
 
 __all__ = ["MOST_HELD", "POOLS", "EngineWorker", "WorkerObserver", "WorkerPlan", "WorkerReport"]
 
@@ -155,12 +157,15 @@ class EngineWorker:
             logger.info(
                 "Pool %s: the broker is of this process alone; tasks run in threads", plan.pool
             )
+        celery_app.finalize(auto=True)
+        # A crash loses every at-most-once job that the worker holds: it holds only running ones.
+        prefetch = plan.concurrency if at_most_once_tasks(celery_app) else plan.prefetch
         self.engine = engine_for(
             celery_app,
             concurrency=plan.concurrency,
             pool=pool,
             start_method="fork" if pool == PROCESSES else None,
-            **({} if plan.prefetch is None else {"prefetch": plan.prefetch}),
+            **({} if prefetch is None else {"prefetch": prefetch}),
             **lease_settings(celery_app.conf),
             **plan.settings,
         )
@@ -233,7 +238,8 @@ class _Hook(WorkerHook):
 
     def on_deliveries(self, worker: Worker, deliveries: Sequence[Delivery]) -> list[Delivery]:
         observer = self._observer
-        refuses, wants = observer.refuses_some, observer.wants_received
+        wants, mark = observer.wants_received, REVOKED_HEADER.encode()
+        refuses = observer.refuses_some or any(mark in each.envelope for each in deliveries)
         if not (refuses or wants):
             return []
         unpack: Callable[[Delivery], Received | None] = self._received(worker.name)

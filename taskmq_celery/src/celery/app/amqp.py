@@ -1,6 +1,6 @@
 """Queues, and task messages: from the options of a call to what is sent.
 
-Queues are kombu's `Queue` objects, as ``task_queues`` has them; of these, the engine uses the name.
+Queues are kombu's `Queue` objects, as ``task_queues`` has them.
 """
 
 from __future__ import annotations
@@ -186,10 +186,8 @@ def _from_options(name: str, options: Any) -> Any:
     if isinstance(options, Queue):
         return options
     options = dict(options or {})
-    exchange = options.pop("exchange", None)
-    kind = options.pop("exchange_type", "direct")
-    key = options.pop("binding_key", None) or options.pop("routing_key", None)
-    return Queue(name, Exchange(exchange, type=kind) if exchange else None, key or "")
+    key = options.get("routing_key", options.get("binding_key"))
+    return Queue.from_dict(name, **{**options, "routing_key": name if key is None else key})
 
 
 class AMQP:
@@ -478,8 +476,7 @@ class AMQP:
     def send_task_message(
         self, producer: Any, name: str, message: task_message, **options: Any
     ) -> Any:
-        """Publish a message with a producer of kombu's, as Celery does: for queues of the broker
-        that real Celery workers consume from. See `celery.app.sending.send_task_message`."""
+        """Publish a task message with a kombu producer: see `celery.app.sending`."""
         return send_task_message(self, producer, name, message, **options)
 
     def _retry_publish(self, publish: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:

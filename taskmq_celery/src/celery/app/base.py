@@ -389,6 +389,8 @@ class Celery(Configured, Connected, Declared, Subscriptable):
             if self.conf.task_inherit_parent_priority and options.get("priority") is None:
                 options["priority"] = request.delivery_info.get("priority")
         task_id = task_id or uuid()
+        if connection:
+            producer = self.amqp.Producer(connection, auto_declare=False)
         # Before anything is stored: it tells of a wrong setting of the backend.
         result: AsyncResult = (result_cls or self.AsyncResult)(task_id)
         options.update(

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 __all__ = ("Connected",)
 
+REDIS_TRANSPORTS = ("redis", "rediss", "sentinel")
+
 
 class Connected:
     """The part of an app that opens connections; `celery.app.base.Celery` is the whole."""
@@ -118,9 +120,14 @@ class Connected:
             "heartbeat": either("broker_heartbeat", heartbeat),
         }
         options = {**(conf.broker_transport_options or {}), **(transport_options or {})}
-        return make(
+        connection = make(
             connection_url(url), transport_options=options, **login, **place, **times, **kwargs
         )
+        if connection.ssl is True and connection.transport_cls in REDIS_TRANSPORTS:
+            # kombu ignores a bare True for Redis, and would send the password in clear text.
+            login["ssl"] = {"ssl_cert_reqs": "required"}
+            return self._connection(url, transport_options=options, **login, **place, **times)
+        return connection
 
     def either(self, default_key: str, *defaults: Any) -> Any:
         """The first of ``defaults`` that is not ``None``, else the setting."""

@@ -21,6 +21,7 @@ from taskmq_celery import results
 from taskmq_celery.brokers import carries_control
 from taskmq_celery.engine import purge
 from taskmq_celery.revoking import revoke_stamped
+from taskmq_celery.wire.mode import wire_of
 
 if TYPE_CHECKING:
     from .base import Celery
@@ -270,6 +271,7 @@ class Control:
         ids = [task_id] if isinstance(task_id, str) else list(task_id)
         with properly_configured():
             everywhere = all(results.revoke(self.app, ids, terminate=terminate))
+            everywhere &= not wire_of(self.app).tasks  # a Celery worker may take the message
         asked = task_id if isinstance(task_id, str) else ids
         order = {"task_id": asked, "terminate": terminate, "signal": signal}
         return self._tell("revoke", order, destination, kwargs, anyway=not everywhere)

@@ -32,7 +32,7 @@ MOST = 1000
 """So many are kept: a program may make up names of tasks without end."""
 
 SETTINGS = (
-    *("accept_content", "task_acks_late", "task_default_priority", "task_default_queue"),
+    *("task_default_priority", "task_default_queue"),
     *("task_send_sent_event", "task_serializer"),
 )
 """What a message is made from. Where these cannot change unseen, the engine is made anew with each
@@ -100,7 +100,6 @@ def _sources(app: Celery, name: str, task: Any, queue: str) -> tuple[Any, ...]:
     return (
         task,
         known,
-        getattr(task, "acks_late", None),
         getattr(known, "ignore_result", None),
         amqp.router,
         amqp.as_task_v2,

@@ -7,7 +7,8 @@ one workflow (`taskmq_celery.graph`). Tasks that wait for nothing go through the
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -16,18 +17,20 @@ from kombu.utils.imports import symbol_by_name
 from kombu.utils.uuid import uuid
 
 from celery import signals
-from celery.exceptions import ImproperlyConfigured
 from celery.utils.dispatch import Signal
 from celery.utils.functional import maybe_list
 from celery.utils.nodenames import worker_direct
 from celery.utils.saferepr import saferepr
 from taskmq_celery.engine import engine_for
 from taskmq_celery.graph import Graph, More, Place, make_room
-from taskmq_celery.message import CHORD, REPRS, Message
+from taskmq_celery.message import CHORD, PRIORITY, REPRS, Message
 from taskmq_celery.storing import Policy, like, submit, submit_call
+from taskmq_celery.wire.mode import Wire, wire_of
+from taskmq_celery.wire.priorities import engine_priority
 
 from .configured import properly_configured
 from .drafts import can_have_draft, draft_of, keep_draft
+from .message_publishing import build_message, send_message
 from .patched_producer import is_patched, publish_patched
 from .republishing import policy_with
 from .sent_events import tell_sent
@@ -35,7 +38,15 @@ from .sent_events import tell_sent
 if TYPE_CHECKING:
     from .base import Celery
 
-__all__ = ("Sent", "arguments_of", "graph_of", "publish", "publish_canvas")
+__all__ = (
+    "Sent",
+    "arguments_of",
+    "as_messages",
+    "graph_of",
+    "in_messages",
+    "publish",
+    "publish_canvas",
+)
 
 MEANT_FOR_US = frozenset(
     {
@@ -53,6 +64,21 @@ _collecting: ContextVar[Graph | None] = ContextVar("collecting", default=None)
 """Where to put what is published in this thread, while a canvas is made into a graph."""
 
 
+_in_messages: ContextVar[bool] = ContextVar("in_messages", default=False)
+in_messages = _in_messages.get
+"""Whether the caller is inside `as_messages`."""
+
+
+@contextmanager
+def as_messages() -> Iterator[None]:
+    """Publish everything as Celery messages in this block, whatever ``taskmq_wire`` says."""
+    token = _in_messages.set(True)
+    try:
+        yield
+    finally:
+        _in_messages.reset(token)
+
+
 class Sent(NamedTuple):
     """What the caller of a task gets to know."""
 
@@ -62,16 +88,29 @@ class Sent(NamedTuple):
 
 
 def publish(app: Celery, name: str, args: Any, kwargs: Any, options: dict[str, Any]) -> Sent:
-    """Store the job of one task, with everything that is to run after it.
+    """Publish one task with everything that is to run after it, as a message or as native jobs.
 
     Raises what `taskmq_celery.storing.submit` raises; nothing was stored then.
     """
+    with properly_configured():
+        wire = wire_of(app)
+    if _collecting.get() is None and _travels_as_message(wire, options):
+        built, routing = build_message(app, name, args, kwargs, options)
+        send_message(app, name, built, routing, options.get("producer"))
+        return Sent(options["task_id"], bool(options.get("ignore_result")))
     if _collecting.get() is None and not _is_watched():
         sent = _publish_like_others(app, name, args, kwargs, options)
         if sent is not None:
             return sent
     message = _publish_alone(app, name, args, kwargs, options)
     return Sent(message.headers["id"], message.ignore_result)
+
+
+def _travels_as_message(wire: Wire, options: Mapping[str, Any]) -> bool:
+    if wire.canvases or (in_messages() and wire.broker != "store"):
+        return True
+    is_step = options.get("chain") or options.get("chord")
+    return wire.tasks and bool(is_step or not options.get("link"))
 
 
 def _is_watched() -> bool:
@@ -308,6 +347,8 @@ def _message(
     if exchange or routing_key != queue:
         properties.update(exchange=exchange, routing_key=routing_key)
     priority = options.get("priority")
+    if priority is None:
+        priority = conf.task_default_priority
     countdown = options.get("countdown")
     chord = options.get("chord")
     message = Message(
@@ -318,11 +359,10 @@ def _message(
         headers=headers,
         properties=properties,
         queue=queue,
-        serializer=_serializer(conf, options.get("serializer")),
-        priority=conf.task_default_priority if priority is None else priority,
+        serializer=options.get("serializer") or conf.task_serializer,
+        priority=engine_priority(app, priority),
         eta=amqp.moment(options.get("eta")) if countdown is None else countdown,
         expires=amqp.moment(options.get("expires")),
-        ack=_ack_policy(conf, task),
         store_result=False
         if _is_unwanted(headers["ignore_result"], app._tasks.get(name))
         else None,
@@ -341,6 +381,8 @@ def _message(
             declare=[amqp.queues[queue]],
             retry_policy=policy_with(conf, options.get("retry_policy")),
         )
+    if message.priority != priority:
+        message = message.with_header(PRIORITY, priority)
     if shown:
         message = message.with_header(REPRS, shown)
     if chord is not None:
@@ -375,33 +417,12 @@ def _bound_to(queues: Any, exchange: Any, key: str | None) -> Any:
     return queues[key] if key else None
 
 
-def _serializer(conf: Any, given: str | None) -> str:
-    serializer = given or conf.task_serializer
-    if serializer != "json" and serializer not in (conf.accept_content or ()):
-        raise ImproperlyConfigured(
-            f"serializer {serializer!r} is not accepted here: add it to the setting "
-            "accept_content, or use 'json'"
-        )
-    return str(serializer)
-
-
 def _is_unwanted(ignored: bool | None, task: Any) -> bool:
     """Whether nobody wants the result: as the caller says, or else as the task does, if it is known
     here."""
     if ignored is None and task is not None:
         return bool(task.ignore_result)
     return bool(ignored)
-
-
-def _ack_policy(conf: Any, task: Any) -> Any:
-    """At least once, unless somebody wrote ``acks_late=False``: then as Celery has it, early."""
-    if task is not None:
-        late = task.acks_late
-    else:
-        late = conf.task_acks_late if conf.value_set_for("task_acks_late") else None
-    if late is None:
-        return None
-    return "on_success" if late else "on_receipt"
 
 
 def _announce(signal: Signal, message: Message, **fields: Any) -> None:

@@ -79,7 +79,7 @@ class Router:
         Raises `QueueNotFound` for a queue that is not declared if none are made on demand.
         """
         found = dict(options)
-        if not found.get("queue") and self.routes:
+        if self.routes:
             routed = self.query_router_for(name, args, kwargs, found, task_type)
             given = {key: value for key, value in found.items() if value is not None}
             found = {**found, **routed, **given}

@@ -1,15 +1,11 @@
-"""Task messages through kombu, as Celery publishes them.
-
-Programs send tasks with `Celery.send_task`, which stores a job and needs none of this. What is
-here is for those who publish to a broker's own queues: ``app.amqp.send_task_message``.
-"""
+"""Task messages through kombu, as Celery publishes them."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
-from kombu.entity import Queue
+from kombu.common import Broadcast
 
 from celery import signals
 
@@ -53,7 +49,7 @@ def send_task_message(
         properties = {**properties, **kwargs}
     place = _place(amqp, queue, exchange, routing_key, exchange_type)
     queue, name_of_exchange, key = place
-    if declare is None and queue is not None and not _is_broadcast(queue):
+    if declare is None and queue is not None and not isinstance(queue, Broadcast):
         declare = [queue]
     policy = policy_with(conf, retry_policy)
     told = {
@@ -101,21 +97,18 @@ def _place(
     amqp: AMQP, queue: Any, exchange: Any, routing_key: str | None, exchange_type: str | None
 ) -> tuple[Any, Any, str | None]:
     """Queue, exchange and routing key."""
-    if queue is None and exchange is None:
+    if queue is None and not (exchange is not None and routing_key):
         queue = amqp.default_queue
     if isinstance(queue, str):
         queue = amqp.queues[queue]
-    if queue is None:
-        return None, exchange, routing_key or amqp.app.conf.task_default_routing_key
-    kind = exchange_type or getattr(queue.exchange, "type", None) or "direct"
-    if kind == "direct":
+    if queue is None or (exchange and routing_key):
+        return queue, exchange, routing_key
+    if (exchange_type or getattr(queue.exchange, "type", "direct")) == "direct":
         return queue, "", queue.name
-    given = exchange or getattr(queue.exchange, "name", "") or queue.name
-    return queue, given, routing_key or queue.routing_key
-
-
-def _is_broadcast(queue: Any) -> bool:
-    return not isinstance(queue, Queue)
+    if exchange is not None:
+        return queue, exchange, routing_key
+    key = routing_key or queue.routing_key or amqp.app.conf.task_default_routing_key
+    return queue, queue.exchange.name or amqp.default_exchange, key
 
 
 def _delivery_mode(queue: Any, given: Any, default: Any) -> Any:

@@ -16,6 +16,7 @@ from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
 from celery.utils.time import timezone
 from taskmq_celery.message import stamp_values
+from taskmq_celery.revoking import REVOKED_HEADER
 from taskmq_celery.running import as_given
 
 from . import state
@@ -115,7 +116,7 @@ def remembers_revoked() -> bool:
 
 def is_revoked(consumer: Any, job: Any) -> bool:
     """Whether a job that has arrived is one of those; then it is told of."""
-    if not (job.id in state.revoked or _has_revoked_stamp(job)):
+    if not (job.id in state.revoked or job.headers.get(REVOKED_HEADER) or _has_revoked_stamp(job)):
         return False
     state.revoked.add(job.id)
     logger.info("Discarding revoked task: %s[%s]", job.name, job.id)

@@ -1,0 +1,1 @@
+"""Celery's messages in Celery's queues, as a transport of the engine."""

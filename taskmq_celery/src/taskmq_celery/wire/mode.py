@@ -1,0 +1,100 @@
+"""Decide whether an app publishes Celery messages or native jobs."""
+
+from __future__ import annotations
+
+import os
+from typing import Any, Literal, NamedTuple
+from urllib.parse import parse_qsl
+
+from taskmq import ConfigError
+
+__all__ = ["Wire", "broker_kind", "first_url", "is_signed", "named_store", "wire_of"]
+
+BrokerKind = Literal["store", "redis", "kombu"]
+
+CHOICES = ("auto", "celery", "native")
+REDIS_SCHEMES = frozenset({"redis", "rediss", "redis+socket", "sentinel"})
+DATABASE_SCHEMES = frozenset({"postgres", "postgresql", "sqlite"})
+STORE_SCHEMES = DATABASE_SCHEMES | {"memory", "redis+sentinel", "rediss+sentinel", "unix"}
+"""Broker URLs that only the engine can open."""
+
+
+class Wire(NamedTuple):
+    """The kind of an app's broker, and what the app publishes to it as Celery messages."""
+
+    broker: BrokerKind
+    tasks: bool
+    """Single tasks and plain groups."""
+    canvases: bool
+    """Chains, chords, links and retries."""
+
+
+def wire_of(app: Any) -> Wire:
+    """Read the mode from the app's settings, without connecting. Raises `ConfigError`."""
+    conf = app.conf
+    choice = os.environ.get("TASKMQ_WIRE") or conf.get("taskmq_wire") or "auto"
+    if choice not in CHOICES:
+        raise ConfigError(
+            f"taskmq_wire (or TASKMQ_WIRE) must be one of {', '.join(CHOICES)}, got {choice!r}"
+        )
+    broker = broker_kind(conf)
+    if broker == "store" or choice == "native":
+        return Wire(broker, tasks=False, canvases=False)
+    if choice == "celery":
+        return Wire(broker, tasks=True, canvases=True)
+    if broker == "redis":
+        return Wire(broker, tasks=True, canvases=_steps_need_kombu(app))
+    messages = named_store(conf) is None
+    return Wire(broker, tasks=messages, canvases=messages)
+
+
+def named_store(conf: Any) -> str | None:
+    """The job store that the settings name beside a broker: ``state``, or a ``result_backend``
+    URL that only the engine can open."""
+    options = conf.broker_transport_options or {}
+    state = _query(first_url(conf.broker_write_url)).get("state") or options.get("state")
+    if state:
+        return str(state)
+    backend = conf.result_backend
+    if isinstance(backend, str) and backend.partition("://")[0] in DATABASE_SCHEMES:
+        return backend
+    return None
+
+
+def first_url(urls: Any) -> str:
+    """The first URL of a failover list; Celery's default broker if there is none."""
+    if not urls:
+        return "amqp://"
+    return urls.partition(";")[0] if isinstance(urls, str) else str(urls[0])
+
+
+def is_signed(conf: Any) -> bool:
+    """Whether workers accept signed messages only."""
+    return list(conf.accept_content or ()) == ["auth"]
+
+
+def _query(url: str) -> dict[str, str]:
+    return dict(parse_qsl(url.partition("?")[2])) if "?" in url else {}
+
+
+def broker_kind(conf: Any) -> BrokerKind:
+    """Whether the broker is an engine store, Redis with kombu's lists, or another kombu broker."""
+    url = first_url(conf.broker_write_url)
+    scheme = url.partition(":")[0]
+    if scheme in STORE_SCHEMES:
+        return "store"
+    if (conf.broker_transport or scheme) not in REDIS_SCHEMES:
+        return "kombu"
+    # kombu's lists know none of these options: using them would mix separate deployments.
+    return "store" if _query(url).keys() & {"cluster", "db", "namespace"} else "redis"
+
+
+def _steps_need_kombu(app: Any) -> bool:
+    """Whether a native workflow would bypass signing, an exchange, or the write URL."""
+    conf = app.conf
+    if conf.task_serializer == "auth" or conf.broker_read_url != conf.broker_write_url:
+        return True
+    if not conf.task_queues:
+        return bool(conf.task_default_exchange_type != "direct")
+    queues = list(app.amqp.queues.values())
+    return any(queue.bindings or queue.exchange.type != "direct" for queue in queues)

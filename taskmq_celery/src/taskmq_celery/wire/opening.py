@@ -1,0 +1,35 @@
+"""Open the transport for an app's kind of broker."""
+
+from __future__ import annotations
+
+from importlib import import_module
+from typing import Any
+
+from taskmq import Transport
+
+from .mode import Wire
+
+__all__ = ["connection_settings", "open_transport"]
+
+PACKAGES = {"redis": "taskmq_celery.wire.redis", "kombu": "taskmq_celery.wire.broker"}
+"""Imported on demand: each needs its broker's client library."""
+CONNECTION_SETTINGS = (
+    *("broker_read_url", "broker_transport", "broker_transport_options", "broker_use_ssl"),
+    *("broker_user", "broker_password", "broker_port", "broker_vhost"),
+)
+
+
+def open_transport(app: Any, wire: Wire) -> Transport | None:
+    """The transport over Celery's queues; ``None`` for a store that the engine opens by URL."""
+    if wire.broker == "store":
+        return None
+    transport: Transport = import_module(PACKAGES[wire.broker]).open_transport(app)
+    return transport
+
+
+def connection_settings(conf: Any, wire: Wire) -> tuple[Any, ...]:
+    """The settings that a transport was opened with. It is reopened when they change."""
+    if wire.broker == "store":
+        return (conf.broker_write_url,)
+    values = (repr(getattr(conf, name)) for name in CONNECTION_SETTINGS)
+    return (conf.broker_write_url, wire.tasks, *values)

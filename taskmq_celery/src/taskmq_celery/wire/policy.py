@@ -1,0 +1,112 @@
+"""Apply the worker's own task definitions and ``accept_content`` to the jobs it receives."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+from billiard.exceptions import WorkerLostError
+from kombu.exceptions import ContentDisallowed
+from msgspec.structs import replace
+
+from taskmq.envelope import Envelope, limits_of, load
+from taskmq.errors import MessageError
+from taskmq.failures import describe
+from taskmq.records import Dropped
+from taskmq.transport import (
+    DeadLetter,
+    Delivery,
+    Exchange,
+    Nack,
+    Reservation,
+    Settlement,
+    Transport,
+)
+from taskmq_celery.codec import JsonCodec, accepts_codec
+from taskmq_celery.message import BODY, MESSAGE
+from taskmq_celery.premature import premature
+
+from .forwarding import ForwardingTransport
+from .mode import is_signed, wire_of
+
+__all__ = ["WorkerPolicy", "at_most_once_tasks"]
+
+logger = logging.getLogger("celery.worker.consumer.consumer")
+
+
+def at_most_once_tasks(app: Any) -> frozenset[str]:
+    """Names of the tasks for which ``acks_late=False`` was written."""
+    return frozenset(name for name, task in list(app._tasks.items()) if task.acks_late is False)
+
+
+class WorkerPolicy(ForwardingTransport):
+    """Dead-letters the jobs that this worker must not run, whatever their producer assumed."""
+
+    def __init__(self, app: Any, inner: Transport) -> None:
+        super().__init__(inner)
+        self._app = app
+        self._at_most_once = at_most_once_tasks(app)
+        self._accepts_json = accepts_codec(app.conf.accept_content, JsonCodec.name)
+        self._broker_acks = wire_of(app).broker == "kombu"
+
+    @classmethod
+    def around(cls, app: Any, inner: Transport) -> Transport:
+        """Wrap a transport, if the app has anything to enforce."""
+        policy = cls(app, inner)
+        return policy if policy._at_most_once or not policy._accepts_json else inner
+
+    def exchange(
+        self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
+    ) -> Exchange:
+        answer = self.inner.exchange([self._final(each) for each in settlements], reservation)
+        checked = [self._check(delivery) for delivery in answer.deliveries]
+        refused = [each for each in checked if isinstance(each, DeadLetter)]
+        answer = replace(answer, deliveries=[one for one in checked if isinstance(one, Delivery)])
+        if not refused:
+            return answer
+        self.inner.settle(refused)
+        dropped = [*answer.dropped, *map(_dropped, refused)]
+        return replace(answer, dropped=dropped, next_due_at=0.0)  # there is room again
+
+    def _final(self, settlement: Settlement) -> Settlement:
+        """An at-most-once job whose process died does not go back to its queue."""
+        delivery = settlement.delivery
+        if isinstance(settlement, Nack) and limits_of(delivery.envelope)[0] in self._at_most_once:
+            return _lost(delivery, settlement.detail)
+        return settlement
+
+    def _check(self, delivery: Delivery) -> Delivery | DeadLetter:
+        try:
+            envelope = load(delivery.envelope)
+        except MessageError:
+            return delivery  # the executor dead-letters it
+        if not self._accepts(envelope):
+            text = f"job {envelope.id} is encoded as {envelope.codec}: not in accept_content"
+            logger.critical("Refusing to deserialize untrusted content: %r", text)
+            return DeadLetter(delivery, "content_disallowed", describe(ContentDisallowed(text)))
+        if envelope.task not in self._at_most_once:
+            return delivery
+        # A broker redelivers only what was not acknowledged, and so had not started.
+        if delivery.reclaims and not (self._broker_acks and MESSAGE in envelope.headers):
+            return _lost(delivery, "its worker was lost")
+        return replace(delivery, envelope=msgspec.json.encode(replace(envelope, ack="on_receipt")))
+
+    def _accepts(self, envelope: Envelope) -> bool:
+        conf, is_task = self._app.conf, envelope.task in self._app._tasks
+        if self._accepts_json or accepts_codec(conf.accept_content, envelope.codec):
+            return True
+        if not is_task:  # a workflow's helper job, or an unknown task
+            return not is_signed(conf)
+        return BODY in envelope.headers  # checked when it is decoded
+
+
+def _lost(delivery: Delivery, detail: str) -> DeadLetter:
+    error = WorkerLostError(f"{premature(detail)} Job: {delivery.job_id}.")
+    return DeadLetter(delivery, "worker_lost", describe(error))
+
+
+def _dropped(letter: DeadLetter) -> Dropped:
+    delivery = letter.delivery
+    return Dropped(delivery.job_id, limits_of(delivery.envelope)[0], delivery.queue, letter.reason)

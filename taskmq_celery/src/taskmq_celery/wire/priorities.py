@@ -1,0 +1,33 @@
+"""Priorities on a Redis broker: grouped into steps, and the lowest number runs first."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from .mode import wire_of
+
+__all__ = ["engine_priority", "priority_step", "priority_steps"]
+
+DEFAULT_STEPS = (0, 3, 6, 9)
+
+
+def priority_steps(conf: Any) -> tuple[int, ...]:
+    """The priorities that have a list of their own, the most urgent first."""
+    return tuple((conf.broker_transport_options or {}).get("priority_steps", DEFAULT_STEPS))
+
+
+def priority_step(steps: Sequence[int], priority: Any) -> int:
+    """The step that a message's priority falls into."""
+    wanted = min(9, max(0, int(priority or 0)))
+    return max((step for step in steps if step <= wanted), default=steps[-1])
+
+
+def engine_priority(app: Any, priority: Any) -> Any:
+    """The priority of a native job that takes turns with the messages of the app's broker."""
+    if not priority:
+        return priority
+    wire = wire_of(app)
+    if wire.broker == "redis" and wire.tasks:
+        return -priority_step(priority_steps(app.conf), priority)
+    return priority

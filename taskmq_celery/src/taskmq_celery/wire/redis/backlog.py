@@ -1,0 +1,134 @@
+"""Show the messages in kombu's lists as queued jobs."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import Any
+
+from msgspec.structs import replace
+
+from taskmq import JobState
+from taskmq.records import JobFilter, JobRecord, QueueStats
+from taskmq.transports.redis.inbound import InboundStore, wrapped_message
+from taskmq_celery.wire.messages import MalformedMessage, MessageReader
+
+from .payloads import parse_payload
+from .settings import SEPARATOR
+
+__all__ = ["Backlog"]
+
+BINDINGS = "_kombu.binding."
+
+
+class Backlog:
+    """Reads the lists of one app, beside its store."""
+
+    def __init__(self, app: Any, store: InboundStore, reader: MessageReader) -> None:
+        self._app, self._store, self._reader = app, store, reader
+
+    def queues(self) -> list[str]:
+        """The queues that the app or any running worker knows."""
+        consumed = (queue for worker in self._store.workers() for queue in worker.queues)
+        return sorted({*self._app.amqp.queues, *consumed})
+
+    def declared_queues(self) -> set[str]:
+        """Every task queue that kombu has declared in this database. Scans all keys."""
+        conf, prefix = self._app.conf, self._store.lists.prefix + BINDINGS
+        separator = (conf.broker_transport_options or {}).get("sep", SEPARATOR)
+        pattern = "".join(f"\\{character}" for character in prefix) + "*"
+        cursor, bindings = None, list[bytes]()
+        while cursor != b"0":
+            scan = "SCAN", cursor or "0", "MATCH", pattern, "COUNT", "5000", "TYPE", "set"
+            cursor, keys = self._store.command(*scan)
+            for key in keys:
+                if not key.endswith((b".pidbox", f".{conf.event_exchange}".encode())):
+                    bindings += self._store.command("SMEMBERS", key)
+        return {each.decode(errors="replace").split(separator, 2)[-1] for each in bindings}
+
+    def stats(self, queues: Sequence[str] | None) -> list[QueueStats]:
+        """The store's depths, with waiting messages counted as ready."""
+        found = {each.queue: each for each in self._store.stats(queues)}
+        for queue in {*self.queues(), *self.declared_queues()} if queues is None else set(queues):
+            depths = Counter({-step: size for step, size in self._store.depths(queue).items()})
+            if depths:
+                stats = found.get(queue) or QueueStats(queue=queue)
+                by_priority = dict(depths + Counter(stats.ready_by_priority))
+                ready = stats.ready + depths.total()
+                found[queue] = replace(stats, ready=ready, ready_by_priority=by_priority)
+        return [found[queue] for queue in sorted(found)]
+
+    def find(self, wanted: JobFilter) -> list[JobRecord]:
+        """Matching jobs of the store, followed by matching messages."""
+        if not _may_match_messages(wanted):
+            return [self.readable(each) for each in self._store.find(wanted)]
+        queues = [wanted.queue] if wanted.queue else self.queues()
+        if wanted.ids and not wanted.queue:
+            queues = sorted({*queues, *self.declared_queues()})
+        messages, found = self._messages(queues), []
+        if wanted.after is None or not self._skip_past(messages, wanted.after):
+            messages = self._messages(queues)
+            found = [self.readable(each) for each in self._store.find(wanted)]
+        matches = (
+            record
+            for each in messages
+            if (record := self._record(*each)) is not None
+            and wanted.task in (None, record.task)
+            and (not wanted.ids or record.id in wanted.ids)
+        )
+        while page := list(islice(matches, wanted.limit - len(found))):
+            stored = self._store.get([each.id for each in page])  # such as a tombstone
+            found += [each for each, job in zip(page, stored, strict=True) if job is None]
+        return found
+
+    def readable(self, record: JobRecord) -> JobRecord:
+        """A stored job, with the message that it wraps converted into an ordinary envelope."""
+        payload = wrapped_message(record.envelope)
+        if payload is None:
+            return record
+        try:
+            sealed = self._reader.read(parse_payload(payload), record.queue, record.id)
+        except MalformedMessage:
+            return record
+        return replace(record, task=sealed.envelope.task, envelope=sealed.data)
+
+    def _messages(self, queues: Sequence[str]) -> Iterator[tuple[str, int, bytes]]:
+        return ((queue, *each) for queue in queues for each in self._store.messages(queue))
+
+    def _skip_past(self, messages: Iterator[tuple[str, int, bytes]], task_id: str) -> bool:
+        """Consume ``messages`` up to the one with this id; false if there is none."""
+        needle = task_id.encode()
+        # Protocol 1 has its task and id inside the encoded body.
+        likely = (each for each in messages if needle in each[2] or b'"task"' not in each[2])
+        return any((record := self._record(*each)) and record.id == task_id for each in likely)
+
+    def _record(self, queue: str, step: int, payload: bytes) -> JobRecord | None:
+        try:
+            sealed = self._reader.read(parse_payload(payload), queue)
+        except MalformedMessage:
+            return None
+        envelope, now = sealed.envelope, time.time()
+        return JobRecord(
+            id=envelope.id,
+            task=envelope.task,
+            queue=queue,
+            state=JobState.QUEUED,
+            priority=-step,
+            attempt=1,
+            deliveries=0,
+            reclaims=0,
+            max_deliveries=envelope.max_deliveries,
+            enqueued_at=now,  # a message does not say when it was sent
+            visible_at=envelope.eta or now,
+            expires_at=envelope.expires_at,
+            envelope=sealed.data,
+        )
+
+
+def _may_match_messages(wanted: JobFilter) -> bool:
+    if wanted.states and JobState.QUEUED not in wanted.states:
+        return False
+    of_jobs = wanted.dead, wanted.parked, wanted.key, wanted.workflow, wanted.stopping
+    return not (any(of_jobs) or wanted.revoked)

@@ -1,0 +1,169 @@
+"""Decide what happens to each message that a worker has leased from kombu's lists."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+from kombu.utils.scheduling import cycle_by_name
+from msgspec.structs import replace
+
+from taskmq.envelope import DAY, Envelope
+from taskmq.errors import TransportError
+from taskmq.failures import describe
+from taskmq.transport import (
+    Ack,
+    DeadLetter,
+    Defer,
+    Delegate,
+    Delivery,
+    Exchange,
+    Release,
+    Reservation,
+    Settlement,
+)
+from taskmq.transports.redis.inbound import InboundStore, wrapped_message
+from taskmq_celery.message import ID, KEY, MESSAGE
+from taskmq_celery.revoking import REVOKED_HEADER
+from taskmq_celery.wire.messages import MalformedMessage, MessageReader
+
+from .payloads import parse_payload
+from .revocations import is_revoked
+
+__all__ = ["Intake"]
+
+logger = logging.getLogger("celery.worker.consumer.consumer")
+
+MAX_ROUNDS = 200
+"""Round trips that one exchange spends on messages that cannot run now, such as future ETAs."""
+BEAT_KEY_TTL = 3600.0
+
+
+class _Headers(msgspec.Struct):
+    message: msgspec.Raw = msgspec.field(name=MESSAGE, default=msgspec.Raw())
+
+
+class _Summary(msgspec.Struct):
+    """The fields of an envelope that a settlement depends on."""
+
+    result_ttl: float = DAY
+    headers: _Headers = msgspec.field(default_factory=_Headers)
+
+
+_summary_of = msgspec.json.Decoder(_Summary).decode
+
+
+class Intake:
+    """A worker's exchanges with an `InboundStore`."""
+
+    def __init__(self, app: Any, store: InboundStore, reader: MessageReader) -> None:
+        self._store, self._reader = store, reader
+        strategy = (app.conf.broker_transport_options or {}).get("queue_order_strategy")
+        self._order = cycle_by_name(strategy or "round_robin")()
+        self._queues: list[str] = []
+        self._unsent: list[Settlement] = []
+
+    def exchange(
+        self, settlements: Sequence[Settlement], reservation: Reservation | None
+    ) -> Exchange:
+        """Settle, then reserve until the worker's credit is filled with jobs that can run now."""
+        if reservation is None:
+            return self._call(settlements, None)
+        unsent = self._unsent
+        first = last = self._call([*settlements, *unsent], self._ordered(reservation))
+        ready, dropped = list[Delivery](), list(first.dropped)
+        for rounds_left in range(MAX_ROUNDS, -1, -1):
+            unsent = self._unsent = self._sort(last.deliveries, reservation.lease, ready)
+            if not unsent:
+                break
+            room = reservation.limit - len(ready) if rounds_left else 0
+            try:
+                last = self._call(unsent, replace(self._ordered(reservation), limit=room))
+            except TransportError:  # the caller's settlements are done; ours go with the next
+                break
+            self._unsent = []
+            dropped += last.dropped
+        return Exchange(
+            settled=first.settled[: len(settlements)],
+            deliveries=sorted(ready, key=lambda delivery: -delivery.priority),
+            dropped=dropped,
+            next_due_at=0.0 if unsent else last.next_due_at,
+        )
+
+    def _ordered(self, reservation: Reservation) -> Reservation:
+        """Put the queues in the order of ``queue_order_strategy``."""
+        queues = list(reservation.queues)
+        if len(queues) < 2:
+            return reservation
+        if queues != self._queues:
+            self._queues = queues
+            self._order.update(list(queues))
+        return replace(reservation, queues=dict.fromkeys(self._order.consume(len(queues)), 1))
+
+    def _call(self, settlements: Sequence[Settlement], reservation: Reservation | None) -> Exchange:
+        sent, unrecorded = [], []
+        for settlement in settlements:
+            if _leaves_no_record(settlement):
+                unrecorded.append(settlement.delivery)
+                settlement = Ack(settlement.delivery)
+            sent.append(settlement)
+        return self._store.exchange(sent, reservation, unrecorded)
+
+    def _sort(
+        self, deliveries: Sequence[Delivery], lease: float, ready: list[Delivery]
+    ) -> list[Settlement]:
+        """Add the deliveries that can run to ``ready``; returns the settlements of the others."""
+        others: list[Settlement] = []
+        for delivery in deliveries:
+            self._order.rotate(delivery.queue)
+            try:
+                outcome = self._admit(delivery, delivery.lease_until - lease)
+            except TransportError:
+                outcome = Release(delivery)
+            if isinstance(outcome, Delivery):
+                ready.append(outcome)
+            else:
+                others.append(outcome)
+        return others
+
+    def _admit(self, delivery: Delivery, now: float) -> Delivery | Settlement:
+        payload = wrapped_message(delivery.envelope)
+        if payload is None:
+            return delivery
+        try:
+            message = parse_payload(payload)
+            sealed = self._reader.read(message, delivery.queue, delivery.job_id)
+        except MalformedMessage as error:
+            logger.critical(
+                "Can't decode message body in queue %r: %r. It is kept as dead letter %s",
+                *(delivery.queue, str(error), delivery.job_id),
+            )
+            return DeadLetter(delivery, "malformed", describe(error))
+        envelope = sealed.envelope
+        if ID in envelope.headers and is_revoked(self._store, envelope.headers[ID], now):
+            return _changed(delivery, envelope, headers={**envelope.headers, REVOKED_HEADER: True})
+        key = message.properties.get(KEY)
+        if key and not self._claim_beat_run(str(key), envelope):
+            return Ack(_changed(delivery, envelope, result_ttl=0.0))
+        if envelope.eta is not None and envelope.eta > now and delivery.attempt == 1:
+            return Defer(delivery, envelope.eta - now)
+        return replace(delivery, envelope=sealed.data)
+
+    def _claim_beat_run(self, key: str, envelope: Envelope) -> bool:
+        """Two beats may send the same run of an entry: only the first task id gets to run."""
+        return self._store.claim(key, envelope.headers.get(ID, envelope.id), BEAT_KEY_TTL)
+
+
+def _changed(delivery: Delivery, envelope: Envelope, **fields: Any) -> Delivery:
+    return replace(delivery, envelope=msgspec.json.encode(replace(envelope, **fields)))
+
+
+def _leaves_no_record(settlement: Settlement) -> bool:
+    """Whether a message's result is ignored, or comes from a later message with the same id."""
+    is_continued = isinstance(settlement, Delegate) and not settlement.jobs
+    if not is_continued and not (isinstance(settlement, Ack) and settlement.result is None):
+        return False
+    summary = _summary_of(settlement.delivery.envelope)
+    return len(summary.headers.message) > 0 and (is_continued or summary.result_ttl == 0)

@@ -1,0 +1,100 @@
+"""The work that a worker leaves to kombu on Redis, in a thread with its own connection.
+
+It declares the queues and their bindings, restores what dead Celery workers left in ``unacked``,
+and subscribes to fanout queues, whose messages kombu publishes without storing them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import threading
+import time
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
+
+from kombu.utils.json import dumps
+from kombu.utils.uuid import uuid
+
+from taskmq.transports.redis.inbound import InboundStore
+
+__all__ = ["KombuChannel"]
+
+logger = logging.getLogger("celery.worker.consumer.consumer")
+
+RESTORE_INTERVAL = 5.0
+RESTORED_AT_ONCE = 1000
+TICK = 1.0
+START_TIMEOUT = 10.0
+PRIVATE_LIST_TTL = 86_400
+
+
+class KombuChannel:
+    """Runs from construction until `close`, and reconnects by itself."""
+
+    def __init__(self, app: Any, store: InboundStore, names: Sequence[str]) -> None:
+        self._app, self._store = app, store
+        self._queues = [app.amqp.queues[name] for name in names]
+        self._fanout = [queue for queue in self._queues if queue.exchange.type == "fanout"]
+        for queue in self._fanout:  # each worker runs its own copy of a fanout message
+            store.lists.keys.setdefault(queue.name, f"{store.lists.prefix}{queue.name}.{uuid()}")
+        self._tried, self._closed = threading.Event(), threading.Event()
+        self._thread = threading.Thread(target=self._run, name="taskmq-kombu", daemon=True)
+        self._thread.start()
+        self._tried.wait(START_TIMEOUT)  # bindings exist before the worker reports ready
+
+    def close(self) -> None:
+        self._closed.set()
+        self._thread.join(2 * TICK)
+
+    def _run(self) -> None:
+        self._failing = False
+        while not self._closed.is_set():
+            try:
+                with self._app.connection_for_read() as connection:
+                    connection.ensure_connection(max_retries=len(connection.alt), interval_start=0)
+                    self._serve(connection)
+            except Exception as error:  # kombu passes on its driver's errors
+                if not self._failing and not self._closed.is_set():
+                    logger.warning("Cannot declare the queues on Redis, retrying: %r", error)
+                self._failing = True
+                self._tried.set()
+                self._closed.wait(TICK)
+
+    def _serve(self, connection: Any) -> None:
+        channel, restore_at = connection.default_channel, 0.0
+        for queue in self._queues:
+            queue(channel).declare()
+        for queue in self._fanout:
+            on_message = partial(self._keep, queue.name)
+            connection.Consumer([queue], channel, no_ack=True, on_message=on_message).consume()
+        if self._fanout:
+            self._drain(connection, 0.01)  # subscribes
+        self._failing = False
+        self._tried.set()
+        while not self._closed.is_set():
+            if time.monotonic() >= restore_at:
+                channel.qos.restore_visible(num=RESTORED_AT_ONCE, interval=1)
+                self._restore_bindings(channel)
+                restore_at = time.monotonic() + RESTORE_INTERVAL
+            if self._fanout:
+                self._drain(connection, TICK)
+            else:
+                self._closed.wait(RESTORE_INTERVAL)
+
+    def _restore_bindings(self, channel: Any) -> None:
+        """A server that was flushed or restarted has lost them, and would drop routed messages."""
+        for queue in self._queues:
+            if not any(queue.name == row[-1] for row in channel.get_table(queue.exchange.name)):
+                channel.state.queue_bindings_delete(queue.name)
+                queue(channel).declare()
+
+    def _drain(self, connection: Any, seconds: float) -> None:
+        with contextlib.suppress(TimeoutError):
+            connection.drain_events(timeout=seconds)
+
+    def _keep(self, queue: str, message: Any) -> None:
+        key = next(iter(self._store.lists.of(queue).values()))
+        self._store.command("LPUSH", key, dumps(message.serializable()))
+        self._store.command("EXPIRE", key, str(PRIVATE_LIST_TTL))

@@ -1,0 +1,35 @@
+"""The JSON form in which kombu keeps a message in a Redis list."""
+
+from __future__ import annotations
+
+import base64
+
+from kombu.compression import decompress
+
+from taskmq_celery.codec import JsonCodec
+from taskmq_celery.wire.messages import BrokerMessage, MalformedMessage
+
+__all__ = ["parse_payload"]
+
+_decode = JsonCodec().decode
+
+
+def parse_payload(payload: bytes) -> BrokerMessage:
+    """The message in one list item. Raises `MalformedMessage`."""
+    try:
+        fields = _decode(payload)
+        headers, properties = fields.get("headers") or {}, fields.get("properties") or {}
+        is_base64 = properties.get("body_encoding") == "base64"
+        body = base64.b64decode(fields["body"]) if is_base64 else fields["body"].encode()
+        if headers.get("compression"):
+            body = decompress(body, headers["compression"])
+    except Exception as error:  # each decompressor has errors of its own
+        raise MalformedMessage(f"not a kombu message: {type(error).__name__}: {error}") from error
+    return BrokerMessage(
+        body,
+        fields.get("content-type"),
+        fields.get("content-encoding"),
+        headers,
+        properties,
+        properties.get("delivery_info") or {},
+    )

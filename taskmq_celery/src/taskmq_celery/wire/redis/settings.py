@@ -1,0 +1,121 @@
+"""Configure the engine's Redis store from an app's kombu connection."""
+
+from __future__ import annotations
+
+import base64
+import json
+from dataclasses import replace
+from typing import Any
+from urllib.parse import parse_qsl
+
+from kombu.utils.imports import symbol_by_name
+from kombu.utils.url import url_to_parts
+
+from taskmq import ConfigError
+from taskmq.transports.redis.inbound import Lists
+from taskmq.transports.redis.options import PORT, SENTINEL_PORT, Options
+from taskmq_celery.config import failure_ttl, result_ttl
+from taskmq_celery.wire.mode import first_url, wire_of
+from taskmq_celery.wire.priorities import priority_steps
+
+__all__ = ["list_layout", "store_options"]
+
+SEPARATOR = "\x06\x16"
+DRIVER_OPTIONS = ("client_name", "socket_keepalive", "socket_keepalive_options")
+"""Transport options that redis-py takes under the same name."""
+PLACEHOLDER_TAG = "taskmq-workflow-step"
+PLACEHOLDER_TEXT = "A taskmq workflow step waits. Set TASKMQ_WIRE=celery beside Celery workers."
+PLACEHOLDER = json.dumps(
+    {
+        "body": base64.b64encode(json.dumps({"taskmq": PLACEHOLDER_TEXT}).encode()).decode(),
+        "content-type": "application/json",
+        "content-encoding": "utf-8",
+        "headers": {},
+        "properties": {
+            "body_encoding": "base64",
+            "delivery_tag": PLACEHOLDER_TAG,
+            "delivery_info": {"exchange": "", "routing_key": PLACEHOLDER_TAG},
+        },
+    }
+)
+"""A valid kombu message that is no task: a Celery worker logs its text and discards it."""
+
+
+def list_layout(app: Any) -> Lists:
+    """The lists in which kombu keeps the app's queues. Raises `ConfigError`."""
+    options = app.conf.broker_transport_options or {}
+    steps, separator, wire = priority_steps(app.conf), options.get("sep", SEPARATOR), wire_of(app)
+    if not steps or list(steps) != sorted(set(steps)):
+        raise ConfigError(
+            f"broker_transport_options: priority_steps must ascend, like [0, 3, 6, 9]; got {steps}"
+        )
+    return Lists(
+        prefix=options.get("global_keyprefix") or "",
+        steps=steps,
+        suffixes=[f"{separator}{step}" if step else "" for step in steps],
+        in_order=options.get("queue_order_strategy") in ("priority", "sorted"),
+        counts_steps=wire.tasks and not wire.canvases,
+        placeholder=PLACEHOLDER,
+        placeholder_tag=f'"{PLACEHOLDER_TAG}"',
+        result_ttl=result_ttl(app.conf.result_expires),
+    )
+
+
+def store_options(app: Any) -> Options:
+    """The server that the app's workers consume from, as kombu reads the settings.
+
+    Raises `ConfigError`.
+    """
+    try:
+        connection = app.connection_for_read()
+        first = _server(app.conf, connection)
+        others = [_server(app.conf, app.connection_for_read(url)) for url in connection.alt[1:]]
+    except ValueError as error:
+        raise ConfigError(f"broker_url is not a valid Redis URL: {error}") from None
+    if connection.transport_cls != "sentinel":
+        return replace(first, alternates=tuple(others))
+    options = connection.transport_options
+    if not options.get("master_name"):
+        raise ConfigError(
+            "a sentinel:// broker needs the name of its master: "
+            "broker_transport_options={'master_name': 'mymaster'}"
+        )
+    return replace(
+        first,
+        addresses=tuple(each.addresses[0] for each in (first, *others)),
+        service=options["master_name"],
+        sentinel_driver=dict(options.get("sentinel_kwargs") or {}),
+        min_other_sentinels=options.get("min_other_sentinels", 0),
+    )
+
+
+def _server(conf: Any, connection: Any) -> Options:
+    in_url = dict(parse_qsl(first_url(conf.broker_read_url).partition("?")[2]))
+    options = {**connection.transport_options, **in_url}
+    host, database = connection.hostname or "127.0.0.1", connection.virtual_host
+    username, password, socket_path = connection.userid, connection.password, None
+    driver = {name: options[name] for name in DRIVER_OPTIONS if options.get(name) is not None}
+    if host.startswith("socket://"):
+        parts = url_to_parts(host)
+        username, password, socket_path = parts.username, parts.password, f"/{parts.path}"
+        database, driver = parts.query.get("virtual_host", database), {}
+    if provider := getattr(connection, "credential_provider", None):
+        is_name = isinstance(provider, str)
+        driver["credential_provider"] = symbol_by_name(provider)() if is_name else provider
+        username = password = None
+    port = connection.port or (SENTINEL_PORT if connection.transport_cls == "sentinel" else PORT)
+    connect_timeout = options.get("socket_connect_timeout") or connection.connect_timeout
+    return Options(
+        addresses=((host, int(port)),),
+        unix_socket=socket_path,
+        db=int(str(database or "").strip("/") or 0),
+        username=username,
+        password=password,
+        tls=bool(connection.ssl),
+        driver={**driver, **(connection.ssl or {})},
+        key_prefix=options.get("global_keyprefix") or "",
+        timeout=float(options.get("socket_timeout") or in_url.get("timeout") or Options.timeout),
+        connect_timeout=float(connect_timeout or Options.connect_timeout),
+        protocol=int(in_url.get("protocol", 2)),
+        failure_ttl=failure_ttl(conf),
+    )
