@@ -5,7 +5,7 @@ import textwrap
 import pytest
 from tests.migrate.tools import migrate
 
-from taskmq_celery.config import NOT_USED
+from taskmq_celery.setting_checks import NOT_USED, NOT_USED_ON_REDIS
 from taskmq_migrate.model import Target
 from taskmq_migrate.noeffect import PREFETCH, without_effect
 from taskmq_migrate.registry import select
@@ -127,11 +127,11 @@ def test_settings_that_lack_their_prefix(name: str, said: bool) -> None:
 
 
 def test_settings_without_effect_are_found_however_they_are_loaded() -> None:
-    text = "CELERY_BROKER_HEARTBEAT = 1\nBROKER_HEARTBEAT = 1\nOTHER = 1\n"
+    text = "CELERY_WORKER_LOST_WAIT = 1\nCELERYD_WORKER_LOST_WAIT = 1\nOTHER = 1\n"
     assert lines("TMQ907", text, "shop/settings.py", celery=APP) == [1, 2]
     named = APP.replace('"django.conf:settings", namespace="CELERY"', '"shop.conf"')
     assert lines("TMQ907", "worker_lost_wait = 1\ncolor = 1\n", "shop/conf.py", celery=named) == [1]
-    text = 'from celery import Celery\n\napp = Celery(broker_heartbeat=1)\napp.conf["timer"] = 1\n'
+    text = 'from celery import Celery\n\napp = Celery(worker_lost_wait=1)\napp.conf["timer"] = 1\n'
     assert lines("TMQ907", text) == [3]
     assert lines("TMQ907", "worker_lost_wait = 1\n", "celeryconfig.py") == [1]
     assert lines("TMQ907", "worker_lost_wait = 1\n", "other.py") == []
@@ -139,7 +139,7 @@ def test_settings_without_effect_are_found_however_they_are_loaded() -> None:
 
 def test_what_has_no_effect_is_what_the_shim_says() -> None:
     assert without_effect().keys() <= NOT_USED.keys()
-    assert NOT_USED.keys() >= PREFETCH
+    assert NOT_USED_ON_REDIS.keys() >= PREFETCH
 
 
 def test_options_of_workers_alone() -> None:

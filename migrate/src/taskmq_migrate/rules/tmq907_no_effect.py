@@ -30,13 +30,13 @@ class NoEffect(PythonRule):
             Example(
                 "app.py",
                 before='from celery import Celery\n\napp = Celery("shop")\n'
-                "app.conf.update(broker_heartbeat=10, result_expires=60)\n"
+                "app.conf.update(worker_lost_wait=20, result_expires=60)\n"
                 "app.conf.worker_pool_restarts = True\n",
                 reports=2,
             ),
             Example(
                 "shop/settings.py",
-                before="CELERY_BROKER_POOL_LIMIT = 1\nCELERY_TASK_SERIALIZER = 'json'\n",
+                before="CELERY_WORKER_LOST_WAIT = 1\nCELERY_TASK_SERIALIZER = 'json'\n",
                 others={
                     "shop/celery.py": "from celery import Celery\n\n"
                     'app = Celery("shop")\n'
