@@ -31,6 +31,7 @@ from .message import MESSAGE, task_id_of, waits_longer
 from .premature import premature
 from .rates import rate_of_task
 from .received import Received
+from .setting_checks import check_settings
 from .wire.mode import wire_of
 from .wire.opening import connection_settings, open_transport
 from .wire.policy import WorkerPolicy
@@ -196,8 +197,9 @@ class CeleryEngine(taskmq.App):
         self._celery_app = app
         self.drafts: dict[str, Any] = {}
         """Of calls, by the name of their task: see `celery.app.drafts`."""
+        self.templates: dict[str, Any] = {}
+        """The same for messages: see `celery.app.redis_publishing`."""
         self.celery_conf = conf = app.conf
-        self.wire = wire_of(app)
         serializer = registry.type_to_name.get(conf.result_serializer, conf.result_serializer)
         self.result_codec = (
             codec_name(serializer) if conf.value_set_for("result_serializer") else None
@@ -322,6 +324,7 @@ URL have the same queues. A store is there for as long as an app uses it."""
 def _build(app: Any, before: _Built | None) -> _Built:
     conf = app.conf
     conf.load()  # may change the revision
+    check_settings(conf)
     wire = wire_of(app)
     config, connection = native_config(conf), connection_settings(conf, wire)
     transport, workers = None, WeakSet[CeleryEngine]()

@@ -12,7 +12,7 @@ from taskmq import App, JobState
 from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError
 from taskmq.records import JobFilter, JobRecord
-from taskmq.transport import Delivery
+from taskmq.transport import Delivery, Transport
 from taskmq.worker import Worker
 
 from .engine import translated
@@ -67,7 +67,7 @@ class Inspection:
                 self._waiting(record)
                 for queue in self._worker.queues
                 for record in pages(
-                    self._engine, JobFilter(states=DELAYED, queue=queue), MOST_LOOKED_AT
+                    self._engine.transport, JobFilter(states=DELAYED, queue=queue), MOST_LOOKED_AT
                 )
             ]
         return sorted((job for job in found if job is not None), key=lambda job: job.eta or 0.0)
@@ -121,11 +121,11 @@ class Inspection:
         return Received(self._engine, delivery, envelope, self._worker.name, eta=eta)
 
 
-def pages(engine: App, wanted: JobFilter, most: int | None = None) -> Iterator[JobRecord]:
+def pages(store: Transport, wanted: JobFilter, most: int | None = None) -> Iterator[JobRecord]:
     """All that match, page by page, or the first ``most``."""
     after, seen = None, 0
     while most is None or seen < most:
-        page = engine.transport.find(replace(wanted, after=after, limit=PAGE))
+        page = store.find(replace(wanted, after=after, limit=PAGE))
         yield from page
         if len(page) < PAGE:
             return

@@ -26,7 +26,7 @@ MOST_REVOKED = 50_000
 def revoked_ids(app: Any) -> list[str]:
     """The tasks that somebody has taken out, and of which the store still knows."""
     with translated():
-        found = pages(engine_for(app), JobFilter(revoked=True), MOST_REVOKED)
+        found = pages(engine_for(app).transport, JobFilter(revoked=True), MOST_REVOKED)
         return [record.id for record in found]
 
 
@@ -35,7 +35,7 @@ def revoke_stamped(app: Any, headers: Mapping[str, Any], *, terminate: bool) -> 
     which any will do. Their ids."""
     wanted = {name: stamp_values(values) for name, values in headers.items()}
     with translated():
-        found = list(pages(engine_for(app), JobFilter(states=UNFINISHED)))
+        found = list(pages(engine_for(app).transport, JobFilter(states=UNFINISHED)))
     ids = [record.id for record in found if _has_stamp(record, wanted)]
     if ids:
         revoke(app, ids, terminate=terminate)

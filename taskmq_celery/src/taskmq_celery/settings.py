@@ -2,7 +2,7 @@
 
 Names, defaults and spellings are Celery 5.7's. The kind says how a value given as text (on a
 command line) is read. Which settings mean something on the engine, and what, is in
-`taskmq_celery.config`.
+`taskmq_celery.setting_checks`.
 """
 
 from __future__ import annotations

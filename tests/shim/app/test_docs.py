@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from taskmq_celery.config import NOT_USED
+from taskmq_celery.setting_checks import NOT_USED
 from taskmq_celery.settings import SETTINGS
 
 pytestmark = pytest.mark.integration

@@ -505,6 +505,11 @@ class AMQP:
         """Whether `as_task_v2` is that of this class."""
         return getattr(self.as_task_v2, "__func__", None) is AS_TASK_V2
 
+    @property
+    def sends_usual_messages(self) -> bool:
+        """Whether this class is used as it is, with its own `send_task_message`."""
+        return type(self) is AMQP and getattr(self.send_task_message, "__func__", None) is SEND
+
     def publish(self, name: str, args: Any, kwargs: Any, options: dict[str, Any]) -> Sent:
         """Send one task, with everything that is to run after it, in one round trip. The options
         are those of `Celery.send_task`, all of them."""
@@ -516,7 +521,7 @@ def _in_range(seconds: float | None, what: str) -> None:
         raise ValueError(f"{what} is out of range: {seconds!r}")
 
 
-AS_TASK_V2 = AMQP.as_task_v2
+AS_TASK_V2, SEND = AMQP.as_task_v2, AMQP.send_task_message
 AMQP.header_options = frozenset(inspect.signature(AMQP.as_task_v2).parameters)
 
 

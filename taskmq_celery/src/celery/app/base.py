@@ -425,6 +425,10 @@ class Celery(Configured, Connected, Declared, Subscriptable):
             parent.add_trail(result)
         return result
 
+    def __taskmq_app__(self) -> Any:
+        """The engine app, for ``taskmq status -A proj:app`` and the other store commands."""
+        return symbol_by_name("taskmq_celery.engine:engine_for")(self)
+
     def signature(self, *args: Any, **kwargs: Any) -> Signature:
         """A signature bound to this app."""
         kwargs["app"] = self

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
     from .base import Celery
 
-__all__ = ("Draft", "can_have_draft", "draft_of", "keep_draft")
+__all__ = ("Draft", "can_have_draft", "draft_of", "keep_draft", "sources_of")
 
 PLAIN = frozenset({str, int, float, bool, type(None)})
 """Types of options that say the same again if they are equal."""
@@ -33,7 +33,7 @@ MOST = 1000
 
 SETTINGS = (
     *("task_default_priority", "task_default_queue"),
-    *("task_send_sent_event", "task_serializer"),
+    *("task_send_sent_event", "task_serializer", "task_compression"),
 )
 """What a message is made from. Where these cannot change unseen, the engine is made anew with each
 change, and has no drafts then."""
@@ -61,7 +61,7 @@ def draft_of(
     found: Draft | None = engine.drafts.get(name)
     if found is None or found.options != options or found.listed != are_listed(args):
         return None
-    return found if found.sources == _sources(app, name, task, found.queue) else None
+    return found if found.sources == sources_of(app, name, task, found.queue) else None
 
 
 def can_have_draft(app: Celery, options: Mapping[str, Any]) -> bool:
@@ -86,7 +86,7 @@ def keep_draft(
         options,
         are_listed(message.args),
         message.queue,
-        _sources(app, message.task, task, message.queue),
+        sources_of(app, message.task, task, message.queue),
     )
     if len(engine.drafts) >= MOST:
         engine.drafts.clear()
@@ -94,7 +94,7 @@ def keep_draft(
     return made
 
 
-def _sources(app: Celery, name: str, task: Any, queue: str) -> tuple[Any, ...]:
+def sources_of(app: Celery, name: str, task: Any, queue: str) -> tuple[Any, ...]:
     """What a message is made from beside the options of its call."""
     amqp, conf, known = app.amqp, app.conf, app._tasks.get(name)
     return (

@@ -19,7 +19,6 @@ from kombu.utils.uuid import uuid
 from celery import signals
 from celery.utils.dispatch import Signal
 from celery.utils.functional import maybe_list
-from celery.utils.nodenames import worker_direct
 from celery.utils.saferepr import saferepr
 from taskmq_celery.engine import engine_for
 from taskmq_celery.graph import Graph, More, Place, make_room
@@ -29,9 +28,11 @@ from taskmq_celery.wire.mode import Wire, wire_of
 from taskmq_celery.wire.priorities import engine_priority
 
 from .configured import properly_configured
+from .destinations import destination
 from .drafts import can_have_draft, draft_of, keep_draft
 from .message_publishing import build_message, send_message
 from .patched_producer import is_patched, publish_patched
+from .redis_publishing import keep_template, push_from_template
 from .republishing import policy_with
 from .sent_events import tell_sent
 
@@ -92,13 +93,20 @@ def publish(app: Celery, name: str, args: Any, kwargs: Any, options: dict[str, A
 
     Raises what `taskmq_celery.storing.submit` raises; nothing was stored then.
     """
+    args, kwargs = arguments_of(args, kwargs)
+    is_alone = _collecting.get() is None
+    is_unobserved = is_alone and not _is_watched()
     with properly_configured():
+        if is_unobserved and push_from_template(app, name, args, kwargs, options):
+            return Sent(options["task_id"], bool(options.get("ignore_result")))
         wire = wire_of(app)
-    if _collecting.get() is None and _travels_as_message(wire, options):
-        built, routing = build_message(app, name, args, kwargs, options)
-        send_message(app, name, built, routing, options.get("producer"))
-        return Sent(options["task_id"], bool(options.get("ignore_result")))
-    if _collecting.get() is None and not _is_watched():
+        if is_alone and _travels_as_message(wire, options):
+            built, routing = build_message(app, name, args, kwargs, options)
+            send_message(app, name, built, routing, options.get("producer"))
+            if is_unobserved and wire.broker == "redis" and wire.tasks:
+                keep_template(app, name, options, built, routing)
+            return Sent(options["task_id"], bool(options.get("ignore_result")))
+    if is_unobserved:
         sent = _publish_like_others(app, name, args, kwargs, options)
         if sent is not None:
             return sent
@@ -132,7 +140,6 @@ def _publish_like_others(
         return None
     with properly_configured():
         engine = engine_for(app)
-        args, kwargs = arguments_of(args, kwargs)
         draft = draft_of(engine, app, name, task, args, own)
         if draft is None:
             if not can_have_draft(app, own):
@@ -323,7 +330,7 @@ def _message(
     router = options.pop("router", None) or amqp.router
     route_name = options.pop("route_name", None) or name
     options = router.route(options, route_name, args, kwargs, task)
-    queue, exchange, routing_key = _destination(amqp, options)
+    queue, exchange, routing_key = destination(amqp, options)
     errbacks = maybe_list(options.get("link_error")) or []
     headers, properties, body, _ = amqp.as_task_v2(
         options.get("task_id") or uuid(),
@@ -388,33 +395,6 @@ def _message(
     if chord is not None:
         return message.with_header(CHORD, [chord["task"], chord["options"].get("task_id")])
     return message
-
-
-def _destination(amqp: Any, options: dict[str, Any]) -> tuple[str, str, str]:
-    """The queue's name; and exchange and routing key, as signals and requests show them."""
-    queue, exchange, key = (options.get(name) for name in ("queue", "exchange", "routing_key"))
-    if queue is None and (exchange or key):
-        queue = _bound_to(amqp.queues, exchange, key)
-    if queue is None:
-        queue = amqp.default_queue
-    elif isinstance(queue, str):
-        return queue, "", key or queue
-    if queue.exchange is None or queue.exchange.type == "direct":
-        return queue.name, "", key or queue.name
-    return queue.name, queue.exchange.name, key or queue.routing_key or queue.name
-
-
-def _bound_to(queues: Any, exchange: Any, key: str | None) -> Any:
-    """The declared queue behind an exchange or routing key, or that of one worker alone
-    (``worker_direct``); a key may be a queue's name."""
-    wanted = getattr(exchange, "name", exchange)
-    for queue in queues.values():
-        if wanted in (None, "", queue.exchange.name) and key in (None, queue.routing_key):
-            return queue
-    if key and wanted:
-        direct = worker_direct(key)
-        return direct if wanted == direct.exchange.name else None
-    return queues[key] if key else None
 
 
 def _is_unwanted(ignored: bool | None, task: Any) -> bool:

@@ -276,7 +276,7 @@ class Settings(MutableMapping[str, Any]):
     @property
     def broker_url(self) -> str | None:
         """The environment variable ``CELERY_BROKER_URL`` goes first."""
-        return os.environ.get("CELERY_BROKER_URL") or self["broker_url"]
+        return os.environ.get("CELERY_BROKER_URL") or self["broker_url"] or self["broker_host"]
 
     @property
     def broker_read_url(self) -> str | None:

@@ -25,7 +25,7 @@ from celery.platforms import signals as os_signals
 from celery.utils.log import get_logger
 from celery.utils.text import pluralize
 from celery.worker import WorkController
-from taskmq_celery.config import unused_settings
+from taskmq_celery.setting_checks import PREFORK_ONLY, unused_settings
 
 from .banner import banner, masked
 
@@ -198,7 +198,7 @@ class Worker(WorkController):
             if self.options.get(option) and not (has_children and option in OF_CHILDREN):
                 logger.info("Option --%s: %s", option.replace("_", "-"), why)
         for setting, why in unused_settings(self.app.conf).items():
-            if not (has_children and setting in SETTINGS_OF_CHILDREN):
+            if not (has_children and setting in PREFORK_ONLY):
                 logger.info("Setting %s: %s", setting, why)
 
 
@@ -215,12 +215,6 @@ NO_MEANING = {
 OF_CHILDREN = {
     *("autoscale", "max_memory_per_child", "max_tasks_per_child"),
     *("soft_time_limit", "time_limit"),
-}
-SETTINGS_OF_CHILDREN = {
-    "task_soft_time_limit",
-    "task_time_limit",
-    "worker_max_memory_per_child",
-    "worker_max_tasks_per_child",
 }
 """What has a meaning where tasks run in child processes."""
 

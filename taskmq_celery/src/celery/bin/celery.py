@@ -30,6 +30,7 @@ from celery.bin.base import (
 from celery.bin.beat import beat
 from celery.bin.call import call
 from celery.bin.control import control, inspect, status
+from celery.bin.doctor import doctor
 from celery.bin.events import events
 from celery.bin.graph import graph
 from celery.bin.list import list_
@@ -38,6 +39,7 @@ from celery.bin.migrate import migrate
 from celery.bin.multi import multi
 from celery.bin.purge import purge
 from celery.bin.result import result
+from celery.bin.rollback import rollback
 from celery.bin.shell import shell
 from celery.bin.types import ParamType
 from celery.bin.upgrade import upgrade
@@ -258,8 +260,8 @@ def report(ctx: click.Context) -> None:
 
 
 for _command in (
-    *(amqp, beat, call, control, events, graph, inspect, list_, logtool, migrate),
-    *(multi, purge, result, shell, status, upgrade, worker),
+    *(amqp, beat, call, control, doctor, events, graph, inspect, list_, logtool, migrate),
+    *(multi, purge, result, rollback, shell, status, upgrade, worker),
 ):
     celery.add_command(_command)
 

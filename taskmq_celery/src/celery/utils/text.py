@@ -169,3 +169,8 @@ class WhateverIO(io.StringIO):
 
 def _text(data: str | bytes) -> str:
     return data.decode() if isinstance(data, bytes) else data
+
+
+def printable(text: str) -> str:
+    """Escape control characters, so that a terminal shows them instead of obeying them."""
+    return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)

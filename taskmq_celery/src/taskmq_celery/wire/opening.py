@@ -9,7 +9,7 @@ from taskmq import Transport
 
 from .mode import Wire
 
-__all__ = ["connection_settings", "open_transport"]
+__all__ = ["PACKAGES", "connection_settings", "open_transport"]
 
 PACKAGES = {"redis": "taskmq_celery.wire.redis", "kombu": "taskmq_celery.wire.broker"}
 """Imported on demand: each needs its broker's client library."""

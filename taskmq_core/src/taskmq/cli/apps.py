@@ -23,12 +23,12 @@ __all__ = ["explain_import", "load_app", "open_app", "open_store", "plugins_of",
 HOW = "pass --app module:attribute or set TASKMQ_APP"
 
 
-def open_app(arguments: argparse.Namespace) -> App:
+def open_app(arguments: argparse.Namespace, *, any_front_end: bool = False) -> App:
     """The app with all its tasks, for commands that need them. Raises `ConfigError`."""
     spec = _spec(arguments)
     if not spec:
         raise ConfigError(f"which app? {HOW}, e.g. --app tasks:app for `app` in tasks.py")
-    app = load_app(spec)
+    app = load_app(spec, any_front_end=any_front_end)
     app.load_plugins(*plugins_of(arguments))
     with explain_import(spec):
         app.load()
@@ -43,7 +43,7 @@ def open_store(arguments: argparse.Namespace) -> App:
         plugins = plugins_of(arguments)
         return App(Config.from_env(transport=arguments.transport, plugins=plugins))
     if spec:
-        return open_app(arguments)
+        return open_app(arguments, any_front_end=True)
     if os.environ.get("TASKMQ_TRANSPORT"):
         return App(Config.from_env(plugins=plugins_of(arguments)))
     raise ConfigError(f"which store? {HOW}, or pass --transport URL or set TASKMQ_TRANSPORT")
@@ -74,11 +74,12 @@ def _spec(arguments: argparse.Namespace) -> str:
     return arguments.app or os.environ.get("TASKMQ_APP", "")
 
 
-def load_app(spec: str) -> App:
+def load_app(spec: str, *, any_front_end: bool = False) -> App:
     """The `App` at ``module:attribute``; the attribute may be left out if it is ``app``.
 
     The current directory is on the path, as it is for ``python -m``. Raises `ConfigError` that
-    says what is missing, or where the module's own code failed.
+    says what is missing, or where the module's own code failed. ``any_front_end`` also accepts an
+    object that has an engine behind it (``__taskmq_app__()``), such as a Celery app.
     """
     name, _, path = spec.partition(":")
     if not name or name.endswith(".py") or "/" in name:
@@ -87,10 +88,10 @@ def load_app(spec: str) -> App:
     _import_from_here()
     with explain_import(name):
         module = importlib.import_module(name)
-    return _app_in(module, name, path or "app")
+    return _app_in(module, name, path or "app", any_front_end)
 
 
-def _app_in(module: ModuleType, name: str, path: str) -> App:
+def _app_in(module: ModuleType, name: str, path: str, any_front_end: bool) -> App:
     found: Any = module
     for part in path.split("."):
         if not hasattr(found, part):
@@ -100,6 +101,8 @@ def _app_in(module: ModuleType, name: str, path: str) -> App:
                 hint = f"; there is {name}:{apps[0]}"
             raise ConfigError(f"module {name!r} has no {path!r}{hint}")
         found = getattr(found, part)
+    if any_front_end and hasattr(type(found), "__taskmq_app__"):
+        found = found.__taskmq_app__()
     if isinstance(found, App):
         return found
     kind = type(found)

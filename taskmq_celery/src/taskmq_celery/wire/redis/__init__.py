@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
-from .transport import RedisWire, open_transport
+from .diagnosis import findings
+from .handover import delete_revoked_messages, job_stores
+from .transport import open_transport
 
-__all__ = ["RedisWire", "open_transport"]
+__all__ = ["delete_revoked_messages", "findings", "job_stores", "open_transport"]

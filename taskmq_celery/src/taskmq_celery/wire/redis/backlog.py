@@ -13,9 +13,11 @@ from msgspec.structs import replace
 from taskmq import JobState
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.transports.redis.inbound import InboundStore, wrapped_message
+from taskmq_celery.inspection import pages
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
 
 from .payloads import parse_payload
+from .revocations import is_revoked
 from .settings import SEPARATOR
 
 __all__ = ["Backlog"]
@@ -82,6 +84,16 @@ class Backlog:
             stored = self._store.get([each.id for each in page])  # such as a tombstone
             found += [each for each, job in zip(page, stored, strict=True) if job is None]
         return found
+
+    def delete_revoked(self) -> None:
+        """Remove the messages of revoked tasks from the lists."""
+        revoked = {each.id for each in pages(self._store, JobFilter(revoked=True))}
+        if not revoked:
+            return
+        for queue, step, payload in self._messages(sorted(self.declared_queues())):
+            record = self._record(queue, step, payload)
+            if record and record.id in revoked and is_revoked(self._store, record.id, time.time()):
+                self._store.command("LREM", self._store.lists.of(queue)[step], "-1", payload)
 
     def readable(self, record: JobRecord) -> JobRecord:
         """A stored job, with the message that it wraps converted into an ordinary envelope."""

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from taskmq.clock import SystemClock
+from taskmq.errors import TransportError
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.transport import Exchange, Listener, Reservation, Settlement, Transport
 from taskmq.transports.redis.inbound import InboundStore
 from taskmq_celery.wire.forwarding import ForwardingTransport
 from taskmq_celery.wire.messages import MessageReader
+from taskmq_celery.wire.priorities import priority_step
 
 from . import revocations
 from .backlog import Backlog
@@ -35,7 +37,21 @@ class RedisWire(ForwardingTransport):
         self._app = app
         reader = MessageReader(app)
         self._intake = Intake(app, store, reader)
-        self._backlog = Backlog(app, store, reader)
+        self.backlog = Backlog(app, store, reader)
+
+    def pusher(self, queue: str, priority: Any) -> Callable[[bytes], bool]:
+        """A function that pushes an encoded message to a queue, and says whether it could."""
+        lists = self.store.lists
+        key = lists.of(queue)[priority_step(lists.steps, priority)]
+
+        def push(payload: bytes) -> bool:
+            try:
+                self.store.command("LPUSH", key, payload)
+            except TransportError:
+                return False
+            return True
+
+        return push
 
     def exchange(
         self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
@@ -57,13 +73,13 @@ class RedisWire(ForwardingTransport):
         return watcher
 
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
-        return [each and self._backlog.readable(each) for each in self.store.get(job_ids)]
+        return [each and self.backlog.readable(each) for each in self.store.get(job_ids)]
 
     def find(self, filter: JobFilter) -> list[JobRecord]:
-        return self._backlog.find(filter)
+        return self.backlog.find(filter)
 
     def stats(self, queues: Sequence[str] | None = None) -> list[QueueStats]:
-        return self._backlog.stats(queues)
+        return self.backlog.stats(queues)
 
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""

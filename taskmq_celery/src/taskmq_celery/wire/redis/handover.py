@@ -1,0 +1,39 @@
+"""The Redis side of ``celery rollback``."""
+
+from __future__ import annotations
+
+from typing import Any, cast
+
+from taskmq.records import JobFilter, JobRecord
+from taskmq.transport import Transport
+from taskmq_celery.engine import engine_for
+from taskmq_celery.wire.forwarding import ForwardingTransport
+
+from .transport import RedisWire
+
+__all__ = ["delete_revoked_messages", "job_stores"]
+
+
+class _StoredJobs(ForwardingTransport):
+    """The store alone, without the messages in kombu's lists."""
+
+    def __init__(self, wire: RedisWire) -> None:
+        super().__init__(wire.store)
+        self._readable = wire.backlog.readable
+
+    def find(self, filter: JobFilter) -> list[JobRecord]:
+        return [self._readable(each) for each in self.inner.find(filter)]
+
+
+def job_stores(app: Any) -> list[Transport]:
+    """The stores that hold jobs which Celery cannot see."""
+    return [_StoredJobs(_wire(app))]
+
+
+def delete_revoked_messages(app: Any) -> None:
+    """Celery workers do not know what was revoked here, and would run it."""
+    _wire(app).backlog.delete_revoked()
+
+
+def _wire(app: Any) -> RedisWire:
+    return cast("RedisWire", engine_for(app).transport)

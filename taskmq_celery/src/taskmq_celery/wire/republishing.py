@@ -1,0 +1,53 @@
+"""Publish a stored job as a Celery message."""
+
+from __future__ import annotations
+
+import datetime
+import time
+from typing import Any
+
+from kombu.serialization import registry
+
+from taskmq.records import JobRecord
+from taskmq_celery.codec import PREFIX
+from taskmq_celery.message import BODY, KEY
+from taskmq_celery.received import Received
+from taskmq_celery.running import OF_RUN
+
+from .messages import EMBEDDED
+
+__all__ = ["publish_job"]
+
+NOT_HEADERS = OF_RUN | {
+    *("args", "kwargs", "properties", "correlation_id", "reply_to", "delivery_info", "hostname"),
+    *("time_limit", "soft_time_limit", "called_directly", "is_eager", *EMBEDDED),
+}
+NOT_PROPERTIES = frozenset(
+    {"body_encoding", "delivery_info", "delivery_tag", "exchange", "expiration", "routing_key", KEY}
+)
+
+
+def publish_job(app: Any, producer: Any, record: JobRecord, job: Received) -> None:
+    """Send a job straight to its queue. Routers and publish signals have seen it already.
+
+    Raises `taskmq.errors.DecodeError`, and what kombu raises.
+    """
+    request = job.full_request
+    headers = {name: value for name, value in request.items() if name not in NOT_HEADERS}
+    if record.visible_at > time.time():
+        due = datetime.datetime.fromtimestamp(record.visible_at, datetime.timezone.utc)
+        headers["eta"] = due.isoformat()
+    serializer = job.codec.removeprefix(PREFIX)
+    if BODY in job.headers:
+        serializer = registry.type_to_name[job.headers[BODY][0]]
+    properties = {k: v for k, v in request["properties"].items() if k not in NOT_PROPERTIES}
+    queues = app.amqp.queues
+    producer.publish(
+        (request["args"], request["kwargs"], {name: request[name] for name in EMBEDDED}),
+        exchange="",
+        routing_key=record.queue,
+        declare=[queues.get(record.queue) or queues.new_missing(record.queue)],
+        serializer=serializer,
+        headers=headers,
+        **{"delivery_mode": 2, **properties},
+    )
