@@ -1,0 +1,372 @@
+"""One transport over several, so that one worker can reserve from all of them."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from taskmq.envelope import Sealed
+from taskmq.errors import TransportError
+from taskmq.records import (
+    JobFilter,
+    JobRecord,
+    MaintenanceReport,
+    QueueStats,
+    Reclaimed,
+    WorkerRecord,
+)
+from taskmq.transport import (
+    Delivery,
+    Exchange,
+    LeaseStatus,
+    Listener,
+    Reservation,
+    Settled,
+    Settlement,
+    Transport,
+)
+
+from .forwarding import ForwardingTransport
+
+__all__ = ["MergedTransport"]
+
+logger = logging.getLogger("celery.worker")
+
+T = TypeVar("T")
+
+POLL_INTERVAL = 1.0
+"""Seconds for which an empty secondary is skipped, unless its listener fires."""
+RETRY_INTERVAL = 5.0
+"""Seconds for which a secondary is skipped after an error."""
+COUNTS = ("ready", "delayed", "running", "waiting", "parked", "held", "dead")
+
+
+class _Secondary:
+    """A transport whose outages must not stop the others."""
+
+    def __init__(self, transport: Transport) -> None:
+        self.transport = transport
+        self.changes = 0
+        """How often its listeners have fired."""
+        self._unsent: list[Settlement] = []
+        self._retry_at = 0.0
+        self._empty: dict[str, tuple[int, float, Exchange]] = {}
+
+    def call(self, operation: Callable[[Transport], T]) -> T | None:
+        """The result of an operation; ``None`` during an outage."""
+        if time.monotonic() < self._retry_at:
+            return None
+        try:
+            result = operation(self.transport)
+        except TransportError as error:
+            if not self._retry_at:
+                logger.warning("Continuing without a job source until it is back: %s", error)
+            self._retry_at = time.monotonic() + RETRY_INTERVAL
+            return None
+        self._retry_at = 0.0
+        return result
+
+    def settle(self, settlements: Sequence[Settlement]) -> Exchange:
+        """Settle now, or keep the settlements until the outage is over."""
+        batch, self._unsent = [*settlements, *self._unsent], []
+        if not batch:
+            return Exchange()
+        self.changes += 1
+        answer = self.call(lambda transport: transport.exchange(batch))
+        if answer is None:
+            self._unsent += batch
+        return answer or Exchange(settled=[Settled.DONE] * len(batch))
+
+    def known_empty(self, worker: str) -> Exchange | None:
+        """The answer that a reservation would get, if nothing has changed since an empty one."""
+        changes, until, answer = self._empty.get(worker, (0, 0.0, None))
+        return answer if changes == self.changes and time.time() < until else None
+
+    def reserve(self, wanted: Reservation) -> Exchange:
+        changes, now = self.changes, time.time()
+        answer = self.call(lambda transport: transport.exchange((), wanted))
+        answer = answer or Exchange(next_due_at=now + RETRY_INTERVAL)
+        if len(answer.deliveries) < wanted.limit:
+            due = answer.next_due_at
+            until = now + POLL_INTERVAL if due is None else min(due, now + POLL_INTERVAL)
+            self._empty[wanted.worker] = changes, until, Exchange(next_due_at=due)
+        return answer
+
+
+class MergedTransport(ForwardingTransport):
+    """Reserves from ``primary`` and ``others`` in turn, and finds jobs in any of them.
+
+    New jobs, documents, pauses and named leases belong to the primary. Only its errors are
+    raised: an unavailable secondary is logged and skipped.
+    """
+
+    def __init__(self, primary: Transport, others: Sequence[Transport]) -> None:
+        super().__init__(primary)
+        self._others = [_Secondary(transport) for transport in others]
+        self._owners: dict[tuple[str, int, float], _Secondary] = {}
+        self._turn = 0
+
+    def exchange(
+        self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
+    ) -> Exchange:
+        owners = [self._owners.get(_key(each.delivery)) for each in settlements]
+        order = self._order(reservation, owners)
+        # The primary is called first, so that its error leaves everything unchanged.
+        first = self.inner.exchange(
+            _owned_by(None, settlements, owners), reservation if order[0] is None else None
+        )
+        answers: dict[_Secondary | None, Exchange] = {None: first}
+        for other in self._others:
+            own = _owned_by(other, settlements, owners)
+            answers[other] = other.settle(own)
+            first = _combined(first, answers[other])
+            for each in own:
+                self._owners.pop(_key(each.delivery), None)
+        statuses = {owner: iter(answer.settled) for owner, answer in answers.items()}
+        total = replace(first, settled=[next(statuses[owner]) for owner in owners])
+        if reservation is not None:
+            for source in order[1:] if order[0] is None else order:
+                total = _combined(total, self._reserve(source, _remainder(reservation, total)))
+        return total
+
+    def _order(
+        self, wanted: Reservation | None, owners: Sequence[_Secondary | None]
+    ) -> list[_Secondary | None]:
+        """The sources in this turn's order. ``None`` is the primary."""
+        sources = [None, *self._others]
+        if wanted is None or not wanted.limit:
+            return sources
+        self._turn = turn = (self._turn + 1) % len(sources)
+        leader = sources[turn]
+        if leader is not None and leader not in owners and leader.known_empty(wanted.worker):
+            return sources
+        return sources[turn:] + sources[:turn]
+
+    def _reserve(self, source: _Secondary | None, wanted: Reservation) -> Exchange:
+        if wanted.limit < 1:
+            return Exchange()
+        if source is None:
+            try:
+                return self.inner.exchange((), wanted)
+            except TransportError:  # the next exchange raises it, with no deliveries at stake
+                return Exchange(next_due_at=0.0)
+        answer = source.known_empty(wanted.worker) or source.reserve(wanted)
+        self._owners.update((_key(delivery), source) for delivery in answer.deliveries)
+        return answer
+
+    def extend(self, deliveries: Sequence[Delivery], lease: float) -> list[LeaseStatus]:
+        return self._statuses(deliveries, lambda transport, own: transport.extend(own, lease))
+
+    def check(self, deliveries: Sequence[Delivery]) -> list[LeaseStatus]:
+        return self._statuses(deliveries, lambda transport, own: transport.check(own))
+
+    def _statuses(
+        self,
+        deliveries: Sequence[Delivery],
+        ask: Callable[[Transport, list[Delivery]], list[LeaseStatus]],
+    ) -> list[LeaseStatus]:
+        owners = [self._owners.get(_key(delivery)) for delivery in deliveries]
+
+        def of(owner: _Secondary | None) -> Iterator[LeaseStatus]:
+            own = _owned_by(owner, deliveries, owners)
+            if owner is None:
+                return iter(ask(self.inner, own))
+            return iter(owner.call(lambda transport: ask(transport, own)) or ())
+
+        found = {owner: of(owner) for owner in (*self._others, None) if owner in owners}
+        return [next(found[owner], LeaseStatus.HELD) for owner in owners]
+
+    def listen(
+        self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
+    ) -> Listener:
+        listener = self.inner.listen(queues, jobs, kinds)
+        return _MergedListener(listener, self._others, queues, jobs) if queues or jobs else listener
+
+    def _everywhere(self, operation: Callable[[Transport], T]) -> list[T]:
+        results = [operation(self.inner), *(other.call(operation) for other in self._others)]
+        return [result for result in results if result is not None]
+
+    def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
+        records = dict(zip(job_ids, self.inner.get(job_ids), strict=True))
+
+        def fill(transport: Transport) -> None:
+            missing = [job_id for job_id, record in records.items() if record is None]
+            if missing:
+                records.update(zip(missing, transport.get(missing), strict=True))
+
+        for other in self._others:
+            other.call(fill)
+        return [records[job_id] for job_id in job_ids]
+
+    def find(self, filter: JobFilter) -> list[JobRecord]:
+        """The primary's matches, then those of each secondary."""
+        found: list[JobRecord] = []
+        after = filter.after
+
+        def search(transport: Transport) -> None:
+            nonlocal after
+            if len(found) >= filter.limit:
+                return
+            page = transport.find(replace(filter, after=after, limit=filter.limit - len(found)))
+            found.extend(page)
+            if after and (page or transport.find(JobFilter(ids=(after,), dead=filter.dead))):
+                after = None
+
+        self._everywhere(search)
+        return found
+
+    def revoke(
+        self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
+    ) -> list[bool]:
+        answers = self._everywhere(lambda each: each.revoke(job_ids, terminate=terminate, by=by))
+        return [any(column) for column in zip(*answers, strict=True)]
+
+    def replay(self, job_ids: Sequence[str], envelopes: Mapping[str, Sealed]) -> list[bool]:
+        answers = self._everywhere(lambda each: each.replay(job_ids, envelopes))
+        return [any(column) for column in zip(*answers, strict=True)]
+
+    def stats(self, queues: Sequence[str] | None = None) -> list[QueueStats]:
+        totals: dict[str, QueueStats] = {}
+        for answer in self._everywhere(lambda each: each.stats(queues)):
+            for stats in answer:
+                totals[stats.queue] = _added(stats, totals.get(stats.queue))
+        return [totals[name] for name in sorted(totals)]
+
+    def forget(self, job_ids: Sequence[str]) -> int:
+        return sum(self._everywhere(lambda each: each.forget(job_ids)))
+
+    def purge(self, queue: str) -> int:
+        return sum(self._everywhere(lambda each: each.purge(queue)))
+
+    def bury(self, job_ids: Sequence[str]) -> int:
+        return sum(self._everywhere(lambda each: each.bury(job_ids)))
+
+    def unpark(self, tasks: Sequence[str]) -> int:
+        return sum(self._everywhere(lambda each: each.unpark(tasks)))
+
+    def register(self, worker: WorkerRecord) -> None:
+        self._everywhere(lambda each: each.register(worker))
+
+    def deregister(self, worker_id: str) -> None:
+        self._everywhere(lambda each: each.deregister(worker_id))
+
+    def workers(self) -> list[WorkerRecord]:
+        answers = self._everywhere(lambda each: each.workers())
+        found = {worker.id: worker for answer in reversed(answers) for worker in answer}
+        return [found[name] for name in sorted(found)]
+
+    def reclaim(self, worker: WorkerRecord) -> Reclaimed:
+        answers = self._everywhere(lambda each: each.reclaim(worker))
+        dropped = tuple(job for answer in answers for job in answer.dropped)
+        return Reclaimed(sum(answer.count for answer in answers), dropped)
+
+    def maintain(self, limit: int = 1000) -> MaintenanceReport:
+        total, *reports = self._everywhere(lambda each: each.maintain(limit))
+        for report in reports:
+            names = report.__struct_fields__
+            total = replace(total, **{n: getattr(total, n) + getattr(report, n) for n in names})
+        return total
+
+    def close(self) -> None:
+        for other in self._others:
+            other.settle(())
+            other.transport.close()
+        self.inner.close()
+
+
+class _MergedListener:
+    """The primary's listener, which one thread for each secondary also wakes."""
+
+    def __init__(
+        self,
+        primary: Listener,
+        others: Sequence[_Secondary],
+        queues: Sequence[str],
+        jobs: Sequence[str],
+    ) -> None:
+        self.clear, self.wait = primary.clear, primary.wait
+        self.call_back, self.wake = primary.call_back, primary.wake
+        self._primary = primary
+        self._subjects = tuple(queues), tuple(jobs)
+        self._closed = threading.Event()
+        self._lock = threading.Lock()  # a closed listener must not be woken
+        self._open: list[Listener] = []
+        for other in others:
+            threading.Thread(
+                target=self._run, args=(other,), name="taskmq-listener", daemon=True
+            ).start()
+
+    def _run(self, other: _Secondary) -> None:
+        while not self._closed.is_set():
+            with suppress(TransportError), closing(other.transport.listen(*self._subjects)) as own:
+                self._relay(other, own)
+            self._closed.wait(POLL_INTERVAL)
+
+    def _relay(self, other: _Secondary, listener: Listener) -> None:
+        self._open.append(listener)
+        try:
+            while True:
+                listener.clear()
+                other.changes += 1
+                with self._lock:
+                    if self._closed.is_set():
+                        return
+                    self.wake()
+                listener.wait(None)
+        finally:
+            with self._lock:
+                self._open.remove(listener)
+
+    def close(self) -> None:
+        with self._lock:
+            self._closed.set()
+            for listener in self._open:
+                listener.wake()
+        self._primary.close()
+
+
+def _key(delivery: Delivery) -> tuple[str, int, float]:
+    """Identifies a delivery across transports, even after its envelope was replaced."""
+    return delivery.job_id, delivery.token, delivery.lease_until
+
+
+def _owned_by(owner: object, items: Sequence[T], owners: Sequence[object]) -> list[T]:
+    return [item for item, its in zip(items, owners, strict=True) if its is owner]
+
+
+def _remainder(wanted: Reservation, answer: Exchange) -> Reservation:
+    taken = Counter(delivery.queue for delivery in answer.deliveries) if wanted.quotas else {}
+    quotas = {queue: quota - taken[queue] for queue, quota in wanted.quotas.items()}
+    return replace(wanted, limit=wanted.limit - len(answer.deliveries), quotas=quotas)
+
+
+def _combined(one: Exchange, other: Exchange) -> Exchange:
+    due = [at for at in (one.next_due_at, other.next_due_at) if at is not None]
+    waiting = [each for each in (one.waiting_priority, other.waiting_priority) if each is not None]
+    return Exchange(
+        settled=one.settled,
+        deliveries=[*one.deliveries, *other.deliveries],
+        dropped=[*one.dropped, *other.dropped],
+        readied=[*one.readied, *other.readied],
+        next_due_at=min(due, default=None),
+        waiting_priority=max(waiting, default=None),
+    )
+
+
+def _added(one: QueueStats, other: QueueStats | None) -> QueueStats:
+    if other is None:
+        return one
+    oldest = [at for at in (one.oldest_ready_at, other.oldest_ready_at) if at is not None]
+    return QueueStats(
+        queue=one.queue,
+        oldest_ready_at=min(oldest, default=None),
+        ready_by_priority=dict(Counter(one.ready_by_priority) + Counter(other.ready_by_priority)),
+        **{name: getattr(one, name) + getattr(other, name) for name in COUNTS},
+    )
