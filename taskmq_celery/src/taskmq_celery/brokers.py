@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import parse_qsl, quote, unquote, urlencode
@@ -9,9 +10,18 @@ from urllib.parse import parse_qsl, quote, unquote, urlencode
 from taskmq import ConfigError
 from taskmq.urls import without_passwords
 
-from .behind import local_store
+from .local_store import local_store
 
-__all__ = ["STORES", "UnsupportedBroker", "broker_url", "carries_control", "connection_url"]
+__all__ = [
+    "BROKERS",
+    "STORES",
+    "UnsupportedBroker",
+    "broker_url",
+    "carries_control",
+    "connection_url",
+    "store_of_results",
+    "tls_from_url",
+]
 
 STORES = {
     "memory": "memory",
@@ -54,7 +64,7 @@ def broker_url(
     Of several URLs of RabbitMQ (a list, or with ``;`` between them) the next is tried where one
     does not answer; of other kinds the first is taken. ``results`` is the setting
     ``result_backend``: a store there has these jobs, too, if no other is named. Without one they
-    are in a file (`taskmq_celery.behind`).
+    are in a file (`taskmq_celery.local_store`).
     """
     url = url or "amqp://"
     if isinstance(url, (list, tuple)):
@@ -67,7 +77,7 @@ def broker_url(
     if not separator:
         scheme, rest = url.rstrip(":/"), ""
     if scheme in BROKERS:
-        kept = _store_of_results(results)
+        kept = store_of_results(results)
         return _broker(BROKERS[scheme], rest, options, kept, [_place(each) for each in others])
     native = STORES.get(scheme)
     if native is None:
@@ -119,7 +129,7 @@ def _sentinels(url: str, options: Mapping[str, Any]) -> str:
     )
 
 
-def _store_of_results(results: Any) -> str | None:
+def store_of_results(results: Any) -> str | None:
     """The engine's URL of a ``result_backend`` that other programs can reach, too."""
     if not isinstance(results, str):
         return None
@@ -184,9 +194,22 @@ def _without_ours(url: str) -> str:
     place, mark, query = url.partition("?")
     given = parse_qsl(query, keep_blank_values=True)
     kept = [each for each in given if each[0] in KNOWN_TO_KOMBU or each[0].startswith("ssl_")]
+    if url.startswith(("sqla", "mongodb")):  # their drivers read the query themselves
+        kept = [each for each in given if each[0] not in ("schema", "state")]
     if not mark or len(kept) == len(given):
         return url
     return f"{place}?{urlencode(kept)}" if kept else place
+
+
+def tls_from_url(url: Any) -> dict[str, Any] | None:
+    """kombu's TLS settings for an ``amqps://`` URL with the options ``ca``, ``cert`` or ``key``."""
+    first = url[0] if url and isinstance(url, (list, tuple)) else url
+    if not isinstance(first, str) or not first.startswith("amqps://"):
+        return None
+    given = dict(parse_qsl(first.partition(";")[0].partition("?")[2]))
+    names = {"ca": "ca_certs", "cert": "certfile", "key": "keyfile"}
+    files = {names[name]: path for name, path in given.items() if name in names}
+    return {"cert_reqs": ssl.CERT_REQUIRED, "server_hostname": None, **files} if files else None
 
 
 CONTROLLED = frozenset(

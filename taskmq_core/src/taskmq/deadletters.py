@@ -53,7 +53,10 @@ class DeadLetterBox:
 
     def get(self, job_id: str) -> JobRecord:
         """Raises `UnknownJob` if that job is not in the dead letters."""
-        record = self._app.transport.get([job_id])[0]
+        transport = self._app.transport
+        record = transport.get([job_id])[0]
+        if record is None:  # a broker has to search its dead-letter queue
+            record = next(iter(transport.find(JobFilter(dead=True, ids=(job_id,)))), None)
         if record is None or record.dead_reason is None:
             raise UnknownJob(f"no dead letter {job_id}")
         return record

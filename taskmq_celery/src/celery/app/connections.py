@@ -1,8 +1,4 @@
-"""Connections to the broker through kombu, for programs that talk to it themselves.
-
-Jobs do not go this way: the engine has its own connection. What is here serves inspection of
-queues, events, remote control, and code that publishes messages by hand.
-"""
+"""Connections to the broker through kombu, with the ``broker_*`` settings applied."""
 
 from __future__ import annotations
 
@@ -29,6 +25,7 @@ class Connected:
 
     amqp_cls: Any = "celery.app.amqp:AMQP"
     conf: Settings
+    _confirms_publishes = False
     _pool: tuple[int, Any] | None = None
 
     @cached_property
@@ -99,13 +96,15 @@ class Connected:
         failover_strategy: Any = None,
         **kwargs: Any,
     ) -> Any:
+        from taskmq_celery.brokers import connection_url, tls_from_url  # imports the engine
+
         conf, either = self.conf, self.either
         make: Callable[..., Any] = self.amqp.Connection
         login = {
             "userid": userid or conf.broker_user,
             "password": password or conf.broker_password,
             "login_method": login_method or conf.broker_login_method,
-            "ssl": either("broker_use_ssl", ssl),
+            "ssl": either("broker_use_ssl", ssl) or tls_from_url(url) or False,
         }
         place = {
             "port": port or conf.broker_port,
@@ -113,13 +112,13 @@ class Connected:
             "transport": transport or conf.broker_transport,
             "failover_strategy": failover_strategy or conf.broker_failover_strategy,
         }
-        from taskmq_celery.brokers import connection_url  # it brings the engine: not with an app
-
         times = {
             "connect_timeout": either("broker_connection_timeout", connect_timeout),
-            "heartbeat": either("broker_heartbeat", heartbeat),
+            "heartbeat": heartbeat,  # only for callers that send them
         }
         options = {**(conf.broker_transport_options or {}), **(transport_options or {})}
+        if str(url).startswith("sqla"):  # SQLAlchemy refuses options that it does not know
+            options = {k: v for k, v in options.items() if k not in ("lease", "state")}
         connection = make(
             connection_url(url), transport_options=options, **login, **place, **times, **kwargs
         )
@@ -141,7 +140,19 @@ class Connected:
         """Connections for writing, ``broker_pool_limit`` of them. A forked child has its own."""
         if self._pool is None or self._pool[0] != os.getpid():
             self._pool = os.getpid(), self.amqp.connection_pool(self.conf.broker_pool_limit)
+            template = self._pool[1].connection
+            if self._confirms_publishes and template.transport.driver_type == "amqp":
+                template.transport_options["confirm_publish"] = True
         return self._pool[1]
+
+    def _confirm_publishes(self) -> None:
+        """Make pooled producers wait for RabbitMQ's confirms, here and in forked children.
+
+        A worker must not acknowledge a task before its retry or successor is safe.
+        """
+        if not self._confirms_publishes:
+            self._confirms_publishes = True
+            self._close_pool()
 
     @property
     def producer_pool(self) -> Any:

@@ -10,6 +10,7 @@ from celery.exceptions import WorkerShutdown, WorkerTerminate
 from celery.platforms import EX_OK
 from celery.utils.collections import AttributeDict
 from celery.utils.log import get_logger
+from taskmq_celery.wire.mode import broker_kind
 
 from . import state
 from .control import Panel
@@ -33,9 +34,8 @@ LONGEST_PAUSE = 10.0
 class Pidbox:
     """Serves one worker, in a thread of its own: it answers while tasks run, in any pool.
 
-    A broker that goes away is waited for, and told of in the log as Celery's users know it: jobs
-    come by the engine's own connection, which does the same without a word. What a command raises
-    is its answer.
+    It reconnects after an outage, and logs it unless the task consumer does. An exception from a
+    command becomes the reply.
     """
 
     _errors: tuple[type[BaseException], ...] = (OSError,)
@@ -51,6 +51,7 @@ class Pidbox:
         # No event: it is set by signal handlers, which may interrupt one another.
         self._stopped = self._anew = False
         self._was_connected = False
+        self._logs_outages = broker_kind(c.app.conf) != "kombu"
 
     def start(self, c: Any) -> None:
         """Returns when commands are heard, or the broker takes longer than `PATIENCE`."""
@@ -96,7 +97,8 @@ class Pidbox:
                 if self._listening.is_set():
                     pause = PAUSE
                     if isinstance(error, self._errors):
-                        c.on_connection_error_after_connected(error)
+                        if self._logs_outages:
+                            c.on_connection_error_after_connected(error)
                         continue
                 logger.warning("Remote control: %s; trying again in %.1f s", one_line(error), pause)
                 self._sleep(pause)
@@ -122,9 +124,12 @@ class Pidbox:
                 raise _StoppedError
 
         connection.ensure_connection(
-            tries, callback=go_on, reraise_as_library_errors=False, **LATER
+            tries if self._logs_outages else None,
+            callback=go_on,
+            reraise_as_library_errors=False,
+            **LATER,
         )
-        if self._was_connected or tries.count:
+        if self._logs_outages and (self._was_connected or tries.count):
             connection_logger.info("Connected to %s", connection.as_uri())
         self._was_connected = True
         return connection

@@ -6,11 +6,15 @@ from typing import Any
 
 from celery.utils.log import get_logger
 
-__all__ = ("Tries",)
+__all__ = ("NO_RETRY", "Tries")
 
 logger = get_logger("celery.worker.consumer.consumer")
 
 CANNOT_CONNECT = "consumer: Cannot connect to %s: %s.\n%s\n"
+NO_RETRY = (
+    "Cannot connect to %s: %s. Retrying to establish a connection to the message broker after a "
+    "connection loss has been disabled (app.conf.%s=False). Shutting down..."
+)
 NEXT = "Will retry using next failover."
 AGAIN = "Trying again in {:.2f} seconds... ({})"
 

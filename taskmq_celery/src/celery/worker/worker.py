@@ -28,6 +28,7 @@ from .consumer import Consumer
 from .decided import Decided
 from .events import WorkerEvents
 from .observer import Observer
+from .reconnecting import NO_RETRY
 from .strategies import Strategies
 
 __all__ = ("WorkController",)
@@ -36,12 +37,6 @@ logger = get_logger("celery.worker")
 
 ASK_EVERY = 0.5
 """Seconds for which what waits in the store is taken to be what it was."""
-
-
-NO_RETRY = (
-    "Cannot connect to %s: %s. Retrying to establish a connection to the message broker after a "
-    "connection loss has been disabled (app.conf.%s=False). Shutting down..."
-)
 
 
 class WorkController(Decided):

@@ -135,7 +135,8 @@ class Consumer(MessageHandling):
             logger.critical("Unrecoverable error: %r", error, exc_info=True)
             self.controller.stop(exitcode=EX_FAILURE)
             return
-        self.on_ready()
+        if getattr(self.controller, "exitcode", None) != EX_FAILURE:
+            self.on_ready()
 
     def on_ready(self) -> None:
         """When the worker is about to take its first task: `init_callback` is called, once."""

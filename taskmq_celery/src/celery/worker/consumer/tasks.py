@@ -5,25 +5,38 @@ from __future__ import annotations
 from typing import Any
 
 from celery import bootsteps
+from taskmq_celery.engine import engine_for
+from taskmq_celery.wire.mode import broker_kind
 
+from .broker_link import BrokerLink
 from .mingle import Mingle
 
 __all__ = ("Tasks",)
 
+STORE_START_TIMEOUT = 2.0
+
 
 class Tasks(bootsteps.StartStopStep):
-    """What is done with messages of tasks that a program takes from the broker by itself
-    (`Consumer.create_task_handler`); the engine takes the worker's own."""
+    """Starts consuming from a kombu broker, and sets up each task's strategy."""
 
     requires = (Mingle,)
 
     def __init__(self, c: Any, **kwargs: Any) -> None:
         super().__init__(c, **kwargs)
         c.strategies = c.Strategies()
+        self._uses_kombu = broker_kind(c.app.conf) == "kombu"
+        if self._uses_kombu:
+            c.app._confirm_publishes()
 
     def start(self, c: Any) -> None:
-        """Every task says how its messages are taken."""
+        """Returns when the queues are declared and consumed, or the worker stops."""
         c.update_strategies()
+        if not (self._uses_kombu and getattr(c.controller, "runs", False)):
+            return
+        transport: Any = engine_for(c.app).transport
+        consumer = transport.queues.consume(c.hostname, BrokerLink(c))
+        # A job store delivers without the broker, so its worker does not wait for long.
+        consumer.started.wait(STORE_START_TIMEOUT if transport.chosen else None)
 
     def stop(self, c: Any) -> None:
         """No message of a task is taken any more."""

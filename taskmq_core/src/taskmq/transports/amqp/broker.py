@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 from urllib.parse import urlsplit
 
-from amqp import spec
+from amqp import PreconditionFailed, spec
 from kombu.connection import Connection
 
 from taskmq.errors import ConfigError
@@ -75,13 +75,12 @@ class Broker:
             forwarded |= {
                 "read_timeout": connect_timeout,
                 "write_timeout": options.publish_timeout,
-                "login_method": "PLAIN",
                 "client_properties": {"connection_name": f"taskmq {options.namespace}"},
             }
             if on_blocked is not None:
                 forwarded["on_blocked"] = lambda *_: on_blocked(True)
                 forwarded["on_unblocked"] = lambda *_: on_blocked(False)
-        connection = Connection(
+        connection = (options.connect or Connection)(
             url,
             connect_timeout=connect_timeout,
             heartbeat=heartbeat,
@@ -176,6 +175,25 @@ class Link:
         if self._is_amqp and seconds != self._granted:
             self._socket.settimeout(seconds)
             self._granted = seconds
+
+    def declare_queue(self, name: str, arguments: dict[str, Any]) -> None:
+        """Declare a durable queue. A virtual host whose default type is quorum refuses priorities:
+        only then is the type given, because existing queues were declared without it."""
+        settings = {"queue": name, "durable": True, "auto_delete": False}
+        if not (self._is_amqp and "x-max-priority" in arguments):
+            self.channel.queue_declare(arguments=arguments, **settings)
+            return
+        channel = self._transport.create_channel(self._raw)  # a refusal resets its channel
+        try:
+            channel.queue_declare(arguments=arguments, **settings)
+        except PreconditionFailed as error:
+            try:
+                channel.queue_declare(
+                    arguments={**arguments, "x-queue-type": "classic"}, **settings
+                )
+            except PreconditionFailed:
+                raise error from None
+        channel.close()
 
     # -- sending -----------------------------------------------------------------------------
 

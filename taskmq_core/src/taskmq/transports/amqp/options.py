@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import math
 import re
+from collections.abc import Callable
 from dataclasses import dataclass, field
+from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
 from taskmq.checks import nearest
@@ -63,6 +65,8 @@ class Options:
     """``ca``, ``cert`` and ``key``: paths of PEM files."""
     forwarded: dict[str, object] = field(default_factory=dict)
     """Options of kombu's transport."""
+    connect: Callable[..., Any] | None = None
+    """Replaces ``kombu.Connection``, for a caller with connection settings of its own."""
 
     @property
     def brokers(self) -> tuple[str, ...]:

@@ -61,9 +61,7 @@ class Topology:
         """Make exchange and queue, where they are missing."""
         name = self.queue(queue)
         self._declare_exchange(link, self.exchange, "direct")
-        link.channel.queue_declare(
-            queue=name, durable=True, auto_delete=False, arguments=self._arguments()
-        )
+        link.declare_queue(name, self._arguments())
         link.channel.queue_bind(queue=name, exchange=self.exchange, routing_key=queue)
 
     def declare_delay(self, link: Link, step: float) -> None:

@@ -1,7 +1,6 @@
-"""Where jobs are kept behind a broker that only delivers (RabbitMQ), if no store was named.
+"""The SQLite file that holds a broker's native jobs when no store is named.
 
-They go into a file of this user on this machine. The queues at the broker are this file's own: a
-worker elsewhere, which could not find the jobs, is not sent them.
+It belongs to one user on one machine, so its notices go through queues of their own.
 """
 
 from __future__ import annotations
@@ -12,10 +11,11 @@ import platform
 import re
 import tempfile
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from urllib.parse import quote, unquote, urlsplit
 
-__all__ = ["local_store"]
+__all__ = ["existing_file", "local_store", "writable_file"]
 
 logger = logging.getLogger("celery.worker")
 
@@ -33,7 +33,7 @@ def local_store(broker: str) -> tuple[str, Mapping[str, str]]:
 
     ``broker`` is the address of the broker, without scheme and options.
     """
-    path = _file_for(broker)
+    path = writable_file(broker)
     if str(path) not in TOLD:
         TOLD.add(str(path))
         logger.warning(
@@ -46,22 +46,35 @@ def local_store(broker: str) -> tuple[str, Mapping[str, str]]:
     return f"sqlite:///{quote(str(path))}", {"namespace": f"taskmq-{os.getuid()}-{node}"[:64]}
 
 
-def _file_for(broker: str) -> Path:
-    """``$XDG_STATE_HOME/taskmq/HOST-PORT-VHOST.db``, made known by the address of the broker."""
-    parts = urlsplit(f"//{broker}")
-    place = f"{parts.hostname or 'localhost'}-{parts.port or 5672}-{unquote(parts.path) or '/'}"
-    name = re.sub(r"[^A-Za-z0-9.-]", "_", place)
+def existing_file(broker: str) -> Path | None:
+    """This user's store for a broker address, if there is one. Creates nothing."""
+    for folder in _folders():
+        path = folder / _file_name(broker)
+        with suppress(OSError):
+            if path.stat().st_uid == os.getuid():  # anyone can write to the temporary folder
+                return path
+    return None
+
+
+def writable_file(broker: str) -> Path:
+    """``$XDG_STATE_HOME/taskmq/HOST-PORT-VHOST.db``. Creates the folder."""
     for folder in _folders():
         try:
             folder.mkdir(parents=True, exist_ok=True, mode=0o700)
         except OSError:
             continue
         if os.access(folder, os.W_OK):
-            return folder / f"{name}.db"
+            return folder / _file_name(broker)
     raise OSError(f"no folder to keep jobs in: {CHOOSE}")
+
+
+def _file_name(broker: str) -> str:
+    parts = urlsplit(f"//{broker}")
+    place = f"{parts.hostname or 'localhost'}-{parts.port or 5672}-{unquote(parts.path) or '/'}"
+    return re.sub(r"[^A-Za-z0-9.-]", "_", place) + ".db"
 
 
 def _folders() -> list[Path]:
     state = os.environ.get("XDG_STATE_HOME")
-    home = [Path(state)] if state else [Path("~/.local/state").expanduser()]
+    home = [Path(state)] if state else [Path(os.path.expanduser("~/.local/state"))]  # noqa: PTH111  # never raises
     return [*(one / "taskmq" for one in home), Path(tempfile.gettempdir(), f"taskmq-{os.getuid()}")]

@@ -1,0 +1,96 @@
+"""Connect a worker's settings and lifecycle to the consumer of its broker queues."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Collection
+from contextlib import suppress
+from typing import Any
+
+from celery.platforms import EX_FAILURE
+from celery.utils.log import get_logger
+from celery.worker import state
+from celery.worker.reconnecting import NO_RETRY, Tries
+from taskmq_celery.message import MESSAGE
+
+__all__ = ("BrokerLink",)
+
+logger = get_logger("celery.worker.consumer.consumer")
+connection_logger = get_logger("celery.worker.consumer.connection")
+
+
+class BrokerLink:
+    """A `taskmq_celery.wire.broker.consumer.WorkerLink`."""
+
+    def __init__(self, consumer: Any) -> None:
+        self._consumer = consumer
+        self._controller = consumer.controller
+        self._conf = conf = consumer.app.conf
+        self._uri: str | None = None
+        self._multiplier: int | None = consumer.prefetch_multiplier
+        if conf.worker_disable_prefetch:
+            self._multiplier = 1
+        elif self._multiplier is None and conf.value_set_for("worker_prefetch_multiplier"):
+            self._multiplier = int(conf.worker_prefetch_multiplier or 0)
+
+    def queues(self) -> Collection[str]:
+        return () if self._consumer.closing else tuple(self._controller.consumed)
+
+    def slots(self) -> int:
+        controller = self._controller
+        return 1 if controller.pool_cls.engine_pool == "solo" else int(controller.concurrency)
+
+    def prefetch_multiplier(self) -> int | None:
+        return self._multiplier
+
+    def was_told_to_revoke(self, task_id: str) -> bool:
+        return task_id in state.revoked
+
+    def connect(self) -> Any:
+        connection = self._consumer.connection_for_read(heartbeat=self._consumer.amqheartbeat)
+        most = self._conf.broker_connection_max_retries
+        tries = Tries(connection, most)
+        try:
+            connection.ensure_connection(tries, most or None, callback=self._check_closing)
+        except _ClosingError:
+            return None
+        if self._uri or tries.count:  # the worker has logged its broker at start
+            connection_logger.info("Connected to %s", connection.as_uri())
+        self._uri = connection.as_uri()
+        return connection
+
+    def _check_closing(self) -> None:
+        if self._consumer.closing:
+            raise _ClosingError
+
+    def on_error(self, error: Exception, *, is_recoverable: bool) -> bool:
+        if not is_recoverable:
+            logger.critical("Unrecoverable error: %r", error, exc_info=error)
+        elif not self._conf.broker_connection_retry:
+            logger.critical(NO_RETRY, self._uri, error, "broker_connection_retry")
+        else:
+            self._consumer.on_connection_error_after_connected(error)
+            if self._conf.worker_cancel_long_running_tasks_on_connection_loss:
+                self._cancel_unacknowledged()
+            return True
+        self._controller.stop(exitcode=EX_FAILURE)
+        return False
+
+    def _cancel_unacknowledged(self) -> None:
+        """Kill the children whose messages the broker now delivers again."""
+        for active in self._controller.inspection.active():
+            job, envelope = active.job, active.job._envelope
+            is_unacknowledged = MESSAGE in envelope.headers and envelope.ack != "on_receipt"
+            if is_unacknowledged and active.pid != os.getpid():
+                logger.warning(
+                    "Task %s[%s] cannot be acknowledged after a connection loss: terminating it.",
+                    job.name,
+                    job.id,
+                )
+                with suppress(ProcessLookupError):
+                    os.kill(active.pid, signal.SIGKILL)
+
+
+class _ClosingError(Exception):
+    """The worker stops before the broker is back."""

@@ -1,0 +1,11 @@
+"""Celery's queues on RabbitMQ, SQS and every other kombu broker except Redis.
+
+`transport` is the engine's port. Each worker has a `consumer` thread, which feeds its `dispatcher`
+through one of the `drivers`. `stores` has the job stores that may exist beside the queues.
+"""
+
+from .combined import BrokerTransport as open_transport  # noqa: N813  # see wire.opening
+from .combined import job_stores
+from .diagnosis import findings
+
+__all__ = ["findings", "job_stores", "open_transport"]

@@ -1,0 +1,52 @@
+"""Broker access outside the consumer: depths, purges, dead letters and revocations."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import cached_property
+from typing import Any
+
+from taskmq.errors import TaskmqError, TransportUnavailable
+
+from .drivers import driver_class
+from .drivers.base import Driver
+
+__all__ = ["BrokerAdmin"]
+
+
+class BrokerAdmin:
+    """Lends one lazily connected driver to one thread at a time."""
+
+    def __init__(self, app: Any) -> None:
+        self._app = app
+        self._lock = threading.RLock()
+        self._driver: Driver | None = None
+        self._learned: dict[str, Any] = {}
+
+    @cached_property
+    def kind(self) -> type[Driver]:
+        return driver_class(self._app.connection_for_read())
+
+    @contextmanager
+    def driver(self) -> Iterator[Driver]:
+        """Raises `TransportUnavailable` for any error of the broker's client."""
+        with self._lock:
+            if self._driver is None:
+                self._driver = self.kind(self._app, self._app.connection_for_read(), self._learned)
+            driver = self._driver
+            try:
+                yield driver
+            except TaskmqError:
+                raise
+            except Exception as error:
+                where = driver.connection.as_uri()
+                self.close()
+                raise TransportUnavailable(f"the broker {where} failed: {error}") from error
+
+    def close(self) -> None:
+        with self._lock:
+            driver, self._driver = self._driver, None
+            if driver is not None:
+                driver.close()

@@ -1,0 +1,214 @@
+"""One worker's connection to the broker, served by a thread that runs no tasks."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections.abc import Callable, Collection, Sequence
+from typing import Any, Protocol
+
+from taskmq.transport import Exchange, LeaseStatus, Reservation, Settlement
+
+from .dispatcher import Dispatcher
+from .drivers import driver_class
+from .drivers.base import Demand, Driver
+from .prefetch import AdaptivePrefetch
+from .revocations import Revocations
+
+__all__ = ["QueueConsumer", "WorkerLink"]
+
+logger = logging.getLogger("celery.worker.consumer.consumer")
+
+TICK = 0.25
+"""Seconds between two rounds of heartbeats and renewals."""
+CELERY_MULTIPLIER = 4
+
+
+class WorkerLink(Protocol):
+    """The worker that a consumer fetches for. Called in the consumer's thread."""
+
+    def queues(self) -> Collection[str]:
+        """Empty once the worker is stopping."""
+
+    def slots(self) -> int: ...
+
+    def prefetch_multiplier(self) -> int | None:
+        """``None`` or 0 lets the consumer adapt."""
+
+    def connect(self) -> Any:
+        """An open kombu connection; ``None`` if the worker is stopping."""
+
+    def on_error(self, error: Exception, *, is_recoverable: bool) -> bool:
+        """Report a failed connection. Returns whether to open another one."""
+
+    def was_told_to_revoke(self, task_id: str) -> bool:
+        """Whether remote control has brought this revocation."""
+
+
+class QueueConsumer:
+    """Keeps a `Dispatcher` supplied. `lock` guards it and the driver."""
+
+    def __init__(
+        self, app: Any, link: WorkerLink, revocations: Revocations, notify: Callable[[], None]
+    ) -> None:
+        self.link = link
+        self.lock = threading.RLock()
+        self.dispatcher = Dispatcher(app, revocations)
+        self.started = threading.Event()
+        """Set when the queues are first consumed, or the consumer has given up."""
+        self._app = app
+        self._revocations = revocations
+        self._notify = notify
+        self._driver: Driver | None = None
+        self._error: Exception | None = None
+        self._learned: dict[str, Any] = {}
+        self._queues: Collection[str] | None = None
+        self._prefetch = AdaptivePrefetch()
+        self._unmet = 0
+        self.connected_at = self._tick_at = 0.0
+        self.stopped = threading.Event()
+        self._thread = threading.Thread(target=self._run, name="taskmq-consumer", daemon=True)
+        self._thread.start()
+
+    def exchange(self, settlements: Sequence[Settlement], wanted: Reservation | None) -> Exchange:
+        """Never raises for an outage: the thread reconnects, and sends what is left."""
+        dispatcher, deliveries = self.dispatcher, []
+        with self.lock:
+            self._prefetch.finished += dispatcher.settle(settlements)
+            dispatcher.release_due()
+            driver = self._driver
+            if driver is not None and self._error is None:
+                try:
+                    dispatcher.flush(driver)
+                    deliveries = dispatcher.hand_out(driver, wanted) if wanted else []
+                except Exception as error:
+                    self._error = error
+                driver.wake()
+            self._unmet = wanted.limit - len(deliveries) if wanted else 0
+            dropped, dispatcher.dropped = dispatcher.dropped, []
+            due_at = dispatcher.jobs.next_due_at()
+        return Exchange(deliveries=deliveries, dropped=dropped, next_due_at=due_at)
+
+    def revoke(self, task_ids: Collection[str], status: LeaseStatus) -> set[str]:
+        with self.lock:
+            found = self.dispatcher.revoke(task_ids, status)
+        self._notify()
+        return found
+
+    def close(self) -> None:
+        """Return every held message and disconnect."""
+        self.stopped.set()
+        driver = self._driver
+        if driver is not None:
+            driver.wake()
+        self._thread.join(1.0 if driver is None else 30.0)
+
+    def _run(self) -> None:
+        try:
+            while (connection := self.link.connect()) is not None:
+                driver = driver_class(connection)(self._app, connection, self._learned)
+                if not self._serve(driver) or self.stopped.wait(TICK):
+                    break
+        except Exception as error:
+            self.link.on_error(error, is_recoverable=False)
+        finally:
+            self.started.set()
+
+    def _serve(self, driver: Driver) -> bool:
+        """Consume until stopped or disconnected. Returns whether to reconnect."""
+        try:
+            self._begin(driver)
+            while not self.stopped.is_set():
+                if self._step(driver):
+                    self._notify()
+                else:
+                    driver.wait(TICK)
+                self.started.set()
+            with self.lock:
+                self._subscribe(driver, ())
+                self.dispatcher.flush(driver)
+                self._driver = None
+        except Exception as error:
+            with self.lock:
+                self._driver = None
+                if not driver.outlives_connection:
+                    self.dispatcher.connection_lost()
+            return self.link.on_error(error, is_recoverable=driver.can_recover(error))
+        finally:
+            driver.close()
+        return False
+
+    def _begin(self, driver: Driver) -> None:
+        if not self.started.is_set():
+            for risk in driver.risks():
+                logger.warning("%s", risk)
+        self._revocations.refresh()
+        with self.lock:
+            self._subscribe(driver, self.link.queues())
+            self._driver, self._error = driver, None
+            self.connected_at = time.monotonic()
+        self._notify()
+
+    def _step(self, driver: Driver) -> bool:
+        """One round. Returns whether the worker has something new."""
+        dispatcher, queues, now = self.dispatcher, self.link.queues(), time.monotonic()
+        with self.lock:
+            if self._error is not None:
+                raise self._error
+            if queues != self._queues:
+                self._subscribe(driver, queues)
+            is_tick = now >= self._tick_at
+            if is_tick:
+                self._tick_at = now + TICK
+                self._keep_alive(driver)
+            has_due = dispatcher.release_due()
+            dispatcher.flush(driver)
+            demand, slots = self._demand(now), self.link.slots()
+            arrived = driver.fetch(demand)
+            for fetched in arrived:
+                dispatcher.receive(driver, fetched, slots)
+            if is_tick:
+                self._give_back_surplus(queues, demand)
+            dispatcher.flush(driver)
+        return has_due or bool(arrived)
+
+    def _subscribe(self, driver: Driver, queues: Collection[str]) -> None:
+        driver.subscribe({name: self._app.amqp.queues[name] for name in queues})
+        self._queues = queues
+        self._give_back_unsubscribed(queues)
+
+    def _give_back_unsubscribed(self, queues: Collection[str]) -> None:
+        jobs = self.dispatcher.jobs
+        self.dispatcher.give_back(
+            [j for j in jobs if not j.token and j.fetched.queue not in queues]
+        )
+
+    def _give_back_surplus(self, queues: Collection[str], demand: Demand) -> None:
+        """Let other workers have what was prefetched for short tasks and waits behind long ones."""
+        self._give_back_unsubscribed(queues)
+        ready = [job for job in self.dispatcher.jobs.ready if not job.sealed.envelope.eta]
+        if len(ready) > demand.window * (len(queues) + 1):  # more than the broker would send again
+            self.dispatcher.give_back([job for job in ready if not job.is_revoked])
+
+    def _keep_alive(self, driver: Driver) -> None:
+        held = [job.fetched for job in self.dispatcher.jobs if not (job.is_acked or job.is_orphan)]
+        expiring = driver.keep_alive(held)
+        if expiring:
+            self.dispatcher.republish(set(expiring))
+
+    def _demand(self, now: float) -> Demand:
+        jobs, slots = self.dispatcher.jobs, self.link.slots()
+        running = len(jobs.running)
+        if multiplier := self.link.prefetch_multiplier():
+            window = multiplier * slots
+        else:
+            # A task's own strategy may collect more messages than there are slots. Rate-limited
+            # jobs must neither block the queue at once nor pull in its whole backlog.
+            collected = running + 1 - slots if self._unmet and not self._prefetch.finished else 0
+            limited = min(len(jobs.deferred), (CELERY_MULTIPLIER - 1) * slots)
+            window = slots + self._prefetch.ahead(now, max(collected, limited))
+        scheduled, limit = len(jobs.scheduled), self._app.conf.worker_eta_task_limit
+        uncounted = min(scheduled, max(0, limit - window)) if limit else scheduled
+        uncounted += sum([job.is_acked for job in jobs.running.values()])
+        return Demand(window, len(jobs.by_id) - uncounted, slots - running - len(jobs.ready))

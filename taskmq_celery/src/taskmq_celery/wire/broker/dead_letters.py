@@ -1,0 +1,144 @@
+"""The dead-letter queue: messages that are malformed, keep crashing, or that no worker knows."""
+
+from __future__ import annotations
+
+import base64
+import logging
+import time
+import uuid
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+
+from taskmq import JobState
+from taskmq.envelope import VERSION, Envelope, Sealed
+from taskmq.errors import EncodeError
+from taskmq.records import Failure, JobRecord
+from taskmq_celery.message import BODY
+from taskmq_celery.wire.messages import BrokerMessage, MalformedMessage, MessageReader
+
+from .admin import BrokerAdmin
+from .drivers.base import DEAD_QUEUE, Driver, NotPermitted
+from .fetched import Fetched
+from .held import HeldJob
+
+__all__ = ["DeadLetterQueue", "keep_dead_letter"]
+
+logger = logging.getLogger("celery.worker.consumer.consumer")
+
+
+def keep_dead_letter(
+    driver: Driver, fetched: Fetched, reason: str, failure: Failure, *, is_acked: bool = False
+) -> None:
+    """Move a message to the dead-letter queue."""
+    name = str(fetched.message.headers.get("id") or uuid.uuid4())
+    letter = fetched.copy(
+        id=name,
+        queue=fetched.queue,
+        reason=reason,
+        error=failure.type,
+        detail=failure.message[:1000],
+        died_at=time.time(),
+    )
+    try:
+        driver.put(DEAD_QUEUE, letter)
+    except NotPermitted as error:
+        logger.error(
+            "Cannot keep message %s in %s, so the policy of queue %r decides about it: %s",
+            *(name, DEAD_QUEUE, fetched.queue, error),
+        )
+        if not is_acked:
+            driver.abandon(fetched)
+    else:
+        if not is_acked:
+            driver.ack([fetched])
+
+
+class DeadLetterQueue:
+    """Lists, replays and deletes dead letters. Each call reads the whole queue."""
+
+    def __init__(self, app: Any, admin: BrokerAdmin) -> None:
+        self._app = app
+        self._admin = admin
+        self._reader = MessageReader(app)
+
+    def records(self) -> list[JobRecord]:
+        with suppress(NotPermitted), self._admin.driver() as driver:  # noqa: SIM117
+            with driver.browse(DEAD_QUEUE) as letters:
+                records = {record.id: record for record in map(self._record, letters)}
+                return sorted(records.values(), key=lambda record: record.finished_at or 0.0)
+        return []
+
+    def replay(self, job_ids: Sequence[str], envelopes: Mapping[str, Sealed]) -> list[bool]:
+        def publish(driver: Driver, letter: Fetched, original: Envelope) -> None:
+            edited = envelopes[original.id].envelope if original.id in envelopes else original
+            letter.message, letter.notes = _edit(letter.message, original, edited), {}
+            driver.put(edited.queue, letter.copy())
+
+        replayed = self._remove(job_ids, publish)
+        return [job_id in replayed for job_id in job_ids]
+
+    def bury(self, job_ids: Sequence[str]) -> int:
+        return len(self._remove(job_ids, lambda *_: None))
+
+    def _remove(
+        self, job_ids: Sequence[str], before: Callable[[Driver, Fetched, Envelope], None]
+    ) -> set[str]:
+        wanted, removed = set(job_ids), set()
+        with self._admin.driver() as driver, driver.browse(DEAD_QUEUE) as letters:
+            for letter in letters:
+                envelope = self._read(letter).envelope
+                if envelope.id in wanted:
+                    before(driver, letter, envelope)
+                    driver.remove(letter)
+                    removed.add(envelope.id)
+        return removed
+
+    def _record(self, letter: Fetched) -> JobRecord:
+        notes, sealed = letter.notes, self._read(letter)
+        return HeldJob(letter, sealed, sealed.envelope.id, notes.get("crashes", 0)).record(
+            JobState.FAILED,
+            dead_reason=notes.get("reason", "rejected"),
+            failure=Failure(type=notes.get("error", ""), message=notes.get("detail", "")),
+            finished_at=notes.get("died_at"),
+        )
+
+    def _read(self, letter: Fetched) -> Sealed:
+        message, queue = (
+            letter.message,
+            letter.notes.get("queue", self._app.conf.task_default_queue),
+        )
+        with suppress(MalformedMessage):
+            return self._reader.read(message, queue)
+        body = base64.b64encode(message.body).decode()
+        envelope = Envelope(
+            v=VERSION,
+            id=letter.notes.get("id") or str(uuid.uuid5(uuid.NAMESPACE_OID, body)),
+            task=str(message.headers.get("task", "")),
+            queue=queue,
+            headers={BODY: [message.content_type, message.content_encoding, body]},
+        )
+        return Sealed(envelope, msgspec.json.encode(envelope))
+
+
+def _edit(message: BrokerMessage, original: Envelope, edited: Envelope) -> BrokerMessage:
+    """Apply a replay's changes of queue, expiry and arguments to the message."""
+    headers, body, info = dict(message.headers), message.body, message.delivery_info
+    if edited.queue != original.queue:
+        info = {"exchange": "", "routing_key": edited.queue}
+    if edited.expires_at != original.expires_at:
+        headers["expires"] = None
+    if (edited.args, edited.kwargs) != (original.args, original.kwargs):
+        if BODY in original.headers or edited.codec != original.codec:
+            raise EncodeError(
+                f"cannot change the arguments of {original.id}: its message is not protocol 2 "
+                "JSON. Replay it unchanged, or send the task again"
+            )
+        embed = msgspec.json.decode(body, type=list[msgspec.Raw])[2]
+        body = msgspec.json.encode([edited.args, edited.kwargs, embed])
+        headers.update(
+            argsrepr=bytes(edited.args).decode(), kwargsrepr=bytes(edited.kwargs).decode()
+        )
+    return message._replace(headers=headers, body=body, delivery_info=info)

@@ -1,0 +1,350 @@
+"""Turn one worker's messages into deliveries, and its settlements into broker commands."""
+
+from __future__ import annotations
+
+import logging
+import time
+import uuid
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
+from typing import Any
+
+from kombu.utils.functional import LRUCache
+
+from taskmq import JobState
+from taskmq.failures import describe
+from taskmq.records import Dropped, Failure
+from taskmq.transport import (
+    Ack,
+    DeadLetter,
+    Defer,
+    Delegate,
+    Delivery,
+    Expire,
+    LeaseStatus,
+    Nack,
+    Release,
+    Reservation,
+    RetryLater,
+    Settlement,
+)
+from taskmq_celery.wire.messages import MalformedMessage, MessageReader
+
+from .dead_letters import keep_dead_letter
+from .drivers.base import Driver
+from .fetched import Fetched
+from .held import HeldJob, HeldJobs
+from .revocations import Revocations
+
+__all__ = ["Dispatcher"]
+
+logger = logging.getLogger("celery.worker.consumer.consumer")
+
+Action = Callable[[Driver, Fetched], None]
+
+SUSPECT = 3
+"""Jobs that met this many crashes run one at a time, so that only the culprit reaches the cap."""
+MAX_PARK = 30.0
+"""Seconds after which a task that this worker does not know is offered to the others."""
+REMEMBERED = 2000
+
+
+def _ack(driver: Driver, fetched: Fetched) -> None:
+    driver.ack([fetched])
+
+
+def _requeue(driver: Driver, fetched: Fetched) -> None:
+    driver.requeue([fetched])
+
+
+def _reject(driver: Driver, fetched: Fetched) -> None:
+    driver.reject(fetched)
+
+
+def _republish(driver: Driver, fetched: Fetched) -> None:
+    driver.republish(fetched)
+
+
+def _publish_again(driver: Driver, fetched: Fetched) -> None:
+    driver.put(fetched.queue, fetched.copy())
+
+
+class Dispatcher:
+    """Not thread-safe. Broker commands are queued until `flush`, so none is lost in an outage."""
+
+    def __init__(self, app: Any, revocations: Revocations) -> None:
+        self.jobs = HeldJobs()
+        self.ended = LRUCache(REMEMBERED)
+        """Records of the jobs that ended without a run, for the worker's hook."""
+        self.dropped: list[Dropped] = []
+        self._app = app
+        self._reader = MessageReader(app)
+        self._revocations = revocations
+        self._commands: list[tuple[Action, HeldJob]] = []
+        self._on_redelivery = LRUCache(REMEMBERED)
+
+    # -- arrivals
+
+    def receive(self, driver: Driver, fetched: Fetched, slots: int) -> None:
+        job = self._read(driver, fetched)
+        if job is None or (fetched.is_redelivered and self._recognize(job)):
+            return
+        if job.id in self.jobs.by_id:
+            job.sealed = self._reader.read(fetched.message, fetched.queue, uuid.uuid4().hex)
+        envelope = job.sealed.envelope
+        due_at = min(envelope.eta or 0.0, envelope.expires_at or float("inf"))
+        if due_at > time.time() and job.task_id not in self._revocations.known:
+            # It cannot have started, whatever the broker has counted.
+            if not (driver.counts_prefetch and self._reset_count(driver, fetched)):
+                self.jobs.schedule(job, due_at)
+            return
+        if fetched.is_redelivered and envelope.ack != "on_receipt":
+            job.crashes, job.needs_start_record = None, True
+            if driver.counts_prefetch and self._postpone(driver, job, slots):
+                return
+        self.jobs.make_ready(job)
+
+    def _read(self, driver: Driver, fetched: Fetched) -> HeldJob | None:
+        if fetched.notes.pop("rejected", False) and not _was_dead_lettered(fetched):
+            driver.reject(fetched)
+            return None
+        try:
+            if fetched.error is not None:
+                raise MalformedMessage(fetched.error)
+            sealed = self._reader.read(fetched.message, fetched.queue)
+        except MalformedMessage as error:
+            logger.critical("Can't decode message body: %s [queue:%r]", error, fetched.queue)
+            keep_dead_letter(driver, fetched, "malformed", describe(error))
+            return None
+        return HeldJob(fetched, sealed, sealed.envelope.id)
+
+    def _recognize(self, job: HeldJob) -> bool:
+        """Match a redelivery with the run that it had here before the connection was lost."""
+        identity = job.identity
+        if identity in self._on_redelivery:
+            self._commands.append((self._on_redelivery.pop(identity), job))
+            return True
+        for running in self.jobs.running.values():
+            if running.is_orphan and running.identity == identity and not running.is_revoked:
+                running.fetched, running.is_orphan = job.fetched, False
+                return True
+        return False
+
+    def _reset_count(self, driver: Driver, fetched: Fetched) -> bool:
+        return fetched.is_redelivered and driver.postpone(fetched, 0)
+
+    def _postpone(self, driver: Driver, job: HeldJob, slots: int) -> bool:
+        """Return a suspect that cannot start now: the next crash would count against it."""
+        job.crashes = driver.crashes(job.fetched)
+        if not SUSPECT <= job.crashes < job.sealed.envelope.max_deliveries:
+            return False
+        ahead = [*self.jobs.running.values(), *self.jobs.ready]
+        is_blocked = len(ahead) >= slots or any(map(_is_suspect, ahead))
+        return is_blocked and driver.postpone(job.fetched, job.crashes)
+
+    def release_due(self) -> bool:
+        """End the waits that are over. Returns whether there were any."""
+        due = list(self.jobs.pop_due(time.time()))
+        for job in due:
+            if job.parked_reason:
+                self._finish(job, _republish)
+            else:
+                self.jobs.make_ready(job)
+        return bool(due)
+
+    # -- deliveries
+
+    def hand_out(self, driver: Driver, wanted: Reservation) -> list[Delivery]:
+        """Start ready jobs. If the driver raises, none is started."""
+        chosen: list[HeldJob] = []
+        quotas = dict(wanted.quotas)
+        for job in list(self.jobs.ready):
+            if len(chosen) >= wanted.limit:
+                break
+            queue = job.fetched.queue
+            is_wanted = queue in wanted.queues and quotas.get(queue, 1) > 0
+            if is_wanted and self._may_start(driver, job, chosen):
+                chosen.append(job)
+                if queue in quotas:
+                    quotas[queue] -= 1
+        early = [j for j in chosen if j.sealed.envelope.ack == "on_receipt" and not j.is_acked]
+        if early:
+            driver.ack_before_start([job.fetched for job in early])
+        for job in early:
+            job.is_acked = True
+        for job in chosen:
+            self.jobs.start(job)
+        lease_until = time.time() + wanted.lease
+        return [job.delivery(lease_until) for job in chosen]
+
+    def _may_start(self, driver: Driver, job: HeldJob, chosen: list[HeldJob]) -> bool:
+        if job.is_revoked or self._revocations.status(job.task_id) is not LeaseStatus.HELD:
+            job.status = LeaseStatus.CANCEL_REQUESTED
+            return True
+        if not job.needs_start_record:
+            return True
+        if job.crashes is None:
+            job.crashes = driver.crashes(job.fetched)
+        is_capped = job.crashes >= job.sealed.envelope.max_deliveries
+        others = (*chosen, *self.jobs.running.values())
+        if not is_capped and _is_suspect(job) and any(map(_is_suspect, others)):
+            return False
+        driver.record_start(job.fetched)
+        job.needs_start_record = False
+        if is_capped:
+            envelope = job.sealed.envelope
+            self.dropped.append(Dropped(job.id, envelope.task, envelope.queue, "worker_lost"))
+            self._give_up(job, "its worker was lost")
+        return not is_capped
+
+    # -- settlements
+
+    def settle(self, settlements: Sequence[Settlement]) -> int:
+        """Apply the settlements of this worker's jobs. Returns how many jobs ran."""
+        released, count = [], 0
+        for settlement in settlements:
+            job = self.jobs.running.get(settlement.delivery.token)
+            if job is None:
+                continue
+            if isinstance(settlement, (Ack, Delegate)):
+                self._finish(job, _ack)
+            elif job.is_orphan and _is_unfinished(settlement):
+                self.jobs.remove(job)
+            elif isinstance(settlement, Release):
+                job.yields += 1
+                released.append(job)
+            else:
+                self._settle_unsuccessful(job, settlement)
+            count += not _is_unfinished(settlement)
+        if released:
+            self.jobs.put_first(released)
+        return count
+
+    def _settle_unsuccessful(self, job: HeldJob, settlement: Settlement) -> None:
+        if isinstance(settlement, Defer):
+            self._defer(job, settlement)
+        elif isinstance(settlement, RetryLater):
+            self._finish(job, _requeue)
+        elif isinstance(settlement, DeadLetter):
+            self._fail(job, settlement.reason, settlement.failure)
+        elif isinstance(settlement, Nack):
+            job.crashes = (job.crashes or 0) + 1
+            if job.is_acked or job.crashes >= job.sealed.envelope.max_deliveries:
+                self._give_up(job, settlement.detail)
+            else:
+                self.jobs.make_ready(job)
+        else:
+            state = JobState.EXPIRED if isinstance(settlement, Expire) else JobState.REVOKED
+            self.ended[job.id] = job.record(state, finished_at=time.time())
+            self._finish(job, _ack)
+
+    def _defer(self, job: HeldJob, settlement: Defer) -> None:
+        now = time.time()
+        if settlement.park is None:
+            self.jobs.defer(job, now + settlement.delay)
+            return
+        job.parked_reason = settlement.park
+        job.fetched.notes.setdefault("parked_at", now)
+        self.jobs.schedule(job, now + min(settlement.delay, MAX_PARK))
+
+    def _give_up(self, job: HeldJob, detail: str) -> None:
+        name = job.sealed.envelope.task
+        logger.error("Task %s[%s] is a dead letter after %d crashes", name, job.id, job.crashes)
+        failure = Failure(type="billiard.exceptions.WorkerLostError", message=detail)
+        self._fail(job, "worker_lost", failure)
+
+    def _fail(self, job: HeldJob, reason: str, failure: Failure) -> None:
+        if reason == "rejected":
+            self._finish(job, _reject)
+        elif reason == "error":
+            is_timeout = failure.type.endswith(".HardTimeLimit")
+            task = self._app._tasks.get(job.sealed.envelope.task)
+            if job.is_acked or _acks(task, "acks_on_timeout" if is_timeout else "acks_on_failure"):
+                self._finish(job, _ack)
+            else:
+                self._finish(job, _requeue if is_timeout else _reject)
+        else:
+            self.ended[job.id] = job.record(
+                JobState.FAILED, dead_reason=reason, failure=failure, finished_at=time.time()
+            )
+            job.fetched.notes["crashes"] = job.crashes or 0
+            keep = partial(keep_dead_letter, reason=reason, failure=failure, is_acked=job.is_acked)
+            self._finish(job, keep)
+
+    def _finish(self, job: HeldJob, action: Action) -> None:
+        self.jobs.remove(job)
+        if job.is_acked and action in (_requeue, _republish):
+            self._commands.append((_publish_again, job))
+        elif job.is_orphan:
+            if action not in (_requeue, _republish):
+                self._on_redelivery[job.identity] = action
+        elif not (job.is_acked and action in (_ack, _reject)):
+            self._commands.append((action, job))
+
+    def give_back(self, jobs: Collection[HeldJob]) -> None:
+        """Return unstarted jobs to the broker."""
+        for job in jobs:
+            self._finish(job, _republish if job.parked_reason else _requeue)
+
+    def republish(self, messages: Collection[Fetched]) -> None:
+        """Replace those of these messages that have not started with copies."""
+        for job in self.jobs:
+            if job.fetched in messages and not job.token:
+                self._finish(job, _republish)
+
+    def flush(self, driver: Driver) -> None:
+        """Send the queued commands. If the driver raises, the unsent ones stay queued."""
+        for action, send in ((_ack, driver.ack), (_requeue, driver.requeue)):
+            batch = [job.fetched for its, job in self._commands if its is action]
+            if batch:
+                send(batch)
+                self._commands = [each for each in self._commands if each[0] is not action]
+        while self._commands:
+            command, job = self._commands[0]
+            command(driver, job.fetched)
+            del self._commands[0]
+
+    def revoke(self, task_ids: Collection[str], status: LeaseStatus) -> set[str]:
+        """Mark jobs as revoked. Returns the ids that are held here."""
+        found = [job for job in self.jobs if job.task_id in task_ids or job.id in task_ids]
+        for job in found:
+            if job.status is not LeaseStatus.TERMINATE_REQUESTED:
+                job.status = status
+        self.jobs.put_first([job for job in found if not job.token])
+        return {job.task_id for job in found}
+
+    def connection_lost(self) -> None:
+        """The broker has taken back every unacknowledged message."""
+        commands, self._commands = self._commands, []
+        for action, job in commands:
+            if job.is_acked:
+                self._commands.append((action, job))
+            elif action not in (_requeue, _republish):
+                self._on_redelivery[job.identity] = action
+        for job in self.jobs:
+            if job.is_acked:
+                continue
+            job.is_orphan = True
+            if not job.token:
+                self.jobs.remove(job)
+
+
+def _is_suspect(job: HeldJob) -> bool:
+    return (job.crashes or 0) >= SUSPECT
+
+
+def _is_unfinished(settlement: Settlement) -> bool:
+    return isinstance(settlement, (Release, Defer, Nack))
+
+
+def _was_dead_lettered(fetched: Fetched) -> bool:
+    """Whether a copy that was published only to be rejected has been, and was routed here."""
+    return "x-death" in fetched.message.headers
+
+
+def _acks(task: Any, setting: str) -> bool:
+    """Whether a failed task is acknowledged. In Celery only ``acks_late`` tasks have a choice."""
+    if not getattr(task, "acks_late", None):
+        return True
+    specific = getattr(task, setting, None)
+    return bool(task.acks_on_failure_or_timeout if specific is None else specific)

@@ -1,0 +1,181 @@
+"""The interface between the consumer and a broker."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager, suppress
+from typing import Any, ClassVar, NamedTuple
+
+from taskmq.errors import TransportUnavailable
+from taskmq_celery.wire.broker.fetched import Fetched
+from taskmq_celery.wire.messages import BrokerMessage
+
+__all__ = ["DEAD_QUEUE", "REVOKED_QUEUE", "Demand", "Driver", "NotPermitted", "prepared"]
+
+logger = logging.getLogger("celery.worker.consumer.consumer")
+
+DEAD_QUEUE = "taskmq.dead"
+REVOKED_QUEUE = "taskmq.revoked"
+REVOKED_TTL = 7 * 86_400
+"""Seconds for which a revocation is kept."""
+
+
+class NotPermitted(TransportUnavailable):
+    """The broker does not let this user create or use one of our own queues."""
+
+
+class Demand(NamedTuple):
+    """How many unacknowledged messages a worker wants and has."""
+
+    window: int
+    """The prefetch limit, running tasks included."""
+    active: int
+    """Held messages that count towards it."""
+    idle: int
+    """Free slots for which no message is held."""
+
+    @property
+    def room(self) -> int:
+        return max(0, self.window - self.active)
+
+
+class Driver(ABC):
+    """One connection to a broker. It is replaced after an error.
+
+    The caller serializes all calls except `wait` and `wake`. ``learned`` outlives the connection:
+    it has what earlier drivers found out about the broker.
+    """
+
+    revocation_interval: ClassVar[float | None] = None
+    """Seconds between reads of `REVOKED_QUEUE`; ``None`` if workers cannot share a queue so."""
+    counts_prefetch: ClassVar[bool] = False
+    """Whether `crashes` also counts deliveries that never started."""
+    outlives_connection: ClassVar[bool] = False
+    """Whether another driver can settle what this one fetched."""
+
+    def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
+        self.app = app
+        self.connection = connection
+        self.learned = learned
+        self._wakeup = threading.Event()
+
+    # -- consuming
+
+    @abstractmethod
+    def subscribe(self, queues: Mapping[str, Any]) -> None:
+        """Declare these kombu queues, and fetch from them only."""
+
+    @abstractmethod
+    def fetch(self, demand: Demand) -> list[Fetched]:
+        """Messages that are available now."""
+
+    def wait(self, timeout: float) -> None:
+        """Block until `fetch` may have something, or until `wake`."""
+        self._wakeup.wait(timeout)
+        self._wakeup.clear()
+
+    def wake(self) -> None:
+        self._wakeup.set()
+
+    def keep_alive(self, held: Sequence[Fetched]) -> list[Fetched]:
+        """Keep the broker from taking messages back. Returns those that it cannot keep."""
+        return []
+
+    def can_recover(self, error: Exception) -> bool:
+        """Whether a new connection may help."""
+        errors = (OSError, *self.connection.connection_errors)
+        if self.app.conf.broker_channel_error_retry:
+            errors += self.connection.channel_errors
+        return isinstance(error, errors)
+
+    # -- settling
+
+    @abstractmethod
+    def ack(self, messages: Sequence[Fetched]) -> None: ...
+
+    def ack_before_start(self, messages: Sequence[Fetched]) -> None:
+        """`ack` for at-most-once tasks: the broker has received it when this returns."""
+        self.ack(messages)
+
+    @abstractmethod
+    def requeue(self, messages: Sequence[Fetched]) -> None: ...
+
+    def reject(self, fetched: Fetched) -> None:
+        """Discard a message, through its queue's own dead-letter policy if there is one."""
+        self.ack([fetched])
+
+    def abandon(self, fetched: Fetched) -> None:
+        """Give up a dead letter that `DEAD_QUEUE` does not take."""
+        self.reject(fetched)
+
+    def republish(self, fetched: Fetched, **notes: Any) -> None:
+        """Replace a message with a copy at the end of its queue."""
+        self.put(fetched.queue, fetched.copy(**notes))
+        self.ack([fetched])
+
+    def postpone(self, fetched: Fetched, crashes: int) -> bool:
+        """Return a message with its count of `crashes` set, if the broker allows it."""
+        return False
+
+    def crashes(self, fetched: Fetched) -> int:
+        """How many workers were lost while they ran a redelivered message."""
+        return int(fetched.notes.get("crashes", 1))
+
+    def record_start(self, fetched: Fetched) -> None:  # noqa: B027  # optional
+        """Raise `crashes` durably. Settling the message takes that back."""
+
+    # -- administration
+
+    @abstractmethod
+    def put(self, queue: str, message: BrokerMessage) -> None:
+        """Publish durably to one queue. Raises `NotPermitted`."""
+
+    @abstractmethod
+    def browse(self, queue: str) -> AbstractContextManager[list[Fetched]]:
+        """The messages of one of our own queues. They stay there, unless given to `remove`."""
+
+    def remove(self, fetched: Fetched) -> None:
+        self.ack([fetched])
+
+    @abstractmethod
+    def depth(self, queue: str) -> int:
+        """The number of ready messages; 0 if the queue does not exist."""
+
+    @abstractmethod
+    def purge(self, queue: str) -> int: ...
+
+    def has_exchange(self, name: str) -> bool:
+        return False
+
+    def risks(self) -> list[str]:
+        """Sentences on the guarantees that do not hold here. Workers log them at start."""
+        return []
+
+    def findings(self) -> list[str]:
+        """`risks`, and the differences that only ``celery doctor`` lists."""
+        return self.risks()
+
+    def warn_once(self, text: str, *args: object) -> None:
+        if text not in self.learned:
+            self.learned[text] = True
+            logger.warning(text, *args)
+
+    def close(self) -> None:
+        with suppress(Exception):  # the connection may be broken in any way
+            self.connection.release()
+
+
+def prepared(channel: Any, message: BrokerMessage) -> Any:
+    """A persistent message in the form that ``channel.basic_publish`` takes."""
+    properties = {**message.properties, "delivery_mode": 2}
+    return channel.prepare_message(
+        message.body,
+        priority=properties.pop("priority", None),
+        content_type=message.content_type,
+        content_encoding=message.content_encoding,
+        headers=dict(message.headers),
+        properties=properties,
+    )

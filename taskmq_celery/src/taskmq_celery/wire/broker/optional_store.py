@@ -1,0 +1,106 @@
+"""A job store that may not exist."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from taskmq.clock import SystemClock
+from taskmq.envelope import Sealed
+from taskmq.errors import TaskmqError, TransportUnavailable
+from taskmq.plugins import open_transport
+from taskmq.records import JobFilter, JobRecord, QueueStats
+from taskmq.transport import Enqueued, Listener, Transport
+from taskmq.urls import without_passwords
+from taskmq_celery.wire.forwarding import ForwardingTransport
+
+from .drivers.base import logger
+
+__all__ = ["OptionalStore"]
+
+
+class OptionalStore(ForwardingTransport):
+    """Empty until ``exists`` finds the store, which is asked every ``interval`` seconds at most.
+
+    A worker's loop never waits for that: the thread that calls `listen` does. ``has_results`` says
+    that the store may have results which are nowhere else.
+    """
+
+    def __init__(
+        self,
+        url: str,
+        exists: Callable[[], bool],
+        open_store: Callable[[], Transport],
+        *,
+        interval: float,
+        has_results: bool = True,
+        may_create: bool = True,
+    ) -> None:
+        super().__init__(open_transport("memory://", clock=SystemClock()))
+        self.name = without_passwords(url)
+        self.has_results, self.may_create = has_results, may_create
+        self.is_open = False
+        self._exists, self._open_store = exists, open_store
+        self._interval, self._probe_at = interval, 0.0
+        self._has_failed = False
+        self._lock = threading.Lock()
+
+    def probe(self) -> bool:
+        """Open the store if it exists. Returns whether it is open."""
+        if self.is_open or time.monotonic() < self._probe_at:
+            return self.is_open
+        self._probe_at = time.monotonic() + self._interval
+        with suppress(TransportUnavailable):  # the broker is down, which its users report
+            if self._exists():
+                self._try_to_open()
+        return self.is_open
+
+    def _try_to_open(self) -> None:
+        try:
+            self._open()
+        except TaskmqError as error:
+            if not self._has_failed:
+                logger.warning("Cannot open %s, which may hold jobs: %s", self.name, error)
+            self._has_failed = True
+
+    def _open(self) -> None:
+        with self._lock:
+            if not self.is_open:
+                placeholder, self.inner = self.inner, self._open_store()
+                self.is_open = True
+                for worker in placeholder.workers():
+                    self.inner.register(worker)
+                    self.inner.unpark(worker.tasks)
+
+    def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
+        self._open()
+        return super().enqueue(sealed)
+
+    def listen(
+        self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
+    ) -> Listener:
+        if not self.probe():
+            raise TransportUnavailable(f"{self.name} does not exist")
+        return super().listen(queues, jobs, kinds)
+
+    def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
+        if self.has_results:
+            self.probe()
+        return super().get(job_ids)
+
+    def find(self, filter: JobFilter) -> list[JobRecord]:
+        return super().find(filter) if self.probe() else []
+
+    def stats(self, queues: Sequence[str] | None = None) -> list[QueueStats]:
+        return super().stats(queues) if self.probe() else []
+
+    def purge(self, queue: str) -> int:
+        return super().purge(queue) if self.probe() else 0
+
+    def revoke(
+        self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
+    ) -> list[bool]:
+        self.probe()
+        return super().revoke(job_ids, terminate=terminate, by=by)

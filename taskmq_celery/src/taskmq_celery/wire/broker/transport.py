@@ -1,0 +1,239 @@
+"""The transport port over Celery's queues on a kombu broker."""
+
+from __future__ import annotations
+
+import threading
+import time
+import weakref
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from taskmq import ConfigError, JobState
+from taskmq.clock import SystemClock
+from taskmq.envelope import Sealed
+from taskmq.plugins import open_transport
+from taskmq.records import JobFilter, JobRecord, QueueStats
+from taskmq.transport import (
+    Capabilities,
+    Delivery,
+    Enqueued,
+    Exchange,
+    LeaseStatus,
+    Listener,
+    Reservation,
+    Settled,
+    Settlement,
+)
+from taskmq_celery.brokers import carries_control
+from taskmq_celery.wire.forwarding import ForwardingTransport
+
+from .admin import BrokerAdmin
+from .consumer import QueueConsumer, WorkerLink
+from .dead_letters import DeadLetterQueue
+from .held import matching
+from .revocations import Revocations
+
+__all__ = ["QueueTransport"]
+
+NEEDS_STORE = "needs a job store: set broker_transport_options={'state': 'postgresql://…'}"
+BACKEND_INTERVAL = 2.0
+"""Seconds between two looks in the result backend for running tasks that were revoked."""
+CAPABILITIES = Capabilities(
+    durable=True,
+    shared=True,
+    workflows=True,
+    global_priority=False,
+    weighted_turns=False,
+    fair_turns=False,
+    limitations=(
+        "the broker decides the order of delivery",
+        "running and scheduled tasks are known to their worker only: use `celery inspect`",
+    ),
+)
+
+
+class QueueTransport(ForwardingTransport):
+    """A message stays unacknowledged until its job is settled.
+
+    The worker registry, named leases and documents are local to the process.
+    """
+
+    def __init__(self, app: Any) -> None:
+        super().__init__(open_transport("memory://", clock=SystemClock()))
+        self.admin = BrokerAdmin(app)
+        self._app = app
+        self._revocations = Revocations(app, self.admin)
+        self._dead = DeadLetterQueue(app, self.admin)
+        self._consumers: dict[str, QueueConsumer] = {}  # replaced, never changed
+        self._listeners: weakref.WeakSet[Listener] = weakref.WeakSet()
+        self._lock = threading.Lock()
+
+    @property
+    def capabilities(self) -> Capabilities:
+        return CAPABILITIES
+
+    def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
+        raise ConfigError(f"a native job {NEEDS_STORE}")
+
+    def pause(self, queue: str, *, by: str, reason: str = "") -> bool:
+        raise ConfigError(f"pausing a queue {NEEDS_STORE}, or use `celery control cancel_consumer`")
+
+    # -- workers
+
+    def consume(self, worker: str, link: WorkerLink) -> QueueConsumer:
+        """Fetch messages for a worker until it deregisters."""
+        consumer = QueueConsumer(self._app, link, self._revocations, self._notify)
+        with self._lock:
+            self._consumers = {**self._consumers, worker: consumer}
+        threading.Thread(
+            target=self._watch_revocations, args=(consumer,), name="taskmq-revoked", daemon=True
+        ).start()
+        return consumer
+
+    def deregister(self, worker_id: str) -> None:
+        super().deregister(worker_id)
+        with self._lock:
+            remaining = dict(self._consumers)
+            consumer, self._consumers = remaining.pop(worker_id, None), remaining
+        if consumer is not None:
+            consumer.close()
+
+    def exchange(
+        self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
+    ) -> Exchange:
+        answer = Exchange()
+        for name, consumer in self._consumers.items():
+            running = consumer.dispatcher.jobs.running
+            if reservation is not None and reservation.worker == name:
+                answer = consumer.exchange(settlements, reservation)
+            elif any(each.delivery.token in running for each in settlements):
+                consumer.exchange(settlements, None)
+        return replace(answer, settled=[Settled.DONE] * len(settlements))
+
+    def extend(self, deliveries: Sequence[Delivery], lease: float) -> list[LeaseStatus]:
+        return self.check(deliveries)  # the consumer's thread renews the messages
+
+    def check(self, deliveries: Sequence[Delivery]) -> list[LeaseStatus]:
+        statuses = {
+            token: job.status
+            for consumer in self._consumers.values()
+            for token, job in consumer.dispatcher.jobs.running.copy().items()
+        }
+        return [statuses.get(delivery.token, LeaseStatus.LOST) for delivery in deliveries]
+
+    def listen(
+        self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
+    ) -> Listener:
+        listener = super().listen(queues, jobs, kinds)
+        if queues:
+            with self._lock:
+                self._listeners.add(listener)
+        return listener
+
+    def _notify(self) -> None:
+        with self._lock:
+            for listener in self._listeners:
+                listener.wake()
+
+    # -- revocations
+
+    def revoke(
+        self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
+    ) -> list[bool]:
+        """True only for the jobs that this process holds. The revocation holds for all."""
+        status = LeaseStatus.TERMINATE_REQUESTED if terminate else LeaseStatus.CANCEL_REQUESTED
+        consumers = self._consumers.values()
+        held = {each for consumer in consumers for each in consumer.revoke(set(job_ids), status)}
+        # The sender of a broadcast has stored it already.
+        new = [i for i in job_ids if not any(c.link.was_told_to_revoke(i) for c in consumers)]
+        if new:
+            self._revocations.add(new, status)
+        return [job_id in held for job_id in job_ids]
+
+    def _watch_revocations(self, consumer: QueueConsumer) -> None:
+        """Apply the stored revocations that remote control does not bring."""
+        conf, revocations = self._app.conf, self._revocations
+        has_control = conf.worker_enable_remote_control and carries_control(conf.broker_read_url)
+        consumer.started.wait()
+        while not consumer.stopped.wait(self.admin.kind.revocation_interval or BACKEND_INTERVAL):
+            # After each connection, remote control needs a moment until it listens.
+            if has_control and time.monotonic() > consumer.connected_at + 5:
+                continue
+            revocations.refresh()
+            for job in consumer.dispatcher.jobs:
+                if job.token or job.task_id in revocations.known:
+                    status = revocations.status(job.task_id)
+                    if status not in (LeaseStatus.HELD, job.status):
+                        consumer.revoke({job.task_id}, status)
+
+    # -- jobs
+
+    def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
+        """The jobs that this process holds, or has just ended without a run."""
+        return [self._record(job_id) for job_id in job_ids]
+
+    def _record(self, job_id: str) -> JobRecord | None:
+        for consumer in self._consumers.values():
+            job = consumer.dispatcher.jobs.by_id.get(job_id)
+            if job is not None and (job.token or not job.is_revoked):
+                return job.record()
+            ended: JobRecord | None = consumer.dispatcher.ended.get(job_id)
+            if ended is not None and time.time() < (ended.finished_at or 0.0) + 60:
+                return ended
+        return None
+
+    def find(self, filter: JobFilter) -> list[JobRecord]:
+        if filter.dead or (JobState.FAILED in filter.states and not filter.workflow):
+            return matching(self._dead.records(), filter)
+        consumers = self._consumers.values()
+        return matching([job.record() for one in consumers for job in one.dispatcher.jobs], filter)
+
+    def stats(self, queues: Sequence[str] | None = None) -> list[QueueStats]:
+        """Workers ask often, so they do not count dead letters."""
+        counts = Counter[tuple[str, str]]()
+        for consumer in self._consumers.values():
+            for job in consumer.dispatcher.jobs:
+                state = "running" if job.token else "delayed" if job.due_at else "ready"
+                counts[job.fetched.queue, state] += 1
+        if not self._consumers:
+            counts.update((record.queue, "dead") for record in self._dead.records())
+        names = queues if queues is not None else {*self._known_queues(), *(q for q, _ in counts)}
+        with self.admin.driver() as driver:
+            found = [_stats(name, driver.depth(name), counts) for name in sorted(names)]
+        return [one for one in found if queues is not None or one != QueueStats(queue=one.queue)]
+
+    def _known_queues(self) -> set[str]:
+        """A broker cannot list its queues: these are the declared and statically routed ones."""
+        routes = self._app.conf.task_routes
+        named = [getattr(task, "queue", None) for task in list(self._app._tasks.values())]
+        if isinstance(routes, Mapping):
+            named += [to.get("queue") if isinstance(to, Mapping) else to for to in routes.values()]
+        return {*self._app.amqp.queues, *(name for name in named if isinstance(name, str))}
+
+    def purge(self, queue: str) -> int:
+        with self.admin.driver() as driver:
+            return driver.purge(queue)
+
+    def replay(self, job_ids: Sequence[str], envelopes: Mapping[str, Sealed]) -> list[bool]:
+        return self._dead.replay(job_ids, envelopes)
+
+    def bury(self, job_ids: Sequence[str]) -> int:
+        return self._dead.bury(job_ids)
+
+    def close(self) -> None:
+        for worker in self._consumers:
+            self.deregister(worker)
+        self.admin.close()
+
+
+def _stats(queue: str, depth: int, counts: Mapping[tuple[str, str], int]) -> QueueStats:
+    return QueueStats(
+        queue=queue,
+        ready=depth + counts[queue, "ready"],
+        delayed=counts[queue, "delayed"],
+        running=counts[queue, "running"],
+        dead=counts[queue, "dead"],
+    )
