@@ -89,10 +89,10 @@ def driver_params(version: str) -> dict[str, Any]:
     try:
         return {"driver_info": redis.DriverInfo().add_upstream_driver("celery", version)}
     except (ImportError, AttributeError):
-        return {
-            "lib_name": f"redis-py(celery_v{version})",
-            "lib_version": getattr(redis, "__version__", "unknown"),
-        }
+        driver_version = getattr(redis, "__version__", "unknown")
+        if driver_version.startswith("4."):  # these arguments came with redis-py 5
+            return {}
+        return {"lib_name": f"redis-py(celery_v{version})", "lib_version": driver_version}
 
 
 def merged_url(

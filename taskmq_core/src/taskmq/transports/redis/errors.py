@@ -15,6 +15,8 @@ __all__ = ["FAILURES", "translate"]
 
 FAILURES = (driver.RedisError, driver.RedisClusterException, OSError)
 """Everything that the driver raises."""
+# Older releases of redis-py have no class for it and keep "OOM" in the message.
+OUT_OF_MEMORY = getattr(driver, "OutOfMemoryError", ())
 
 PERMISSIONS = "~{namespace}:* &{namespace}:* +@read +@write +@connection +@pubsub +@scripting +time"
 TEMPORARY = {
@@ -41,7 +43,7 @@ def translate(error: Exception, where: str, namespace: str) -> TransportError:
         return TransportError(
             f"{where} refused the login ({text}); check user and password in the URL"
         )
-    if isinstance(error, driver.OutOfMemoryError) or "OOM command not allowed" in text:
+    if isinstance(error, OUT_OF_MEMORY) or "OOM command not allowed" in text:
         return StoreFull(
             f"{where} has no memory left (maxmemory); nothing was written. Raise maxmemory, or "
             "let finished jobs go earlier (result_ttl)"

@@ -149,6 +149,12 @@ class ClusterLink:
                 except (redis.ConnectionError, redis.TimeoutError, ClusterDownError, OSError):
                     self._owner = None  # another one may have taken its place
                     raise
+                except ResponseError as error:
+                    # Older releases of redis-py raise these two as plain response errors.
+                    if str(error).startswith(("MOVED ", "CLUSTERDOWN ")):
+                        self._owner = None
+                    if not str(error).startswith("MOVED "):
+                        raise
         raise redis.ConnectionError("its nodes send us from one to the other")
 
     def subscriber(self) -> AbstractConnection:
@@ -311,9 +317,10 @@ def _settings(options: Options, protocol: int) -> dict[str, Any]:
         "username": options.username,
         "password": options.password,
         "socket_timeout": options.timeout,
-        "protocol": protocol,
         "retry": Retry(NoBackoff(), 0),
     }
+    if not redis.__version__.startswith("4."):  # redis-py 4 has no choice: it speaks RESP2
+        settings["protocol"] = protocol
     if options.unix_socket is None:
         settings["socket_connect_timeout"] = options.connect_timeout
         settings["socket_keepalive"] = True
