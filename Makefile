@@ -8,7 +8,7 @@ ARGS ?=
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env lock upgrade servers demo test test-all compat compat-ci lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo test test-all installs compat compat-ci lint contracts typecheck format coverage bench dist clean
 
 # $(call step,what is done,command,what to say when it fails)
 step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
@@ -41,6 +41,9 @@ test: lint contracts typecheck servers ## check everything: style, layers, types
 test-all: env servers ## run the tests on every Python from 3.10 to 3.13 found here
 	@$(BIN)/python tools/test_all.py $(ARGS)
 
+installs: env ## install over Celery and roll back, with every installer, source and Celery release
+	@ALL_INSTALLS=1 $(BIN)/pytest tests/install $(ARGS)
+
 compat: env servers ## other people's test suites on the shim and on the real Celery, and the report
 	@cd compat-suite && ../$(BIN)/python -m compat all $(ARGS)
 
@@ -71,7 +74,7 @@ bench: env ## measure the engine (tests/bench)
 
 dist: env ## build the wheels of all four distributions into dist/
 	@rm -rf dist
-	@for folder in taskmq_core taskmq_celery taskmq_celery/provider migrate; do \
+	@for folder in . taskmq_core taskmq_celery migrate; do \
 		$(BIN)/python -m build --wheel --no-isolation --outdir dist "$$folder" >dist.log 2>&1 \
 		|| { tail -n 1 dist.log; echo "make dist: $$folder does not build (see dist.log)" >&2; exit 1; }; \
 	done; rm -f dist.log; ls dist

@@ -29,7 +29,7 @@ CONTENTS = (
     TOP / "taskmq_core" / "pyproject.toml",
     TOP / "taskmq_celery" / "pyproject.toml",
     TOP / "taskmq_celery" / "provider" / "pyproject.toml",
-    TOP / "taskmq_celery" / "provider" / "version.py",
+    TOP / "taskmq_celery" / "hatch_build.py",
     TOP / "migrate" / "pyproject.toml",
 )
 # The base interpreter is asked for, so that an activated environment is never built upon.

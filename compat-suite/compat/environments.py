@@ -76,7 +76,7 @@ def requirements(environment: Environment, catalog: Catalog) -> list[str]:
     if environment.side == CELERY:
         return [f"celery{extras}=={environment.version}", *catalog.packages]
     workspace = [word for each in WORKSPACE for word in ("--editable", f"{TOP}/{each}")]
-    return [*workspace, f"celery{extras} @ file://{TOP / PROVIDER}", *catalog.packages]
+    return [*workspace, "--editable", f"{TOP / PROVIDER}{extras}", *catalog.packages]
 
 
 def contents(environment: Environment, catalog: Catalog) -> str:

@@ -2,6 +2,7 @@
 
 import importlib.metadata
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Callable
@@ -17,12 +18,13 @@ from packaging.requirements import Requirement
 
 import celery
 import taskmq
+from taskmq_migrate import dependencies
 
 TOP = Path(__file__).parents[2]
 FOLDERS = {
     "taskmq-py": TOP / "taskmq_core",
     "taskmq-celery": TOP / "taskmq_celery",
-    "celery": TOP / "taskmq_celery" / "provider",
+    "celery": TOP,
     "taskmq-migrate": TOP / "migrate",
 }
 
@@ -83,8 +85,8 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Wheel]:
     ("name", "packages"),
     [
         ("taskmq-py", {"taskmq"}),
-        ("taskmq-celery", {"celery", "taskmq_celery"}),
-        ("celery", set()),
+        ("taskmq-celery", {"celery", "taskmq", "taskmq_celery"}),
+        ("celery", {"celery", "taskmq", "taskmq_celery"}),
         ("taskmq-migrate", {"taskmq_migrate"}),
     ],
 )
@@ -118,31 +120,38 @@ def test_installing_the_engine_brings_no_celery(wheel: Callable[[str], Wheel]) -
     assert "celery" not in engine.entry_points
 
 
-def test_the_shim_requires_the_engine_and_never_the_distribution_celery(
-    wheel: Callable[[str], Wheel],
-) -> None:
-    names = [each.name for each in wheel("taskmq-celery").requirements()]
-    assert "taskmq-py" in names
-    assert "celery" not in names
-    assert "celery = celery.__main__:main" in wheel("taskmq-celery").entry_points
+@pytest.mark.parametrize("name", FOLDERS)
+def test_no_distribution_asks_an_index_for_one_of_ours(wheel, name):
+    required = {Requirement(each).name for each in wheel(name).metadata.get_all("Requires-Dist")}
+    assert required.isdisjoint(FOLDERS)
 
 
-def test_the_provider_stands_in_for_celery_with_metadata_alone(
-    wheel: Callable[[str], Wheel],
-) -> None:
-    provider = wheel("celery")
-    assert [each.name for each in provider.requirements()] == ["taskmq-celery"]
-    assert "celery = celery.__main__:main" in provider.entry_points
+def test_every_folder_that_builds_the_shim_gives_the_same_contents(wheel, tmp_path):
+    def modules(built):
+        return {each for each in built.files if ".dist-info/" not in each}
+
+    top = wheel("celery")
+    assert modules(wheel("taskmq-py")) < modules(top)
+    assert {"gevent", "msgpack", "redis", "sqs"} <= set(top.metadata.get_all("Provides-Extra"))
+    for other in (wheel("taskmq-celery"), build(TOP / "taskmq_celery" / "provider", tmp_path)):
+        assert modules(other) == modules(top)
+        assert other.entry_points == top.entry_points
+        assert other.metadata.get_all("Requires-Dist") == top.metadata.get_all("Requires-Dist")
 
 
-def test_the_provider_forwards_every_extra(wheel: Callable[[str], Wheel]) -> None:
-    provider, shim = wheel("celery"), wheel("taskmq-celery")
-    extras = provider.metadata.get_all("Provides-Extra", [])
-    assert sorted(extras) == sorted(shim.metadata.get_all("Provides-Extra", []))
-    assert {"gevent", "msgpack", "redis", "sqlalchemy", "yaml"} <= set(extras)
-    for extra in extras:
-        (forwarded,) = provider.requirements(extra)
-        assert (forwarded.name, forwarded.extras) == ("taskmq-celery", {extra})
+def test_the_codemod_pins_what_the_wheel_provides(wheel):
+    built = wheel("celery")
+    assert f"=={built.metadata['Version']}" == dependencies.SHIM_VERSIONS
+    required = {each.name: each.specifier for each in built.requirements()}
+    for name, oldest in dependencies.OLDEST.items():
+        assert f">={oldest}" in map(str, required[name])
+
+
+def test_no_text_tells_users_to_install_our_names_from_an_index():
+    bare_name = re.compile(r"""(pipx?3? install|(uv|poetry) add)( -\S+)* ['"]?taskmq\b""")
+    patterns = ("*.md", "*/README.md", "docs/**/*.md", "*/src/**/*.py")
+    paths = [path for pattern in patterns for path in TOP.glob(pattern)]
+    assert [path for path in paths if bare_name.search(path.read_text())] == []
 
 
 def test_the_provider_can_be_built_as_a_later_celery(tmp_path: Path) -> None:
@@ -154,4 +163,5 @@ def test_all_versions_agree(wheel: Callable[[str], Wheel]) -> None:
     ours = {wheel(name).metadata["Version"] for name in FOLDERS if name != "celery"}
     assert ours == {taskmq.__version__}
     provided = wheel("celery").metadata["Version"]
-    assert provided == celery.__version__ == importlib.metadata.version("celery")
+    assert provided == importlib.metadata.version("celery")
+    assert provided == f"{celery.__version__}.{taskmq.__version__}"

@@ -214,7 +214,7 @@ def test_one_file_through_stdin(call: Call) -> None:
     assert call.output == NEW.encode()
     options = ("--stdin-filename", "requirements.txt")
     assert call("diff", "--to", "shim", *options, "-", stdin=b"celery\n") == 1
-    assert b"+taskmq-celery" in call.output
+    assert b"==5.6.3+taskmq" in call.output
 
 
 def test_settings_come_from_pyproject(call: Call) -> None:

@@ -97,4 +97,4 @@ def test_entries_that_are_changed_under_a_condition_are_marked() -> None:
 
 def test_what_is_required_brings_the_engine() -> None:
     run = migrate({"requirements.txt": "celery[redis]>=5\n", "app.py": APP}, to="native")
-    assert run.files["requirements.txt"] == "taskmq-celery[redis]>=0.2,<0.3\n"
+    assert run.files["requirements.txt"] == "celery[redis]==5.6.3+taskmq.0.2.0\n"

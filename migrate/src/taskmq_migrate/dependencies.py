@@ -15,12 +15,14 @@ __all__ = [
     "SHIM_VERSIONS",
     "Celery",
     "find_celery",
+    "names_shim",
     "too_old",
 ]
 
-SHIM = "taskmq-celery"
-SHIM_VERSIONS = ">=0.2,<0.3"
-OLDEST = {"kombu": "5.5", "billiard": "4.2.1", "vine": "5.1", "click": "8.1.2"}
+SHIM = "celery"
+SHIM_VERSIONS = "==5.6.3+taskmq.0.2.0"
+"""PyPI accepts no local versions, so only a build of taskmq satisfies this."""
+OLDEST = {"kombu": "5.3.4", "billiard": "4.2", "vine": "5.1", "click": "8.1.2"}
 """What the shim requires of the packages that programs pin beside Celery."""
 BRINGS_CELERY = frozenset(
     {
@@ -36,7 +38,7 @@ BRINGS_CELERY = frozenset(
         "tenant-schemas-celery",
     }
 )
-"""Packages that require the distribution ``celery``, which the provider of the shim stands for."""
+"""Packages that require the distribution ``celery``, which the shim replaces."""
 REQUIREMENT = re.compile(
     r"""(?ix)
     (?P<name>celery)
@@ -60,10 +62,15 @@ class Celery:
         return f"{SHIM}{self.extras.strip()}{SHIM_VERSIONS}{self.rest}"
 
 
+def names_shim(source: str) -> bool:
+    """Whether the version, path or URL of a ``celery`` requirement already selects taskmq."""
+    return "taskmq" in source
+
+
 def find_celery(requirement: str) -> Celery | None:
-    """The parts of a requirement if it is Celery's; None for any other, and for URLs."""
+    """The parts of a requirement if it is Celery's; None for the shim, other names and URLs."""
     found = REQUIREMENT.fullmatch(requirement)
-    if found is None:
+    if found is None or names_shim(found["versions"]):
         return None
     return Celery(found["extras"] or "", found["versions"].strip(), found["rest"])
 
@@ -89,7 +96,7 @@ def too_old(requirement: str) -> str:
     fitting = [*candidates, *(each.removesuffix(".*") for each in pins)]
     if any(_at_least(each, oldest) and parts.specifier.contains(each) for each in fitting):
         return ""
-    return f"{SHIM} needs {name}>={oldest}: loosen {requirement}"
+    return f"taskmq needs {name}>={oldest}: loosen {requirement}"
 
 
 def _at_least(version: str, oldest: str) -> bool:

@@ -27,9 +27,11 @@ class version_info_t(NamedTuple):  # noqa: N801  # Celery's name
 
 def _installed() -> str:
     try:
-        return metadata.version("celery")
+        release, label, _ = metadata.version("celery").partition("+taskmq")
     except metadata.PackageNotFoundError:
         return "5.6.3+taskmq"
+    # Programs split this at dots, so the taskmq release after the label is left out.
+    return release + label
 
 
 def _parts(text: str) -> version_info_t:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from taskmq_migrate.dependencies import SHIM, SHIM_VERSIONS, find_celery
+from taskmq_migrate.dependencies import SHIM, SHIM_VERSIONS, find_celery, names_shim
 from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Site
 from taskmq_migrate.requirementlists import lines
@@ -21,14 +21,14 @@ BY_HAND = f"an address or hashes pin Celery itself: require {SHIM}{SHIM_VERSIONS
 
 class Requirements(TextRule):
     id = "TMQ001"
-    title = "celery in requirements files becomes taskmq-celery"
+    title = "celery in requirements files is pinned to taskmq"
     kinds = frozenset({Kind.REQUIREMENTS})
     words = ("celery", "Celery")
     page = Page(
         why="The shim is installed instead of Celery, never beside it. Extras and environment "
         "markers stay; the version becomes that of the shim.",
-        risk="None in the file. Packages that require the distribution celery themselves, such as "
-        "flower, bring the real Celery back unless the provider is installed too: see TMQ008.",
+        risk="taskmq is not on PyPI. Install it first, or pass the folder of its wheels with "
+        "--find-links.",
         examples=(
             Example(
                 "requirements/base.txt",
@@ -49,8 +49,8 @@ class Requirements(TextRule):
             celery = find_celery(requirement)
             if celery is not None:
                 edit = file.replace(span, celery.as_shim())
-                yield file.convert(span, f"{requirement} becomes {SHIM}", edit)
-            elif self._pins(requirement):
+                yield file.convert(span, f"{requirement} is pinned to taskmq", edit)
+            elif self._pins(requirement) and not names_shim(requirement):
                 yield file.mark(span, BY_HAND)
 
     def _pins(self, requirement: str) -> bool:

@@ -18,7 +18,7 @@ __all__ = ["RULE"]
 
 class Pyproject(TomlRule):
     id = "TMQ002"
-    title = "celery in the lists of pyproject.toml becomes taskmq-celery"
+    title = "celery in the lists of pyproject.toml is pinned to taskmq"
     words = ("celery", "Celery")
     page = Page(
         why="The shim is installed instead of Celery, never beside it. Lists of requirements are "
@@ -38,7 +38,7 @@ class Pyproject(TomlRule):
 
     def sites(self, file: TomlFile) -> Iterator[Site]:
         for edit in file.changed(self._change):
-            yield file.convert(Span(edit.start, edit.end), f"celery becomes {SHIM}", edit)
+            yield file.convert(Span(edit.start, edit.end), "celery is pinned to taskmq", edit)
 
     def _change(self, data: tomlkit.TOMLDocument) -> None:
         for array in arrays(data):

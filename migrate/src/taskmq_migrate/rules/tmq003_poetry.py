@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from tomlkit.items import AbstractTable
 
-from taskmq_migrate.dependencies import SHIM, SHIM_VERSIONS
+from taskmq_migrate.dependencies import SHIM, SHIM_VERSIONS, names_shim
 from taskmq_migrate.model import Example, Page, Site, Span
 from taskmq_migrate.requirementlists import tables
 from taskmq_migrate.rule import TomlRule
@@ -24,7 +24,7 @@ BY_HAND = f"a path or address pins Celery itself: require {SHIM} = '{SHIM_VERSIO
 
 class Poetry(TomlRule):
     id = "TMQ003"
-    title = "celery in the tables of Poetry and in a Pipfile becomes taskmq-celery"
+    title = "celery in the tables of Poetry and in a Pipfile is pinned to taskmq"
     words = ("celery", "Celery")
     page = Page(
         why="The shim is installed instead of Celery, never beside it. Extras and markers stay.",
@@ -57,18 +57,18 @@ class Poetry(TomlRule):
             if not wanted or not self._is_package(file, found.start()):
                 continue
             wanted -= 1
+            if names_shim(found["value"].partition("#")[0]):
+                continue
             span = Span(found.start("key"), found.end())
             value = VERSION.search(found["value"])
             if value is None or re.search(r"\b(git|path|url|file)\s*=", found["value"]):
                 yield file.mark(span, BY_HAND)
                 continue
-            key = found["key"].replace("celery", SHIM)
             start = found.start("value")
             quote = value["quote"]
             yield file.convert(
                 span,
-                f"celery becomes {SHIM}",
-                file.replace(Span(*found.span("key")), key),
+                "celery is pinned to taskmq",
                 file.replace(
                     Span(start + value.start(), start + value.end()),
                     f"{value['before']}{quote}{SHIM_VERSIONS}{quote}",

@@ -15,7 +15,7 @@ __all__ = ["RULE"]
 
 class SetupCfg(TextRule):
     id = "TMQ004"
-    title = "celery in setup.cfg and tox.ini becomes taskmq-celery"
+    title = "celery in setup.cfg and tox.ini is pinned to taskmq"
     kinds = frozenset({Kind.INI})
     words = ("celery", "Celery")
     page = Page(
@@ -37,7 +37,7 @@ class SetupCfg(TextRule):
             celery = find_celery(requirement)
             if celery is not None:
                 edit = file.replace(span, celery.as_shim())
-                yield file.convert(span, f"{requirement} becomes {SHIM}", edit)
+                yield file.convert(span, f"{requirement} is pinned to taskmq", edit)
 
 
 RULE = SetupCfg()

@@ -20,7 +20,7 @@ SETUP = ("setuptools.setup", "distutils.core.setup", "setup")
 
 class SetupPy(PythonRule):
     id = "TMQ005"
-    title = "celery in the arguments of setup() becomes taskmq-celery"
+    title = "celery in the arguments of setup() is pinned to taskmq"
     words = ("celery", "Celery")
     strict_words = True
     page = Page(
@@ -51,7 +51,7 @@ class SetupPy(PythonRule):
         celery = find_celery(literal_text(node) or "")
         if celery is not None:
             text = f"{node.prefix}{node.quote}{celery.as_shim()}{node.quote}"
-            yield file.convert_at(node, f"celery becomes {SHIM}", file.swap(node, text))
+            yield file.convert_at(node, "celery is pinned to taskmq", file.swap(node, text))
 
 
 def _strings(file: PythonFile, node: cst.CSTNode, depth: int) -> Iterator[cst.SimpleString]:

@@ -14,7 +14,7 @@ __all__ = ["RULE"]
 
 class Environment(YamlRule):
     id = "TMQ006"
-    title = "celery among the pip packages of environment.yml becomes taskmq-celery"
+    title = "celery among the pip packages of environment.yml is pinned to taskmq"
     words = ("celery", "Celery")
     page = Page(
         why="The shim is installed with pip. What conda itself installs is left with a marker: the "
@@ -49,7 +49,7 @@ class Environment(YamlRule):
                     text = celery.as_shim()
                     quoted = f"{scalar.style}{text}{scalar.style}"
                     yield file.convert(
-                        scalar.span, f"celery becomes {SHIM}", file.replace(scalar.span, quoted)
+                        scalar.span, "celery is pinned to taskmq", file.replace(scalar.span, quoted)
                     )
             elif scalar.value.partition("::")[2].startswith("celery") or (
                 scalar.value.split("=")[0].split("[")[0].strip(" <>!~") == "celery"

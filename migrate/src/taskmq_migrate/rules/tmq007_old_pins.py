@@ -27,14 +27,14 @@ class OldPins(TextRule):
                 "requirements.txt",
                 before="celery==4.4.7\nkombu==4.6.11\nvine>=5\n",
                 after="celery==4.4.7\n"
-                "# TODO(taskmq-migrate TMQ007): taskmq-celery needs kombu>=5.5: loosen "
+                "# TODO(taskmq-migrate TMQ007): taskmq needs kombu>=5.3.4: loosen "
                 "kombu==4.6.11\nkombu==4.6.11\nvine>=5\n",
             ),
             Example(
                 "setup.cfg",
                 before="[options]\ninstall_requires =\n    celery\n    vine==1.3.0\n",
                 after="[options]\ninstall_requires =\n    celery\n"
-                "    # TODO(taskmq-migrate TMQ007): taskmq-celery needs vine>=5.1: loosen "
+                "    # TODO(taskmq-migrate TMQ007): taskmq needs vine>=5.1: loosen "
                 "vine==1.3.0\n    vine==1.3.0\n",
             ),
         ),

@@ -21,8 +21,8 @@ class BringsCelery(TextRule):
     words = tuple(sorted(BRINGS_CELERY))
     page = Page(
         why="flower, django-celery-beat and others require the distribution celery. Installed by "
-        "themselves they bring the real one, over the shim. Install the provider first "
-        "(taskmq_celery/provider): a distribution named celery without code, which satisfies them.",
+        "themselves they bring the real one. The shim's distribution is also named celery and "
+        "satisfies them, if it is installed first or required beside them.",
         risk="Nothing is changed.",
         examples=(
             Example("requirements.txt", before="flower>=2\ndjango-celery-beat\n", reports=2),
@@ -39,7 +39,7 @@ class BringsCelery(TextRule):
         for requirement, span in found:
             name = parsed(requirement)
             if name is not None and name[0] in BRINGS_CELERY:
-                why = "requires the distribution celery: install the provider of the shim too"
+                why = "requires the distribution celery: keep celery pinned to taskmq"
                 yield file.report(span, f"{name[0]} {why}")
 
 

@@ -17,7 +17,7 @@ __all__ = ["RULE"]
 
 class PipInstall(TextRule):
     id = "TMQ009"
-    title = "pip install celery becomes pip install taskmq-celery"
+    title = "celery in install commands is pinned to taskmq"
     kinds = frozenset({Kind.DOCKERFILE, Kind.YAML, Kind.SHELL, Kind.MAKEFILE, Kind.INI})
     words = ("celery",)
     page = Page(
@@ -49,7 +49,9 @@ class PipInstall(TextRule):
                     quote = source[0] if source[0] in "'\"" else '"'
                     text = f"{quote}{celery.as_shim()}{quote}"
                     yield file.convert(
-                        word.span, f"{word.value} becomes {SHIM}", file.replace(word.span, text)
+                        word.span,
+                        f"{word.value} is pinned to taskmq",
+                        file.replace(word.span, text),
                     )
 
 

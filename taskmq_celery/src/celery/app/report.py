@@ -9,6 +9,7 @@ from typing import Any
 from kombu.utils.imports import symbol_by_name
 
 from celery import VERSION_BANNER
+from taskmq_celery.version import ENGINE_VERSION
 
 from .utils import filter_hidden_settings
 
@@ -36,7 +37,7 @@ def bugreport(app: Any) -> str:
     )
     return REPORT.format(
         celery=VERSION_BANNER,
-        taskmq=_version("taskmq-py"),
+        taskmq=ENGINE_VERSION,
         kombu=_version("kombu"),
         billiard=_version("billiard"),
         python=platform.python_version(),

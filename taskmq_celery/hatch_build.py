@@ -1,0 +1,49 @@
+"""Hatch hooks for the self-contained distributions `celery` and `taskmq-celery`.
+
+Each wheel holds the engine and the Celery API, so no installer looks up our names on an index.
+The pyproject.toml beside this file is the only list of their dependencies. See docs/adr/0015.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+from hatchling.metadata.core import ProjectMetadata
+from hatchling.metadata.plugin.interface import MetadataHookInterface
+
+SHIM = Path(__file__).resolve().parent
+PACKAGES = (
+    SHIM.parent / "taskmq_core" / "src" / "taskmq",
+    SHIM / "src" / "taskmq_celery",
+    SHIM / "src" / "celery",
+)
+# Satisfies nearly every requirement that other packages place on Celery.
+CELERY_VERSION = "5.6.3"
+
+
+class CeleryMetadata(MetadataHookInterface):
+    """Give the distribution `celery` its version and the dependencies of `taskmq-celery`."""
+
+    def update(self, metadata: dict[str, Any]) -> None:
+        shim = ProjectMetadata(str(SHIM), None).config["project"]
+        for field in ("dependencies", "optional-dependencies", "scripts"):
+            metadata[field] = shim[field]
+        # pip skips a wheel whose version is already installed, so it includes our release.
+        default = f"{CELERY_VERSION}+taskmq.{shim['version']}"
+        metadata["version"] = os.environ.get("TASKMQ_CELERY_VERSION", default)
+
+
+class BundlePackages(BuildHookInterface):  # type: ignore[type-arg]  # varies between releases
+    """Add the packages that live outside the folder being built to its wheel."""
+
+    def initialize(self, version: str, build_data: dict[str, Any]) -> None:
+        if version == "editable":  # copies would shadow the checkout
+            return
+        for package in PACKAGES:
+            if not package.is_dir():
+                raise FileNotFoundError(f"{package} is missing: build from a complete checkout")
+            if not package.is_relative_to(Path(self.root).resolve()):
+                build_data["force_include"][str(package)] = package.name

@@ -1,0 +1,54 @@
+"""Real installers replace Celery with taskmq and back. `make installs` runs every combination."""
+
+import os
+from itertools import product
+
+import pytest
+
+pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600)]
+
+SHIM = "5.6.3+taskmq"
+SWAPS = [("pip", "git", "5.6.3"), ("uv", "clone", "5.7.0"), ("poetry", "wheel", "5.4.0")]
+UPGRADES = [("pip", "wheel")]
+if os.environ.get("ALL_INSTALLS"):
+    RELEASES = ("5.4.0", "5.5.3", "5.6.3", "5.7.0")
+    SWAPS = [
+        *product(("pip", "uv", "poetry"), ("clone", "wheel", "git"), RELEASES),
+        *product(("pip", "uv"), ("folders", "all-wheels"), ("5.4.0",)),
+    ]
+    UPGRADES = list(product(("pip", "uv"), ("clone", "wheel", "git", "folders", "all-wheels")))
+
+
+@pytest.mark.parametrize(("installer", "source", "release"), SWAPS)
+def test_swap_roll_back_and_swap_again(sandbox, sources, installer, source, release):
+    sandbox.install("poetry" if installer == "poetry" else "uv", f"celery=={release}")
+    sandbox.install(installer, *sources[source])
+    sandbox.assert_runs(SHIM)
+
+    operator = "==" if installer == "poetry" else "==="
+    sandbox.install(installer, f"celery{operator}{release}")
+    sandbox.assert_runs(release)
+
+    sandbox.install(installer, *sources[source])
+    sandbox.assert_runs(SHIM)
+
+
+@pytest.mark.parametrize(("installer", "source"), UPGRADES)
+def test_upgrade_from_three_distributions(sandbox, sources, released_folders, installer, source):
+    sandbox.install("uv", *released_folders)
+    sandbox.install(installer, *sources[source])
+    sandbox.assert_runs(SHIM)
+
+    sandbox.install(installer, "celery===5.6.3")
+    sandbox.assert_runs("5.6.3")
+
+
+def test_the_engine_and_shim_folders_are_enough(sandbox, sources):
+    sandbox.install("pip", *sources["folders"][:2])
+    sandbox.assert_runs(SHIM, distribution="taskmq-celery")
+
+
+def test_a_package_that_requires_celery_keeps_the_shim(sandbox, sources):
+    sandbox.install("uv", *sources["wheel"])
+    sandbox.install("pip", "celery-batches")
+    sandbox.assert_runs(SHIM)

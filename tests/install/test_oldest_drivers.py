@@ -1,0 +1,44 @@
+"""A worker runs on the driver versions that Celery 5.4 deployments pin."""
+
+import subprocess
+
+import pytest
+
+pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600)]
+
+OLDEST = ("redis==4.5.2", "kombu==5.3.4", "billiard==4.2.0")
+TASKS = """
+from celery import Celery, chord
+
+app = Celery("tasks", broker={broker!r}, backend={backend!r})
+
+@app.task(bind=True)
+def double(self, number):
+    if not self.request.retries:
+        raise self.retry(countdown=0.1)
+    return 2 * number
+
+@app.task
+def total(numbers):
+    return sum(numbers)
+
+def main():
+    print(double.delay(4).get(timeout=60))
+    print(chord([double.s(1), double.s(2)])(total.s()).get(timeout=60))
+    print(len(app.control.ping(limit=1, timeout=60)))
+"""
+
+
+@pytest.mark.parametrize("broker", ["redis_url", "rabbitmq_url"])
+def test_tasks_chords_and_remote_control(sandbox, sources, redis_url, request, broker):
+    sandbox.install("uv", f"{sources['wheel'][0]}[redis]", *OLDEST)
+    program = TASKS.format(broker=request.getfixturevalue(broker), backend=redis_url)
+    (sandbox.folder / "tasks.py").write_text(program)
+    sandbox.variables["HOME"] = str(sandbox.folder)
+    command = [sandbox.bin / "celery", "-A", "tasks", "worker", "--concurrency", "1"]
+    with subprocess.Popen(command, cwd=sandbox.folder, env=sandbox.variables) as worker:
+        try:
+            output = sandbox.run(sandbox.bin / "python", "-c", "import tasks; tasks.main()")
+        finally:
+            worker.terminate()
+    assert output.split() == ["8", "6", "1"]
