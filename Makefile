@@ -8,7 +8,7 @@ ARGS ?=
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env lock upgrade servers demo test test-all installs compat compat-ci lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo test test-all installs compat compat-ci swap swap-ci lint contracts typecheck format coverage bench dist clean
 
 # $(call step,what is done,command,what to say when it fails)
 step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
@@ -49,6 +49,12 @@ compat: env servers ## other people's test suites on the shim and on the real Ce
 
 compat-ci: env servers ## the part of them that CI runs, on the shim alone
 	@cd compat-suite && ../$(BIN)/python -m compat ci $(ARGS)
+
+swap: env servers ## replace Celery in running deployments under load, then roll back
+	@PYTHONPATH=compat-suite $(BIN)/python -m swap $(ARGS)
+
+swap-ci: env servers ## the short form of swap, which CI runs
+	@PYTHONPATH=compat-suite $(BIN)/python -m swap --short $(ARGS)
 
 differential: env servers ## random canvases on the real Celery and on the shim: what differs
 	@$(BIN)/python -m tests.differential --examples 2000 $(ARGS)

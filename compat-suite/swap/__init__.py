@@ -1,0 +1,1 @@
+"""Rehearse replacing Celery with taskmq in a running deployment, and rolling back."""

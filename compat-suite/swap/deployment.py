@@ -1,0 +1,132 @@
+"""The project running on one setup: at most one process on each host, and a ledger."""
+
+from __future__ import annotations
+
+import json
+import os
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from compat.problems import Problem
+
+from .hosts import Host
+from .ledger import Event, Ledger
+from .process import Process
+from .setups import Setup
+
+PROJECT = Path(__file__).parent / "project"
+CELERY = ("celery", "-A", "shop")
+LEASE = 10
+PROGRESS_TIMEOUT = 90
+POLL_INTERVAL = 0.2
+
+
+class Deployment:
+    def __init__(self, setup: Setup, *, rate: float, homes: Path, logs: Path) -> None:
+        """Each producer sends `rate` tasks per second."""
+        logs.mkdir(parents=True)
+        self.ledger = Ledger(logs / "ledger.jsonl")
+        self._setup = setup
+        self._rate = rate
+        self._homes = homes
+        self._logs = logs
+        self._running: dict[str, Process] = {}
+
+    def prepare(self, host: Host) -> None:
+        if "DATABASES" in self._setup.settings:
+            self.run(host, "django-admin", "migrate")
+        neighbour = json.dumps(self._setup.settings | self._setup.neighbour)
+        self.run(host, "python", "-m", "shop.neighbour", SHOP_SETTINGS=neighbour)
+
+    def run(self, host: Host, /, *command: str, **variables: str) -> None:
+        self._spawn(host, *command, **variables).expect_success()
+
+    def start(self, host: Host, wire: str | None = None) -> None:
+        """Start the host's process and wait until it has sent or run a task."""
+        position = len(self.ledger.read())
+        variables = {"TASKMQ_WIRE": wire} if wire else {}
+        self._running[host.name] = self._spawn(host, *self._command(host), **variables)
+        event = self._wait_for_event("finished" if host.queues else "sent", host, position)
+        if event.implementation != host.implementation:
+            raise Problem(f"{host.name} runs {event.implementation}, not {host.implementation}")
+
+    def stop(self, host: Host) -> None:
+        self._running[host.name].stop()
+        del self._running[host.name]
+
+    def kill_during_task(self, host: Host) -> None:
+        position = len(self.ledger.read())
+        (self._homes / host.name / "hold").touch()
+        self._wait_for_event("held", host, position)
+        self._running.pop(host.name).kill()
+
+    def wait_until_sent(self, total: int) -> None:
+        def missing() -> int:
+            return total - len(self.ledger.keys("sent"))
+
+        if not self._wait(lambda: missing() <= 0, PROGRESS_TIMEOUT + total / self._rate):
+            raise Problem(f"the producers stalled with {missing()} tasks left to send")
+
+    def soak(self, tasks: int) -> None:
+        """Change nothing while this many more tasks are sent."""
+        self.wait_until_sent(len(self.ledger.keys("sent")) + tasks)
+
+    def wait_for_workflows(self, host: Host) -> None:
+        command = (*CELERY, "rollback", "--dry-run")
+        if not self._wait(lambda: self._spawn(host, *command).wait() == 0):
+            self.run(host, *command)  # fails with the command's own explanation
+
+    def drain(self) -> None:
+        """Wait until every task has finished or progress stops; the audit names the rest."""
+
+        def unfinished() -> int:
+            return len(self.ledger.keys("sent") - self.ledger.keys("finished"))
+
+        before = None
+        while before != unfinished():
+            before = unfinished()
+            self._wait(lambda: not unfinished(), PROGRESS_TIMEOUT / 2)
+
+    def close(self) -> None:
+        while self._running:
+            self._running.popitem()[1].kill()
+
+    def _command(self, host: Host) -> tuple[str, ...]:
+        if host.queues:
+            options = ("-n", f"{host.name}@shop", "-Q", ",".join(host.queues), "-c", "2")
+            return (*CELERY, "worker", "-l", "INFO", *options)
+        if host.name == "beat":
+            return (*CELERY, "beat", "-l", "INFO")
+        return ("python", "-m", "shop.producer", str(self._rate), *self._setup.kinds)
+
+    def _spawn(self, host: Host, program: str, *arguments: str, **overrides: str) -> Process:
+        variables = {
+            "PATH": os.defpath,
+            "PYTHONPATH": str(PROJECT),
+            "DJANGO_SETTINGS_MODULE": "shop.settings",
+            "SHOP_SETTINGS": json.dumps(self._setup.settings),
+            "SHOP_HOST": host.name,
+            "SHOP_LEDGER": str(self.ledger.path),
+            "TASKMQ_LEASE": str(LEASE),
+            **self._setup.variables,
+            **overrides,
+        }
+        command: list[str | Path] = [host.program(program), *arguments]
+        return Process(command, variables, self._homes / host.name, self._logs / f"{host.name}.log")
+
+    def _wait_for_event(self, kind: str, host: Host, position: int) -> Event:
+        self._wait(lambda: self.ledger.find(kind, host.name, position) is not None)
+        if event := self.ledger.find(kind, host.name, position):
+            return event
+        raise self._running[host.name].problem(f"{kind} no task within {PROGRESS_TIMEOUT} s")
+
+    def _wait(self, condition: Callable[[], bool], timeout: float = PROGRESS_TIMEOUT) -> bool:
+        deadline = time.monotonic() + timeout
+        while not condition():
+            for process in self._running.values():
+                process.check_running()
+            if time.monotonic() > deadline:
+                return False
+            time.sleep(POLL_INTERVAL)
+        return True

@@ -1,0 +1,58 @@
+"""A host is one virtual environment, in which Celery is replaced and later restored."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+from compat.catalog import CELERY
+from compat.environments import SHIM, Environment
+from compat.places import README, TOP
+from compat.problems import Problem
+from uv import find_uv_bin
+
+REAL = Environment(CELERY, "5.7.0")
+PACKAGES = (f"celery[redis,sqs]=={REAL.version}", "django-celery-results", "psycopg[binary]", "pip")
+
+
+def install_command() -> list[str]:
+    """The first command in the Install section of the README."""
+    for line in README.read_text().partition("\n## Install\n")[2].splitlines():
+        if line.startswith("    pip "):
+            return shlex.split(line)
+    raise Problem(f"{README} has no pip command under '## Install'")
+
+
+@dataclass
+class Host:
+    name: str
+    venv: Path
+    queues: tuple[str, ...] = ()
+    """The queues that its workers consume; empty on other hosts."""
+    implementation: str = CELERY
+
+    def program(self, name: str) -> Path:
+        return self.venv / "bin" / name
+
+    def create(self) -> None:
+        uv = find_uv_bin()
+        self._run(uv, "venv", "--python", sys.executable, self.venv)
+        self._run(uv, "pip", "install", "--python", self.venv, "-c", REAL.constraints, *PACKAGES)
+
+    def install(self, implementation: str) -> None:
+        if implementation == self.implementation:
+            return
+        rollback = ["pip", "install", f"celery==={REAL.version}"]
+        pip, *arguments = install_command() if implementation == SHIM else rollback
+        self._run(self.program(pip), *arguments)
+        self.implementation = implementation
+
+    def _run(self, *command: str | Path) -> None:
+        variables = os.environ | {"PIP_COMPILE": "0", "PYTHONPATH": ""}
+        done = subprocess.run(command, cwd=TOP, env=variables, capture_output=True, text=True)
+        if done.returncode:
+            raise Problem(f"{self.name}: {shlex.join(map(str, command))} failed:\n{done.stderr}")

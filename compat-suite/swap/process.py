@@ -1,0 +1,68 @@
+"""One process of a deployment, in its own process group and home folder."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from compat.places import short
+from compat.problems import Problem
+from tests.services.service import LAUNCH
+
+EXIT_TIMEOUT = 120
+
+
+class Process:
+    def __init__(
+        self, command: Sequence[str | Path], variables: Mapping[str, str], home: Path, log: Path
+    ) -> None:
+        self._log = log
+        # The guard of tests.services.Home kills it by this file if the rehearsal dies.
+        self._pid_file = home / "process.pid"
+        home.mkdir(parents=True, exist_ok=True)
+        with log.open("a") as output:
+            print("$", *command, file=output, flush=True)
+            self._process = subprocess.Popen(
+                ["/bin/sh", "-c", LAUNCH, self._pid_file, *command],
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+                env={**variables, "HOME": str(home)},
+                cwd=home,
+                start_new_session=True,
+            )
+
+    def check_running(self) -> None:
+        if (status := self._process.poll()) is not None:
+            raise self.problem(f"exited unexpectedly with status {status}")
+
+    def wait(self) -> int:
+        try:
+            return self._process.wait(EXIT_TIMEOUT)
+        except subprocess.TimeoutExpired:
+            raise self.problem(f"did not exit within {EXIT_TIMEOUT} s") from None
+        finally:
+            self.kill()
+
+    def expect_success(self) -> None:
+        if status := self.wait():
+            raise self.problem(f"exited with status {status}")
+
+    def stop(self) -> None:
+        self.check_running()
+        self._process.terminate()
+        self.expect_success()
+
+    def kill(self) -> None:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self._process.pid, signal.SIGKILL)
+        self._process.wait()
+        self._pid_file.unlink(missing_ok=True)
+
+    def problem(self, what: str) -> Problem:
+        tail = "\n".join(self._log.read_text(errors="replace").splitlines()[-15:])
+        return Problem(f"{self._log.stem} {what}; the end of {short(self._log)}:\n{tail}")

@@ -1,0 +1,1 @@
+"""The Django project of the rehearsal. It uses only Celery's public API."""
