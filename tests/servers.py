@@ -148,3 +148,15 @@ def rabbitmq_url(rabbitmq_server: services.RabbitMQ) -> Iterator[str]:
     name = fresh_name()
     yield rabbitmq_server.create_vhost(name)
     rabbitmq_server.delete_vhost(name)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _aws_stays_on_loopback() -> Iterator[None]:
+    """A test that names ``sqs://`` without starting `services.Moto` reaches a closed port."""
+    with (
+        contextlib.closing(services.Moto()) as never_started,
+        pytest.MonkeyPatch.context() as patch,
+    ):
+        for name, value in never_started.client_environment.items():
+            patch.setenv(name, value)
+        yield

@@ -52,7 +52,7 @@ class Host:
         self.implementation = implementation
 
     def _run(self, *command: str | Path) -> None:
-        variables = os.environ | {"PIP_COMPILE": "0", "PYTHONPATH": ""}
+        variables = os.environ | {"PIP_COMPILE": "0", "PYTHONPATH": "", "PYTHONDONTWRITEBYTECODE": ""}
         done = subprocess.run(command, cwd=TOP, env=variables, capture_output=True, text=True)
         if done.returncode:
             raise Problem(f"{self.name}: {shlex.join(map(str, command))} failed:\n{done.stderr}")

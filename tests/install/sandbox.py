@@ -49,6 +49,7 @@ class Sandbox:
             **{name: value for name, value in inherited if not name.startswith("COVERAGE_")},
             "VIRTUAL_ENV": str(self.bin.parent),
             "PYTHONPATH": "",
+            "PYTHONDONTWRITEBYTECODE": "",
             # Poetry overwrites files in place, which would change uv's cache through hard links.
             "UV_LINK_MODE": "copy",
             "POETRY_KEYRING_ENABLED": "false",
