@@ -247,6 +247,7 @@ def environment_variables(
         paths.insert(0, str(overlay))
     binaries = str(environment.folder / "bin")
     return inherited | {
+        "AWS_EC2_METADATA_DISABLED": "true",
         "PATH": os.pathsep.join([binaries, inherited.get("PATH", os.defpath)]),
         "PYTHONPATH": os.pathsep.join(paths),
         "VIRTUAL_ENV": str(environment.folder),

@@ -11,11 +11,13 @@ from taskmq.codec import Payload
 
 from .codec import Kept, codec_name
 
-__all__ = ["ResultEncoder"]
+__all__ = ["IGNORED", "ResultEncoder"]
 
 SCALARS = frozenset({str, int, bool, type(None)})
 """Types that every codec can encode. Not float: some codecs refuse NaN."""
 PICKLE = codec_name("pickle")
+IGNORED = Payload(codec_name("json"), b'{"__taskmq_ignored__":true}')
+"""Stored where the producer expected a result and the worker's task ignores it."""
 
 
 class ResultEncoder:
@@ -37,7 +39,10 @@ class ResultEncoder:
 
     def encode(self, value: Any, children: list[Any]) -> Payload | None:
         """The value with the results of the tasks that it called. Raises like `check`."""
-        if not self._is_wanted or (value is None and not children):
+        if not self._is_wanted:
+            is_expected = self._envelope.store_result and self._envelope.workflow is None
+            return IGNORED if is_expected else None
+        if value is None and not children:
             return None
         if self._checked is not None and not children:
             return self._checked

@@ -34,6 +34,7 @@ from .message import ABOVE, JOINED, JOINS, MESSAGE, NOBODY, SPREAD, WITHIN
 from .premature import premature
 from .received import Received
 from .requests import delivery_of
+from .result_encoding import IGNORED
 
 __all__ = [
     "are_held",
@@ -306,6 +307,8 @@ def _meta(app: Any, engine: CeleryEngine, task_id: str, record: JobRecord | None
             record.finished_at, datetime.timezone.utc
         )
     state = record.state
+    if record.result == IGNORED:
+        return found
     if state is JobState.SUCCEEDED:
         kept = Kept(None, []) if record.result is None else engine.kept(record.result)
         return {**found, "status": SUCCESS, "result": kept.value, "children": kept.children}

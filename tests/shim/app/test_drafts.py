@@ -104,10 +104,6 @@ def change_queue(app: Any) -> None:
     app.amqp.queues.add(Queue("celery", Exchange("news", type="topic"), "celery"))
 
 
-def change_acks(app: Any) -> None:
-    app.tasks[TASK].acks_late = False
-
-
 def change_messages(app: Any) -> None:
     as_task_v2 = app.amqp.as_task_v2
     app.amqp.as_task_v2 = lambda *args, **kw: as_task_v2(*args, **{**kw, "shadow": "other"})
@@ -125,7 +121,6 @@ def register_anew(app: Any) -> None:
         (change_routes, "priority", 7),
         (use_function, "priority", 7),
         (register_anew, "priority", 7),
-        (change_acks, "ack", "on_receipt"),
         (change_queue, "properties", {"exchange": "news", "routing_key": "celery"}),
         (change_messages, "shadow", "other"),
     ],
@@ -144,10 +139,9 @@ def test_what_a_message_is_made_from_may_change(
 
 
 def test_a_task_is_called_by_name_too(program: Any) -> None:
-    program.tasks[TASK].acks_late = False
     called, named = program.tasks[TASK].delay(1), program.send_task(TASK, (1,))
-    assert stored(program, called).ack == "on_receipt"
-    assert stored(program, named).ack == "on_success"  # as with Celery: nobody knows the task here
+    assert "ignore_result" not in stored(program, called).headers
+    assert stored(program, named).headers["ignore_result"] is None  # the worker decides
 
 
 def test_a_source_is_asked_for_each_call(make_app: Callable[..., Any]) -> None:

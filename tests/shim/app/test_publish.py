@@ -11,6 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from kombu import Exchange, Queue
 from kombu.entity import Exchange, Queue
 from kombu.exceptions import EncodeError
 
@@ -134,10 +135,13 @@ def test_arguments_that_cannot_be_sent_are_refused_at_once(app: Any, add: Any) -
     assert engine_for(app).transport.stats() == []
 
 
-def test_a_serializer_has_to_be_accepted(make_app: MakeApp, work: Any) -> None:
+def test_a_serializer_has_to_be_accepted_by_the_worker(make_app: MakeApp, work: Any) -> None:
     app = make_app()
-    with pytest.raises(ImproperlyConfigured, match="serializer 'pickle' is not accepted here"):
-        app.send_task("any", serializer="pickle")
+    ran = []
+    app.task(name="any")(lambda: ran.append(1))
+    refused = app.send_task("any", serializer="pickle")
+    work(app)
+    assert (ran, refused.state) == ([], "PENDING")
     trusting = make_app(accept_content=["json", "pickle"])
 
     @trusting.task(serializer="pickle")
@@ -187,20 +191,17 @@ def test_declared_queues_are_found_by_name_exchange_and_key(make_app: MakeApp) -
         app.send_task("a", queue="nowhere")
 
 
-@pytest.mark.parametrize(
-    ("late", "ack"), [(None, "on_success"), (True, "on_success"), (False, "on_receipt")]
-)
-def test_delivery_is_at_least_once_unless_early_acks_were_asked_for(
-    make_app: MakeApp, late: bool | None, ack: str
-) -> None:
-    app = make_app()
-
-    @app.task(acks_late=late)
-    def f() -> None: ...
-
-    assert envelope(app, f.delay()).ack == ack
-    named = make_app(**({} if late is None else {"task_acks_late": late}))
-    assert envelope(named, named.send_task("any")).ack == ack
+def test_topic_patterns_choose_the_queue_and_a_store_refuses_fanout(make_app, tmp_path):
+    topic, fan = Exchange("topic", "topic"), Exchange("fan", "fanout")
+    queues = [Queue("feeds", topic, "feed.#"), Queue("logs", topic, "*.log")]
+    queues += [Queue("celery"), Queue("a", fan), Queue("b", fan)]
+    app = make_app(broker=f"sqlite:///{tmp_path}/jobs.db", task_queues=queues)
+    for key, queue in [("feed", "feeds"), ("feed.a.b", "feeds"), ("web.log", "logs")]:
+        assert envelope(app, app.send_task("t", exchange="topic", routing_key=key)).queue == queue
+    with pytest.raises(ImproperlyConfigured, match="reaches no queue"):
+        app.send_task("t", exchange="topic", routing_key="a.b.log")
+    with pytest.raises(ImproperlyConfigured, match="reaches a, b"):
+        app.send_task("t", queue="a")
 
 
 def test_signals_show_the_message_and_can_add_headers(app: Any, add: Any) -> None:
@@ -257,8 +258,8 @@ def test_send_task_takes_no_notice_of_eager_mode(make_app: MakeApp) -> None:
 @pytest.mark.parametrize(
     ("settings", "text"),
     [
-        ({"broker": "sqs://"}, "broker sqs:// is not supported yet: set broker_url"),
-        ({"backend": "django-db"}, "result backend 'django-db' is not there: No module named"),
+        ({"broker": "pigeon://"}, "broker pigeon:// is not supported"),
+        ({"backend": "no-such"}, "result backend 'no-such' is not there: No module named"),
         ({"result_expires": "soon"}, "result_expires must be seconds or a timedelta"),
     ],
 )

@@ -135,6 +135,7 @@ def test_workers_tell_each_other_at_the_start_what_is_revoked(app: Any) -> None:
     mingle = Mingle(asking)
     assert mingle.include_if(asking)
     assert not Mingle(asking, without_mingle=True).include_if(asking)
+    worker_state.revoked.clear()
     worker_state.revoked.add("yet-to-come")
     try:
         replies = mingle.send_hello(asking)

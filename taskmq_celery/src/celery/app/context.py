@@ -65,7 +65,7 @@ class Context:
         own = vars(self)
         if _ATTRIBUTES.issuperset(own):
             return None
-        custom = {name: own[name] for name in own.keys() - _ATTRIBUTES if not name.startswith("_")}
+        custom = {name: own[name] for name in own.keys() - _ATTRIBUTES}
         return custom or None
 
     def update(self, *args: Any, **kwargs: Any) -> None:

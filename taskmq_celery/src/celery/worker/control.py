@@ -340,11 +340,20 @@ def revoke(
         os_signals.signum(signal)  # raises for one that is none
     for each in ids:
         worker_state.revoked.add(each)
-    results.revoke(state.app, list(ids), terminate=terminate)
+    results.revoke(state.app, list(ids | _job_ids(state, ids)), terminate=terminate)
     results.tell_of_unknown(state.app, list(ids))
     if terminate:
         return ok(f"terminate: {_ended(state, ids, signal)}")
     return ok(f"tasks {ids} flagged as revoked")
+
+
+def _job_ids(state: Any, task_ids: set[Any]) -> set[str]:
+    """The jobs that this worker holds for these tasks: their ids may differ from the tasks'."""
+    controller = getattr(state.consumer, "controller", None)
+    if getattr(controller, "runs", False) is not True:
+        return set()
+    held = [*_inspection(state).reserved(), *(each.job for each in _inspection(state).active())]
+    return {job.delivery.job_id for job in held if job.id in task_ids}
 
 
 def _ended(state: Any, ids: set[Any], signal: Any) -> str:

@@ -21,6 +21,7 @@ from celery.utils.text import str_to_list
 from taskmq_celery.brokers import carries_control
 from taskmq_celery.inspection import Inspection
 from taskmq_celery.rates import rate_of_task
+from taskmq_celery.wire.mode import broker_kind
 from taskmq_celery.worker import EngineWorker, WorkerReport
 
 from . import state
@@ -28,7 +29,7 @@ from .consumer import Consumer
 from .decided import Decided
 from .events import WorkerEvents
 from .observer import Observer
-from .reconnecting import NO_RETRY
+from .reconnecting import NO_RETRY, Tries
 from .strategies import Strategies
 
 __all__ = ("WorkController",)
@@ -229,6 +230,10 @@ class WorkController(Decided):
         name = "broker_connection_retry_on_startup"
         if retry is None:
             retry, name = conf.broker_connection_retry, "broker_connection_retry"
+        if retry and broker_kind(conf) == "redis":  # other brokers' transports retry by themselves
+            most = conf.broker_connection_max_retries
+            with self.app.connection_for_read() as connection:
+                connection.ensure_connection(Tries(connection, most), most)
         if retry or not carries_control(conf.broker_read_url):
             return
         with self.app.connection_for_read() as connection:

@@ -118,13 +118,15 @@ class MessageReader:
         name, task_id = headers.get("task"), headers.get("id")
         if not isinstance(name, str) or task_id in (None, ""):
             raise MalformedMessage("not a task message: it needs the fields 'task' and 'id'")
-        int(headers.get("retries") or 0)  # fails here rather than when the task starts
+        # Bad values fail here, and not when the task starts.
+        int(headers.get("retries") or 0)
+        stamps = dict(headers.get("stamps") or {})
         task_id = str(task_id)
         if job_id not in (None, task_id):
             stored[ID] = task_id
         if headers.get("stamped_headers"):
             stored["stamped_headers"] = list(headers["stamped_headers"])
-            stored["stamps"] = dict(headers.get("stamps") or {})
+            stored["stamps"] = stamps
         stored[MESSAGE] = _metadata(message, headers, parts[2])
         task = self._app._tasks.get(name)
         ignored = headers.get("ignore_result")

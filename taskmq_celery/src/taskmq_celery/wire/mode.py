@@ -6,6 +6,8 @@ import os
 from typing import Any, Literal, NamedTuple
 from urllib.parse import parse_qsl
 
+from kombu.transport import TRANSPORT_ALIASES
+
 from taskmq import ConfigError
 
 __all__ = ["Wire", "broker_kind", "first_url", "is_signed", "named_store", "wire_of"]
@@ -84,9 +86,17 @@ def broker_kind(conf: Any) -> BrokerKind:
     if scheme in STORE_SCHEMES:
         return "store"
     if (conf.broker_transport or scheme) not in REDIS_SCHEMES:
+        if "://" in url and not conf.broker_transport:
+            _check_scheme(scheme)
         return "kombu"
     # kombu's lists know none of these options: using them would mix separate deployments.
     return "store" if _query(url).keys() & {"cluster", "db", "namespace"} else "redis"
+
+
+def _check_scheme(scheme: str) -> None:
+    if scheme.partition("+")[0] not in TRANSPORT_ALIASES and "." not in scheme:
+        known = ", ".join(sorted({*TRANSPORT_ALIASES, *STORE_SCHEMES}, key=str.lower))
+        raise ConfigError(f"broker {scheme}:// is not supported: set broker_url to one of {known}")
 
 
 def _steps_need_kombu(app: Any) -> bool:

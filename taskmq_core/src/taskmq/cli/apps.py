@@ -15,6 +15,7 @@ from typing import Any
 
 from taskmq import App, Config, ConfigError, TaskmqError
 from taskmq.checks import nearest
+from taskmq.plugins import entry_points
 
 from .exits import CommandFailed, Exit
 
@@ -41,12 +42,21 @@ def open_store(arguments: argparse.Namespace) -> App:
     spec = _spec(arguments)
     if arguments.transport:
         plugins = plugins_of(arguments)
-        return App(Config.from_env(transport=arguments.transport, plugins=plugins))
+        return _bare_app(Config.from_env(transport=arguments.transport, plugins=plugins))
     if spec:
         return open_app(arguments, any_front_end=True)
     if os.environ.get("TASKMQ_TRANSPORT"):
-        return App(Config.from_env(plugins=plugins_of(arguments)))
+        return _bare_app(Config.from_env(plugins=plugins_of(arguments)))
     raise ConfigError(f"which store? {HOW}, or pass --transport URL or set TASKMQ_TRANSPORT")
+
+
+def _bare_app(config: Config) -> App:
+    """An installed package may add a broker's own queues to what the URL shows."""
+    if config.transport.startswith(("redis", "amqp", "pyamqp")):
+        for point in entry_points("taskmq.brokers"):
+            if (transport := point.load()(config.transport)) is not None:
+                return App(config, transport=transport)
+    return App(config)
 
 
 def program_of(arguments: argparse.Namespace) -> str:

@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from taskmq import JobState
+from taskmq import JobState, Transport
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.transports.redis.inbound import InboundStore, wrapped_message
 from taskmq_celery.inspection import pages
@@ -28,8 +28,10 @@ BINDINGS = "_kombu.binding."
 class Backlog:
     """Reads the lists of one app, beside its store."""
 
-    def __init__(self, app: Any, store: InboundStore, reader: MessageReader) -> None:
-        self._app, self._store, self._reader = app, store, reader
+    def __init__(
+        self, app: Any, store: InboundStore, jobs: Transport, reader: MessageReader
+    ) -> None:
+        self._app, self._store, self._jobs, self._reader = app, store, jobs, reader
 
     def queues(self) -> list[str]:
         """The queues that the app or any running worker knows."""
@@ -52,7 +54,7 @@ class Backlog:
 
     def stats(self, queues: Sequence[str] | None) -> list[QueueStats]:
         """The store's depths, with waiting messages counted as ready."""
-        found = {each.queue: each for each in self._store.stats(queues)}
+        found = {each.queue: each for each in self._jobs.stats(queues)}
         for queue in {*self.queues(), *self.declared_queues()} if queues is None else set(queues):
             depths = Counter({-step: size for step, size in self._store.depths(queue).items()})
             if depths:
@@ -65,14 +67,14 @@ class Backlog:
     def find(self, wanted: JobFilter) -> list[JobRecord]:
         """Matching jobs of the store, followed by matching messages."""
         if not _may_match_messages(wanted):
-            return [self.readable(each) for each in self._store.find(wanted)]
+            return [self.readable(each) for each in self._jobs.find(wanted)]
         queues = [wanted.queue] if wanted.queue else self.queues()
         if wanted.ids and not wanted.queue:
             queues = sorted({*queues, *self.declared_queues()})
         messages, found = self._messages(queues), []
         if wanted.after is None or not self._skip_past(messages, wanted.after):
             messages = self._messages(queues)
-            found = [self.readable(each) for each in self._store.find(wanted)]
+            found = [self.readable(each) for each in self._jobs.find(wanted)]
         matches = (
             record
             for each in messages

@@ -18,7 +18,7 @@ class _StoredJobs(ForwardingTransport):
     """The store alone, without the messages in kombu's lists."""
 
     def __init__(self, wire: RedisWire) -> None:
-        super().__init__(wire.store)
+        super().__init__(wire.inner)
         self._readable = wire.backlog.readable
 
     def find(self, filter: JobFilter) -> list[JobRecord]:

@@ -20,6 +20,7 @@ from taskmq.transport import (
     Delegate,
     Delivery,
     Exchange,
+    Listener,
     Release,
     Reservation,
     Settlement,
@@ -27,8 +28,10 @@ from taskmq.transport import (
 from taskmq.transports.redis.inbound import InboundStore, wrapped_message
 from taskmq_celery.message import ID, KEY, MESSAGE
 from taskmq_celery.revoking import REVOKED_HEADER
+from taskmq_celery.wire.forwarding import ForwardingTransport
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
 
+from .kombu_channel import KombuChannel
 from .payloads import parse_payload
 from .revocations import is_revoked
 
@@ -55,18 +58,33 @@ class _Summary(msgspec.Struct):
 _summary_of = msgspec.json.Decoder(_Summary).decode
 
 
-class Intake:
+class Intake(ForwardingTransport):
     """A worker's exchanges with an `InboundStore`."""
 
     def __init__(self, app: Any, store: InboundStore, reader: MessageReader) -> None:
-        self._store, self._reader = store, reader
+        super().__init__(store)
+        self._app, self._store, self._reader = app, store, reader
         strategy = (app.conf.broker_transport_options or {}).get("queue_order_strategy")
         self._order = cycle_by_name(strategy or "round_robin")()
         self._queues: list[str] = []
         self._unsent: list[Settlement] = []
 
+    def listen(
+        self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
+    ) -> Listener:
+        if not queues:
+            return self._store.listen(queues, jobs, kinds)
+        channel = KombuChannel(self._app, self._store, queues)
+        try:
+            watcher = self._store.watch(queues, jobs, kinds)
+        except BaseException:
+            channel.close()
+            raise
+        watcher.on_close.append(channel.close)
+        return watcher
+
     def exchange(
-        self, settlements: Sequence[Settlement], reservation: Reservation | None
+        self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
     ) -> Exchange:
         """Settle, then reserve until the worker's credit is filled with jobs that can run now."""
         if reservation is None:

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Sequence
 from typing import Any
 
 from taskmq.clock import SystemClock
 from taskmq.errors import TransportError
 from taskmq.records import JobFilter, JobRecord, QueueStats
-from taskmq.transport import Exchange, Listener, Reservation, Settlement, Transport
+from taskmq.transport import Transport
 from taskmq.transports.redis.inbound import InboundStore
+from taskmq.transports.redis.options import Options, parse
 from taskmq_celery.wire.forwarding import ForwardingTransport
 from taskmq_celery.wire.messages import MessageReader
 from taskmq_celery.wire.priorities import priority_step
@@ -17,27 +19,39 @@ from taskmq_celery.wire.priorities import priority_step
 from . import revocations
 from .backlog import Backlog
 from .intake import Intake
-from .kombu_channel import KombuChannel
 from .settings import list_layout, store_options
+from .unprefixed import with_unprefixed_store
 
-__all__ = ["RedisWire", "open_transport"]
+__all__ = ["RedisWire", "open_if_declared", "open_transport"]
 
 
 def open_transport(app: Any) -> Transport:
     """Connects on first use. Raises `taskmq.ConfigError`."""
-    return RedisWire(app, InboundStore(store_options(app), SystemClock(), list_layout(app)))
+    return RedisWire(app, store_options(app))
+
+
+def open_if_declared(app: Any, url: str) -> Transport | None:
+    """The transport for one of the engine's Redis URLs, if kombu has declared queues there."""
+    options = parse(url)
+    app.conf.broker_transport_options = {"global_keyprefix": options.key_prefix}
+    wire = RedisWire(app, options)
+    with contextlib.suppress(TransportError):  # the plain store reports an outage
+        if wire.backlog.declared_queues():
+            return wire
+    wire.close()
+    return None
 
 
 class RedisWire(ForwardingTransport):
     """Native jobs and Celery messages of the same queues, behind one transport."""
 
-    def __init__(self, app: Any, store: InboundStore) -> None:
-        super().__init__(store)
-        self.store = store
-        self._app = app
+    def __init__(self, app: Any, options: Options) -> None:
+        self.store = InboundStore(options, SystemClock(), list_layout(app))
         reader = MessageReader(app)
-        self._intake = Intake(app, store, reader)
-        self.backlog = Backlog(app, store, reader)
+        super().__init__(
+            with_unprefixed_store(Intake(app, self.store, reader), self.store, options)
+        )
+        self.backlog = Backlog(app, self.store, self.inner, reader)
 
     def pusher(self, queue: str, priority: Any) -> Callable[[bytes], bool]:
         """A function that pushes an encoded message to a queue, and says whether it could."""
@@ -53,27 +67,8 @@ class RedisWire(ForwardingTransport):
 
         return push
 
-    def exchange(
-        self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
-    ) -> Exchange:
-        return self._intake.exchange(settlements, reservation)
-
-    def listen(
-        self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
-    ) -> Listener:
-        if not queues:
-            return self.store.listen(queues, jobs, kinds)
-        channel = KombuChannel(self._app, self.store, queues)
-        try:
-            watcher = self.store.watch(queues, jobs, kinds)
-        except BaseException:
-            channel.close()
-            raise
-        watcher.on_close.append(channel.close)
-        return watcher
-
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
-        return [each and self.backlog.readable(each) for each in self.store.get(job_ids)]
+        return [each and self.backlog.readable(each) for each in self.inner.get(job_ids)]
 
     def find(self, filter: JobFilter) -> list[JobRecord]:
         return self.backlog.find(filter)
@@ -84,4 +79,4 @@ class RedisWire(ForwardingTransport):
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
     ) -> list[bool]:
-        return revocations.revoke(self.store, job_ids, terminate=terminate, by=by)
+        return revocations.revoke(self.inner, job_ids, terminate=terminate, by=by)

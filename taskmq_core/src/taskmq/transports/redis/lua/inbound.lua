@@ -48,6 +48,8 @@ function Inbound.keep_no_record(deliveries)
 end
 
 function Inbound.save()
+  -- Apps with a key prefix leave a claimed store alone.
+  if is_loaded(Jobs) then Store.write('HSET', 'meta', 'claimed', 1) end
   for index = #returned, 1, -1 do call('RPUSH', unpack(returned[index])) end
   returned = {}
   placeholders.save()
