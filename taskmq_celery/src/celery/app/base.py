@@ -503,8 +503,8 @@ class Celery(Configured, Connected, Declared, Subscriptable):
 
     @property
     def thread_oid(self) -> str:
-        """An id of this app in this thread."""
-        return str(uuid5(UUID(self.oid), str(threading.get_ident())))
+        """An id of this app in this process and thread: the name of its ``rpc://`` reply queue."""
+        return str(uuid5(UUID(self.oid), f"{os.getpid()}:{threading.get_ident()}"))
 
     @cached_property
     def log(self) -> Any:
