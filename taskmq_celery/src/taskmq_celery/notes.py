@@ -18,7 +18,7 @@ from taskmq.ids import new_id
 from .config import result_ttl
 from .engine import engine_for, translated
 
-__all__ = ["delete", "read", "sweep", "write"]
+__all__ = ["delete", "read", "read_many", "sweep", "write"]
 
 SWEEP_EVERY = 500
 """Writes between two looks for old notes, in one process."""
@@ -39,14 +39,20 @@ _pack, _unpack = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(Note)
 
 def read(app: Any, kind: str, name: str) -> str | bytes | None:
     """What was written last under a name; ``None`` for nothing, or something too old."""
+    return read_many(app, kind, [name]).get(name)
+
+
+def read_many(app: Any, kind: str, names: list[str]) -> dict[str, str | bytes]:
+    """`read` for several names in one round trip. Missing ones are left out."""
     with translated():
-        found = engine_for(app).transport.documents(kind, [name])
-    if not found:
-        return None
-    note = _unpack(found[0].data)
-    if note.at + result_ttl(app.conf.result_expires) < time.time():
-        return None
-    return note.payload.decode() if note.text else note.payload
+        found = engine_for(app).transport.documents(kind, names) if names else []
+    oldest = time.time() - result_ttl(app.conf.result_expires)
+    notes = {each.name: _unpack(each.data) for each in found}
+    return {
+        name: note.payload.decode() if note.text else note.payload
+        for name, note in notes.items()
+        if note.at >= oldest
+    }
 
 
 def write(app: Any, kind: str, name: str, payload: str | bytes) -> None:

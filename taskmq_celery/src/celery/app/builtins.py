@@ -34,6 +34,25 @@ def add_accumulate_task(app: Celery) -> Any:
 
 
 @connect_on_app_finalize
+def add_unlock_chord_task(app: Celery) -> Any:
+    """Polls a chord's header, for result backends that cannot count its parts."""
+    polling = {"max_retries": None, "default_retry_delay": app.conf.result_chord_retry_interval}
+
+    @app.task(
+        name="celery.chord_unlock",
+        bind=True,
+        ignore_result=True,
+        shared=False,
+        lazy=False,
+        **polling,
+    )  # type: ignore[untyped-decorator]
+    def unlock_chord(self: Any, group_id: str, callback: Any, *args: Any, **kwargs: Any) -> None:
+        symbol_by_name("celery.app.chord_unlock:unlock")(self, group_id, callback, *args, **kwargs)
+
+    return unlock_chord
+
+
+@connect_on_app_finalize
 def add_map_task(app: Celery) -> Any:
     @app.task(name="celery.map", shared=False, lazy=False)  # type: ignore[untyped-decorator]
     def xmap(task: Any, it: Any) -> list[Any]:

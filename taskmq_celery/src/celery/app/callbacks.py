@@ -1,19 +1,20 @@
 """What a message asks to be done after its task: ``link``, the rest of a chain, ``link_error``.
 
-Signatures that were applied through the engine have none of this: there a chain is one graph, and
-its next task is started by the settlement of the one before. What is left are messages of other
-makers, and tasks that are called eagerly.
+A native job has error callbacks only: the engine starts its successors.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from kombu.utils.uuid import uuid
 
 from celery import canvas, states
 from celery.app.context import Context
+from celery.app.outcomes import continue_canvas
 from celery.backends.arity import takes_new_style
+from celery.canvas.walking import is_canvas
 from celery.result import result_from_tuple
 from celery.utils.log import get_logger
 
@@ -35,11 +36,11 @@ def follow_up(app: Any, request: Any, retval: Any, task_id: str) -> None:
     # By name at the time of use, here and below: libraries replace it there.
     called = [canvas.maybe_signature(each, app=app) for each in request.callbacks or ()]
     for callback in _together(called, app):
-        callback.apply_async((retval,), **options)
+        continue_canvas(request, partial(callback.apply_async, (retval,), **options))
     if request.chain:
         *rest, following = request.chain  # the next one is the last of the list
         following = canvas.maybe_signature(following, app=app)
-        following.apply_async((retval,), chain=rest, **options)
+        continue_canvas(request, partial(following.apply_async, (retval,), chain=rest, **options))
 
 
 def _together(callbacks: list[Any], app: Any) -> list[Any]:
@@ -76,7 +77,7 @@ def call_errbacks(app: Any, request: Any, exc: BaseException, traceback: str) ->
     sent = []
     for each in request.errbacks or ():
         errback = canvas.maybe_signature(each, app=app)
-        task = app.tasks.get(errback.task)
+        task = None if is_canvas(errback) else app.tasks.get(errback.task)
         if task is not None and takes_new_style(task.run, errback.args, errback.kwargs, errback):
             try:
                 errback(request, exc, traceback)
@@ -84,5 +85,6 @@ def call_errbacks(app: Any, request: Any, exc: BaseException, traceback: str) ->
                 logger.exception("Error callback %s of task %s failed", errback.task, request.id)
         else:
             options = {"parent_id": request.id, "root_id": request.root_id or request.id}
-            sent.append(errback.apply_async((request.id,), **options))
+            send = partial(errback.apply_async, (request.id,), **options)
+            sent.append(continue_canvas(request, send))
     return sent

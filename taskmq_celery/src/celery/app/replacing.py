@@ -9,14 +9,21 @@ from kombu.utils.functional import maybe_list
 from kombu.utils.json import dumps, loads
 
 from celery.canvas import _chain, _chord, group, maybe_signature
+from celery.canvas.message_form import derived_id
+from celery.canvas.walking import last_tasks
 from celery.exceptions import Ignore, ImproperlyConfigured
 from taskmq_celery.graph import Place
 from taskmq_celery.message import Member
 from taskmq_celery.running import GROWTH
+from taskmq_celery.wire.mode import wire_of
 
+from .outcomes import continue_canvas, is_from_message
 from .publishing import graph_of
 
 __all__ = ("Replaced", "add_member", "member_graph", "replacement", "start_replacement")
+
+AFTER_HEADER = 2**30
+"""Added parts get indexes from here on, so that their results come last."""
 
 
 class Replaced(Ignore):
@@ -42,17 +49,25 @@ def replacement(task: Any, sig: Any) -> Any:
         sig.link(callback)
     for errback in maybe_list(request.errbacks) or ():
         sig.link_error(maybe_signature(errback, app=app, clone=True))
-    for step in reversed(request.chain or ()):
-        sig = sig | maybe_signature(step, app=app)
+    nesting = request.get("replaced_task_nesting", 0) + 1
     sig.set(
         group_id=request.group,
         group_index=request.group_index,
         root_id=request.root_id,
-        replaced_task_nesting=request.get("replaced_task_nesting", 0) + 1,
+        replaced_task_nesting=nesting,
     )
     if request.chord is not None:
         sig.set(chord=request.chord)
     sig.freeze(request.id)
+    if request.reply_to:
+        for last in last_tasks(sig):
+            last["options"]["reply_to"] = request.reply_to
+    if request.chain:
+        rest = [maybe_signature(step, app=app, clone=True) for step in reversed(request.chain)]
+        sig = _chain([sig, *rest], app=app)
+    if isinstance(sig, _chain):
+        for step in sig.tasks:
+            step.set(replaced_task_nesting=nesting)
     return sig
 
 
@@ -61,10 +76,17 @@ def start_replacement(task: Any, sig: Any) -> Any:
     request = task.request
     if request.is_eager:
         return sig.apply().get()
-    if GROWTH not in vars(request):  # it runs, but not in a worker of this engine
-        sig.delay()
+    if not _is_replaced_in_engine(task.app, request):
+        continue_canvas(request, sig.delay)
         raise Ignore("Replaced by new task")
     raise Replaced(graph_of(task.app, sig, place=_place(request), taken=frozenset({request.id})))
+
+
+def _is_replaced_in_engine(app: Any, request: Any) -> bool:
+    if not is_from_message(request):
+        return GROWTH in vars(request)
+    wire = wire_of(app)
+    return wire.broker == "redis" and not (wire.canvases or request.chain or request.chord)
 
 
 def add_member(task: Any, sig: Any, *, lazy: bool) -> Any:
@@ -77,6 +99,8 @@ def add_member(task: Any, sig: Any, *, lazy: bool) -> Any:
     request, app = task.request, task.app
     if not request.chord:
         raise ValueError("Current task is not member of any chord")
+    if is_from_message(request):
+        return _add_message(task, _with_one_end(app, sig), lazy=lazy)
     sig.set(group_id=request.group, chord=request.chord, root_id=request.root_id)
     result = sig.freeze()
     growth = vars(request).get(GROWTH)
@@ -94,6 +118,17 @@ def add_member(task: Any, sig: Any, *, lazy: bool) -> Any:
         return join()
     sig.apply_async = join
     return sig
+
+
+def _add_message(task: Any, sig: Any, *, lazy: bool) -> Any:
+    """`add_member` for a chord that the backend counts. A redelivery adds the same parts again."""
+    request, backend = task.request, task.backend
+    number = request._parts_added = request.get("_parts_added", 0) + 1
+    result = sig.freeze(derived_id(request.id, request.retries, number), root_id=request.root_id)
+    sig.set(chord=request.chord, group_id=request.group, group_index=AFTER_HEADER + number)
+    add = backend.add_to_chord_once if backend.stores_chord_parts else backend.add_to_chord
+    continue_canvas(request, lambda: add(request.group, result))
+    return sig if lazy else continue_canvas(request, sig.delay)
 
 
 def member_graph(app: Any, signature: str, place: dict[str, Any]) -> Any:

@@ -53,6 +53,7 @@ from celery.app.log_policies import (
     log_policy_t,
     log_policy_unexpected,
 )
+from celery.app.outcomes import is_from_message, is_reported, record, record_failure, record_success
 from celery.app.task import Context
 from celery.app.task import Task as BaseTask
 from celery.canvas import group
@@ -134,9 +135,9 @@ class TraceInfo:
         kind, _, trace = sys.exc_info()
         try:
             einfo = ExceptionInfo((kind, self.retval, trace))
-            if _is_told(task):
-                record = req.id, self.retval.exc, einfo.traceback
-                _record(task, "mark_as_retry", *record, request=req, store_result=store_errors)
+            if is_reported(task.backend, req):
+                told = req.id, self.retval.exc, einfo.traceback
+                record(task.backend, "mark_as_retry", *told, request=req, store_result=store_errors)
             task.on_retry(self.retval.exc, req.id, req.args, req.kwargs, einfo)
             signals.task_retry.send(sender=task, request=req, reason=self.retval, einfo=einfo)
             name = get_task_name(req, task.name)
@@ -151,16 +152,9 @@ class TraceInfo:
         exc, trace = self.retval, self.retval.__traceback__
         try:
             einfo = ExceptionInfo((type(exc), exc, trace))
-            if _is_told(task):
-                _record(
-                    task,
-                    "mark_as_failure",
-                    *(req.id, exc, einfo.traceback),
-                    request=_without_chord(req),
-                    store_result=store_errors,
-                    call_errbacks=False,  # below
-                )
-            elif req.get("_children"):
+            if is_reported(task.backend, req):
+                record_failure(task.backend, req, exc, einfo.traceback, store=store_errors)
+            if req.get("_children"):
                 _keep_children(task, req)
             task.on_failure(exc, req.id, req.args, req.kwargs, einfo)
             signals.task_failure.send(
@@ -199,15 +193,6 @@ class TraceInfo:
         )
 
 
-def _is_told(task: Any) -> bool:
-    """Whether the result backend is told of the outcome of a run from here.
-
-    Otherwise the engine's own record is all there is: it is written in the step that settles the
-    task.
-    """
-    return bool(getattr(task.backend, "written_by_worker", False))
-
-
 def _is_ignored(task: Any, req: Any) -> bool:
     """Whether nobody wants the result: the message says it, or else the task."""
     said = None if req is None else vars(req).get("ignore_result")
@@ -217,30 +202,7 @@ def _is_ignored(task: Any, req: Any) -> bool:
 def _keep_children(task: Any, req: Any) -> None:
     """Let the engine's record tell of the tasks that this one has called."""
     if not (req.called_directly or req.is_eager) and hasattr(task.backend, "keep_children"):
-        _record(task, "keep_children", req.id, req)
-
-
-def _record(task: Any, method: str, *args: Any, **kwargs: Any) -> None:
-    """Write to the result backend. A backend that fails costs no task: the engine's record has
-    the outcome, and whoever asks through an `AsyncResult` gets it from there."""
-    try:
-        getattr(task.backend, method)(*args, **kwargs)
-    except EncodeError:
-        raise
-    except Exception:
-        logger.exception(
-            "Task %s[%s]: the result backend failed in %s; the outcome is in the engine's record "
-            "alone",
-            *(task.name, args[0], method),
-        )
-
-
-def _without_chord(req: Any) -> Any:
-    """A request as the backend is to see it: the engine joins the parts of a chord, so that the
-    backend must not count them."""
-    if req.chord is None or req.is_eager:
-        return req
-    return Context(vars(req), chord=None)
+        record(task.backend, "keep_children", req.id, req)
 
 
 def _unwrapped(einfo: Any) -> Any:
@@ -364,6 +326,8 @@ class _Tracer:
             meta = found._get_task_meta()
             if not known and not meta.get("children"):
                 self._follow_up(context, uuid, meta["result"])
+            if context.chord and is_from_message(context):  # it may not have been counted
+                record_success(self.task.backend, context, uuid, meta["result"], store=False)
         except MemoryError:
             raise
         except Exception as exc:
@@ -392,7 +356,7 @@ class _Tracer:
             self.loader.on_task_init(uuid, task)
             if task.track_started and self._stores(context) and not self.eager:
                 fields = {"pid": os.getpid(), "hostname": context.hostname}
-                _record(task, "store_result", uuid, fields, STARTED, request=context)
+                record(task.backend, "store_result", uuid, fields, STARTED, request=context)
             outcome, returned, runtime, text = self._outcome(context, uuid, args, kwargs)
             state, retval = (outcome.state, outcome.retval) if outcome else (SUCCESS, returned)
             if self.has_after_return and state not in self.ignored:
@@ -438,16 +402,17 @@ class _Tracer:
             if check is not None:
                 check(retval)
             self._follow_up(context, uuid, retval)
-            if _is_told(task):
-                seen = context if self.eager else _without_chord(context)
-                told = uuid, retval, seen, self._stores(context)
-                _record(task, "mark_as_done", *told)
+            if is_reported(task.backend, context):
+                record_success(task.backend, context, uuid, retval, store=self._stores(context))
             elif context.get("_children"):
                 _keep_children(task, context)
         except Reject as exc:
             outcome = self.outcome_type(REJECTED, exc)
             einfo = outcome.handle_reject(task, context)
             if not exc.requeue and not self.eager:  # it has failed, for others
+                if is_from_message(context) and is_reported(task.backend, context):
+                    stored = self._stores(context)
+                    record_failure(task.backend, context, exc, einfo.traceback, store=stored)
                 _call_errbacks(task.app, context, exc, einfo.traceback)
             return self._cleared(exc, outcome, einfo)
         except Ignore as exc:
@@ -480,8 +445,9 @@ class _Tracer:
 
     def _stores(self, context: Any) -> bool:
         """Whether the result of a run that succeeds is to be stored."""
-        stored = bool(self.task.store_eager_result) if self.eager else _is_told(self.task)
-        return stored and not _is_ignored(self.task, context)
+        task = self.task
+        stored = task.store_eager_result if self.eager else is_reported(task.backend, context)
+        return bool(stored) and not _is_ignored(task, context)
 
     def _log_success(self, context: Any, retval: Any, runtime: float) -> str:
         text = saferepr(retval, self.task.resultrepr_maxsize)

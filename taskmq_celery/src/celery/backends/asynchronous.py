@@ -24,6 +24,7 @@ from kombu.utils.compat import detect_environment
 from celery import states
 from celery.exceptions import TimeoutError
 from celery.utils.log import get_logger
+from taskmq_celery.results import LOOK_AGAIN
 
 from .waiting import EngineWaits
 
@@ -294,11 +295,23 @@ class AsyncBackendMixin(EngineWaits):
                 self._collect_into(each, bucket)
             else:
                 bucket.append(each)  # there already, or a group, whose members are asked for later
+        while bucket:
+            yield self._pair(bucket.popleft())
+        looked = time.monotonic()
         for _ in self._wait_for_pending(result, no_ack=no_ack, **kwargs):
+            if time.monotonic() - looked >= LOOK_AGAIN and self._polls_both:
+                self._look_for_missed(result)
+                looked = time.monotonic()
             while bucket:
                 yield self._pair(bucket.popleft())
         while bucket:
             yield self._pair(bucket.popleft())
+
+    def _look_for_missed(self, result: Any) -> None:
+        """Find results that were not announced: only the engine has them, or they came early."""
+        left = [each.id for each in result.results if getattr(each, "_cache", self) is None]
+        for meta in self._finished_anywhere(left).values() if left else ():
+            self.result_consumer.on_state_change(meta, None)
 
     def _pair(self, node: Any) -> tuple[Any, Any]:
         return (node.id, node._cache) if hasattr(node, "_cache") else (node.id, node.children)

@@ -1,9 +1,4 @@
-"""What becomes of others when a task has ended: error callbacks, the tasks that were to follow it,
-the chord that it is a part of.
-
-The worker compiles canvases to workflows of the engine and needs none of this; programs that call
-``mark_as_failure`` themselves do, and so do backends that count the parts of a chord.
-"""
+"""The backend's share of a canvas in messages: join chords, and fail the steps that cannot run."""
 
 from __future__ import annotations
 
@@ -17,12 +12,17 @@ from kombu.utils.uuid import uuid
 
 from celery import states
 from celery.app.context import Context
-from celery.canvas import group
+from celery.app.outages import can_requeue, reraise_outage
+from celery.canvas import _chain, _chord, group
+from celery.canvas.message_form import message_steps, queue_of
+from celery.canvas.walking import all_tasks, header_of, is_canvas, last_tasks
 from celery.exceptions import ChordError, NotRegistered
 from celery.result import allow_join_result
 from celery.utils.log import get_logger
+from taskmq_celery.running import FROM_MESSAGE
 
 from .arity import takes_new_style
+from .django_chords import count_part, poll_if_open, uses_django_counter
 from .records import Records
 
 __all__ = ("Chords", "CountedChords")
@@ -41,7 +41,7 @@ def _create_chord_error_with_cause(
 
 
 def _create_fake_task_request(
-    task_id: str, errbacks: Any = None, task_name: str = "unknown", **extra: Any
+    task_id: Any, errbacks: Any = None, task_name: str = "unknown", **extra: Any
 ) -> Context:
     """The request of a task that never ran, for its error callbacks."""
     fields: dict[str, Any] = {
@@ -53,8 +53,48 @@ def _create_fake_task_request(
     return Context({**fields, **extra})
 
 
+def _request_of(task: Any) -> Context:
+    """The request that a step of a message's canvas would have had."""
+    options = task.get("options") or {}
+    shared = ("chord", "group_index", "reply_to", "root_id")
+    return _create_fake_task_request(
+        options.get("task_id"),
+        task_name=task.get("task"),
+        args=task.get("args"),
+        kwargs=task.get("kwargs"),
+        group=options.get("group_id"),
+        **{FROM_MESSAGE: True, **{name: options.get(name) for name in shared}},
+    )
+
+
+def _has_dependents(member: Any) -> bool:
+    return is_canvas(member) or isinstance(member["options"].get("chord"), Mapping)
+
+
+def _errbacks_of(task: Any) -> list[Any]:
+    return list(maybe_list(task["options"].get("link_error")) or ())
+
+
+def _request_for_errbacks(body: Any) -> Context:
+    """The request that the error callbacks of a chord's body get when the header has failed."""
+    request = Context({**body, "id": body.id, "delivery_info": {}})
+    request.errbacks = body.options.get("link_error") or []
+    chain, outer = body.options.get("chain"), body.options.get("chord")
+    if isinstance(chain, list) and chain and not is_canvas(chain[0]):
+        shared = [each for each in _errbacks_of(chain[0]) if each in request.errbacks]
+        if shared:  # they were linked to the chain, whose result is that of its last task
+            request.id = chain[0]["options"].get("task_id") or request.id
+        outer = chain[0]["options"].get("chord")
+    if isinstance(outer, Mapping):  # that chord fails too, and calls its own
+        request.errbacks = [each for each in request.errbacks if each not in _errbacks_of(outer)]
+    return request
+
+
 class Chords(Records):
-    """Tells those who depend on a task that it has failed."""
+    """Joins chords by polling, and passes a failure on to the tasks that depend on it."""
+
+    stores_chord_parts = False
+    """Whether each part's value is kept with the count. If not, chords read stored results."""
 
     def _signature(self, stored: Any) -> Any:
         """A signature from what is stored of one."""
@@ -90,6 +130,8 @@ class Chords(Records):
         start((request.id,), parent_id=request.id, root_id=request.root_id or request.id)
 
     def _takes_exception(self, errback: Any) -> bool:
+        if is_canvas(errback):
+            return False
         try:
             task = self.app.tasks[errback.task]
         except (NotRegistered, KeyError):
@@ -105,34 +147,30 @@ class Chords(Records):
         state: str = states.FAILURE,
     ) -> None:
         """Let the tasks that were to follow fail with the one before them."""
-        for each in chain or ():
-            following = self._signature(each)
-            if following.get("subtask_type") == "chord":
-                following = following["kwargs"].get("body")
-                if following is None:
+        for step in chain or ():
+            # Other tasks of the step are parts of chords that never started.
+            last = {id(task) for task in last_tasks(step)}
+            for task in all_tasks(step):
+                request = _request_of(task)
+                if request.id is None:
                     continue
-                following = self._signature(following)
-            options = following.get("options") or {}
-            task_id = options.get("task_id")
-            if task_id is None:
-                continue
-            is_part = bool(options.get("chord"))
-            ended = is_part and self.get_state(task_id) in self.READY_STATES
-            if store_result:
-                self.store_result(task_id, exc, state, traceback=traceback)
-            if is_part and not ended:
-                request = _create_fake_task_request(
-                    task_id,
-                    task_name=following.get("task"),
-                    chord=options["chord"],
-                    group=options.get("group_id"),
-                    group_index=options.get("group_index"),
-                )
-                self.on_chord_part_return(request, state, exc)
+                is_part = bool(request.chord) and id(task) in last
+                if is_part and not can_requeue():
+                    is_part = self.get_state(request.id) not in self.READY_STATES
+                if store_result or (can_requeue() and (is_part or not self._ignores(task))):
+                    self.store_result(request.id, exc, state, traceback=traceback, request=request)
+                if is_part:
+                    self._count_part(request, state, exc)
+
+    def _ignores(self, task: Any) -> bool:
+        default = getattr(self.app._tasks.get(task["task"]), "ignore_result", False)
+        return bool(task["options"].get("ignore_result", default))
 
     def chord_error_from_stack(self, callback: Any, exc: Any = None) -> Any:
         """Let the body of a chord fail, since a part of it did."""
         failure: Any = sys.exc_info()[1] if exc is None else exc
+        if isinstance(callback, (_chain, _chord)):
+            return self._fail_nested_body(callback, failure)
         try:
             backend = self.app._tasks[callback.task].backend
         except (NotRegistered, KeyError):
@@ -142,19 +180,33 @@ class Chords(Records):
             answer = self._handle_group_chord_error(
                 group_callback=callback, backend=backend, exc=failure
             )
+            nested = [one for one in callback.tasks if _has_dependents(one)]
+            self._fail_chain(nested, failure.__cause__ or failure)
         else:
             if callback.id is None:
                 callback.options["task_id"] = callback.id = uuid()
-            request = Context({**callback, "id": callback.id, "delivery_info": {}})
-            request.errbacks = callback.options.get("link_error") or []
             try:
-                self._call_task_errbacks(request, failure, None)
+                self._call_task_errbacks(_request_for_errbacks(callback), failure, None)
             except Exception as error:
+                reraise_outage(error)
                 failure = error
             answer = backend.fail_from_current_stack(callback.id, exc=failure)
+            if isinstance(callback.options.get("chord"), Mapping):
+                self._count_part(_request_of(callback), states.FAILURE, failure)
         if isinstance(chain, (list, tuple)):
             self._fail_chain(chain, failure)
         return answer
+
+    def _fail_nested_body(self, body: Any, exc: BaseException) -> Any:
+        """Fail a body that is a chain or a chord, through the first step that is neither."""
+        steps = message_steps(self.app, body)
+        if not steps:
+            return None
+        first = steps.pop()
+        while first["subtask_type"] == "chord":
+            self._fail_chain(header_of(first), exc.__cause__ or exc)
+            first = first["kwargs"]["body"]
+        return self.chord_error_from_stack(self._signature(first).set(chain=steps), exc)
 
     def _handle_group_chord_error(self, group_callback: Any, backend: Any, exc: Any = None) -> Any:
         """Let every task of a group fail that was the body of a chord."""
@@ -163,18 +215,20 @@ class Chords(Records):
             frozen = group_callback.freeze()
             of_group = maybe_list(group_callback.options.get("link_error")) or []
             own = {
-                one.options.get("task_id"): maybe_list(one.options.get("link_error")) or []
-                for one in group_callback.tasks
-                if one.get("subtask_type") != "chord"
+                task["options"].get("task_id"): _errbacks_of(task) or _errbacks_of(member)
+                for member in group_callback.tasks
+                for task in last_tasks(member)
             }
             for result in frozen.results:
                 mine = own.get(result.id, [])
                 errbacks = [*mine, *(each for each in of_group if each not in mine)]
                 self._fail_member(backend, result, errbacks, failure)
             backend.mark_as_failure(frozen.id, failure)
-            frozen.revoke()
+            if not can_requeue():  # a worker knows that they were never published
+                frozen.revoke()
             return None
         except Exception as error:
+            reraise_outage(error)
             logger.exception("Failed to handle the error of a chord whose body is a group")
             return backend.fail_from_current_stack(group_callback.id, exc=error)
 
@@ -185,10 +239,45 @@ class Chords(Records):
                 _create_fake_task_request(result.id, errbacks, name), exc, None
             )
             backend.fail_from_current_stack(result.id, exc=exc)
-        except Exception:
+        except Exception as error:
+            reraise_outage(error)
             logger.exception("Failed to handle chord error for task %s", result.id)
 
-    # -- chords of other makers --------------------------------------------------------------
+    # -- joining -----------------------------------------------------------------------------
+
+    def _open_chord(self, group_id: str, parts: list[Any], body: Any, **polling: Any) -> None:
+        """Prepare for the parts of a chord. After a redelivery it may be open already."""
+        if not (uses_django_counter(self) and poll_if_open(self, group_id, body)):
+            self.apply_chord((group_id, parts), body, **polling)
+
+    def _count_part(self, request: Any, state: Any, result: Any) -> None:
+        if uses_django_counter(self) and can_requeue():
+            count_part(self, request)
+        else:
+            self.on_chord_part_return(request, state, result)
+
+    def _run_body(self, callback: Any, parts: Any) -> None:
+        join = parts.join_native if parts.supports_native_join else parts.join
+        try:
+            with allow_join_result():
+                values = join(timeout=self.app.conf.result_chord_join_timeout, propagate=True)
+        except Exception as error:
+            culprit = next(parts._failed_join_report(), None)
+            if culprit is None:
+                reraise_outage(error)
+            reason = repr(error) if culprit is None else f"Dependency {culprit.id} raised {error!r}"
+            logger.exception("Chord %r raised: %r", parts.id, error)
+            self.chord_error_from_stack(callback, _create_chord_error_with_cause(reason, error))
+        else:
+            self._send_body(callback, parts.id, values)
+
+    def _send_body(self, callback: Any, group_id: str, values: list[Any]) -> None:
+        try:
+            self.app.amqp._retry_publish(callback.delay, values)
+        except Exception as error:
+            reraise_outage(error)
+            logger.exception("Cannot send the body of chord %r: %r", group_id, error)
+            self.chord_error_from_stack(callback, ChordError(f"Callback error: {error!r}"))
 
     def ensure_chords_allowed(self) -> None:
         """Raises ``NotImplementedError`` where chords cannot work."""
@@ -203,7 +292,7 @@ class Chords(Records):
         """A part of a chord has ended; for backends that count them."""
 
     def apply_chord(self, header_result_args: Any, body: Any, **kwargs: Any) -> Any:
-        """Watch over a chord that was not applied as one workflow: by a task that looks."""
+        """Called before the header of a chord is published."""
         self.ensure_chords_allowed()
         return self.fallback_chord_unlock(self.app.GroupResult(*header_result_args), body, **kwargs)
 
@@ -211,17 +300,18 @@ class Chords(Records):
         self, header_result: Any, body: Any, countdown: float = 1, **kwargs: Any
     ) -> Any:
         """Send ``celery.chord_unlock``, which looks again until the parts have ended."""
-        task_type = self.app._tasks.get(body.task)
-        routed = {"queue": body.options.get("queue", getattr(task_type, "queue", None))}
-        if routed["queue"] is None:
-            routed = {**self.app.amqp.router.route(dict(body.options), body.name)}
-            routed["queue"] = getattr(routed.get("queue"), "name", routed.get("queue"))
-        unlock = self.app.tasks["celery.chord_unlock"]
+        first = next(all_tasks(body), body)
+        options = {**first["options"], **body.options}
+        stamps = options.get("stamped_headers") or ()
+        routing = {
+            name: options[name]
+            for name in ("exchange", "exchange_type", "headers", "priority", "routing_key")
+            if options.get(name) is not None and name not in stamps
+        }
+        routing["queue"] = queue_of(self.app, {**first, "options": options})
         kwargs["result"] = [each.as_tuple() for each in header_result]
-        kwargs.pop("countdown", None)
-        return unlock.apply_async(
-            (header_result.id, body), kwargs, countdown=countdown, queue=routed["queue"]
-        )
+        unlock = self.app.tasks["celery.chord_unlock"]
+        return unlock.apply_async((header_result.id, body), kwargs, countdown=countdown, **routing)
 
 
 class CountedChords(Chords):
@@ -231,6 +321,8 @@ class CountedChords(Chords):
     """Whether it can count the parts of a chord."""
     expires: Any
     prepare_expires: Any
+    get: Any
+    set: Any
     incr: Any
     expire: Any
     delete: Any
@@ -254,15 +346,19 @@ class CountedChords(Chords):
         try:
             parts = self._saved_parts(request.group)
         except Exception as error:
+            reraise_outage(error)
             self._lost_chord(callback, request, error)
             return
         if parts is None:
-            self._lost_chord(callback, request, None)
+            if not (can_requeue() and self._is_late_duplicate(request)):
+                self._lost_chord(callback, request, None)
             return
         size = callback.get("chord_size")
         if size is None:
             size = len(parts)
         count = self.incr(key)
+        if count is None:  # evicted: the stored results decide
+            count = size
         if count < size:
             if self.chord_expires:
                 self.expire(key, self.chord_expires)
@@ -271,12 +367,18 @@ class CountedChords(Chords):
             logger.warning(
                 "Chord counter incremented too many times for %r", bytes_to_str(request.group)
             )
-            return
-        try:
+        # A redelivered part is counted twice, so in a worker the stored results decide.
+        if parts.ready() if can_requeue() else count == size:
             self._run_body(callback, parts)
-        finally:
+            if can_requeue():
+                self.set(self.get_key_for_chord(request.group, ".done"), self.encode(True))
             parts.delete()
             self.delete(key)
+
+    def _is_late_duplicate(self, request: Any) -> bool:
+        """Whether the chord's state is gone because its body was sent already."""
+        redelivered = (request.delivery_info or {}).get("redelivered")
+        return bool(redelivered or self.get(self.get_key_for_chord(request.group, ".done")))
 
     def _lost_chord(self, callback: Any, request: Any, error: Exception | None) -> None:
         reason = (
@@ -285,20 +387,3 @@ class CountedChords(Chords):
             else f"GroupResult {request.group} no longer exists"
         )
         self.chord_error_from_stack(callback, _create_chord_error_with_cause(reason, error))
-
-    def _run_body(self, callback: Any, parts: Any) -> None:
-        join = parts.join_native if parts.supports_native_join else parts.join
-        try:
-            with allow_join_result():
-                values = join(timeout=self.app.conf.result_chord_join_timeout, propagate=True)
-        except Exception as error:
-            culprit = next(parts._failed_join_report(), None)
-            reason = repr(error) if culprit is None else f"Dependency {culprit.id} raised {error!r}"
-            logger.exception("Chord %r raised: %r", parts.id, error)
-            self.chord_error_from_stack(callback, _create_chord_error_with_cause(reason, error))
-            return
-        try:
-            self.app.amqp._retry_publish(callback.delay, values)
-        except Exception as error:
-            logger.exception("Chord %r raised: %r", parts.id, error)
-            self.chord_error_from_stack(callback, ChordError(f"Callback error: {error!r}"))

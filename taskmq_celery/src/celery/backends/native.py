@@ -13,9 +13,12 @@ from typing import Any
 
 from celery import states
 from celery.app.configured import properly_configured
+from celery.app.outcomes import is_from_message
 from celery.exceptions import TimeoutError
 from celery.result import result_from_tuple
+from celery.result.polling import poll
 from taskmq_celery import notes, results
+from taskmq_celery.wire.mode import Wire, wire_of
 
 from .base import BaseBackend
 
@@ -50,6 +53,8 @@ class NativeBackend(BaseBackend):
         no_ack: bool = True,
         on_interval: Callable[[], Any] | None = None,
     ) -> dict[str, Any]:
+        if not self._can_block([task_id]):
+            return dict(self._watch([task_id], timeout, interval, on_interval))[task_id]
         deadline = None if timeout is None else time.monotonic() + timeout
         with properly_configured():
             meta = results.wait(
@@ -62,8 +67,61 @@ class NativeBackend(BaseBackend):
         left = None if deadline is None else max(0.0, deadline - time.monotonic())
         return super().wait_for(task_id, left, interval, no_ack, on_interval)
 
+    # -- tasks that travel as messages -------------------------------------------------------
+
+    @property
+    def _wire(self) -> Wire:
+        with properly_configured():
+            return wire_of(self.app)
+
+    def needs_outcome(self, request: Any) -> bool:
+        """Whether the tracer has to report this run, beside the engine's record."""
+        return is_from_message(request) and (bool(request.chain) or not self._is_recorded(request))
+
+    def _is_recorded(self, request: Any) -> bool:
+        """Whether the engine's record of a run is found under the task's id. A second message with
+        that id, a retry or a replacement, may become a job with another."""
+        if not is_from_message(request):
+            return True
+        is_first = not (request.retries or request.replaced_task_nesting)
+        return is_first and self._wire.broker == "redis"
+
+    def _can_block(self, task_ids: list[str]) -> bool:
+        """Whether the engine will wake a caller that waits for these tasks."""
+        if not self._wire.tasks:
+            return True
+        # A finished job may be a message that was retried or replaced by another one.
+        return not self._wire.canvases and results.are_held(self.app, task_ids)
+
+    def _finished(self, task_ids: Iterable[str]) -> dict[str, dict[str, Any]]:
+        """The results of those tasks that have finished."""
+        ids = list(task_ids)
+        with properly_configured():
+            found = results.ended_among(self.app, ids)
+            noted = notes.read_many(self.app, TASK, [each for each in ids if each not in found])
+        metas = {task_id: self.decode_result(payload) for task_id, payload in noted.items()}
+        return found | {k: meta for k, meta in metas.items() if meta["status"] in self.READY_STATES}
+
+    def _watch(
+        self,
+        task_ids: Iterable[str],
+        timeout: float | None,
+        interval: float,
+        on_interval: Callable[[], Any] | None,
+        on_message: Callable[..., Any] | None = None,
+    ) -> Iterator[tuple[str, dict[str, Any]]]:
+        """Poll for tasks that the engine may never see. Raises `TimeoutError`."""
+        for task_id, meta in poll(self._finished, task_ids, timeout, interval, on_interval):
+            if on_message is not None:
+                on_message(meta)
+            yield task_id, meta
+
+    # -- children ----------------------------------------------------------------------------
+
     def keep_children(self, task_id: str, request: Any) -> None:
         """Note which tasks a task has called; the tracer does, for a task that has called any."""
+        if is_from_message(request) and self._wire.broker == "kombu":
+            return  # they are in the reported outcome
         children = self.encode(self.current_task_children(request))
         with properly_configured():
             notes.write(self.app, CHILDREN, task_id, children)
@@ -90,7 +148,10 @@ class NativeBackend(BaseBackend):
 
     def wait_for_pending(self, result: Any, **kwargs: Any) -> Any:  # type: ignore[override]  # the same
         try:
-            return super().wait_for_pending(result, **kwargs)
+            if kwargs.get("on_message") is None or not self._wire.tasks:
+                return super().wait_for_pending(result, **kwargs)
+            result._maybe_set_cache(dict(self.get_many([result.id], **kwargs))[result.id])
+            return result.maybe_throw(kwargs.get("propagate", True), kwargs.get("callback"))
         finally:
             self.remove_pending_result(result)
             self._resolve_others()
@@ -100,9 +161,7 @@ class NativeBackend(BaseBackend):
         waiting = self._pending_results.concrete
         if not waiting:
             return
-        with properly_configured():
-            found = results.ended_among(self.app, list(waiting))
-        for task_id, meta in found.items():
+        for task_id, meta in self._finished(waiting).items():
             for each in list(waiting.pop(task_id, {}).values()):
                 each._maybe_set_cache(dict(meta))
 
@@ -119,10 +178,14 @@ class NativeBackend(BaseBackend):
         **kwargs: Any,
     ) -> Iterator[tuple[str, dict[str, Any]]]:
         """Ids and records of tasks, as they end. Raises `TimeoutError`."""
+        ids = list(task_ids)
+        if not self._can_block(ids):
+            yield from self._watch(ids, timeout, interval, on_interval, on_message)
+            return
         with properly_configured():
             for task_id, meta in results.wait_many(
                 self.app,
-                list(task_ids),
+                ids,
                 timeout=timeout,
                 interval=interval,
                 on_interval=on_interval,
@@ -147,6 +210,8 @@ class NativeBackend(BaseBackend):
         request: Any = None,
         **kwargs: Any,
     ) -> Any:
+        if getattr(request, "_is_settling", False) is True and self._is_recorded(request):
+            return result
         meta = self._get_result_meta(result, state, traceback, request)
         with properly_configured():
             notes.write(self.app, TASK, task_id, self.encode({**meta, "task_id": task_id}))

@@ -44,7 +44,7 @@ class Records(Payloads):
     _ensure_not_eager: Callable[[], None]
     _call_task_errbacks: Callable[..., None]
     _fail_chain: Callable[..., None]
-    on_chord_part_return: Callable[..., Any]
+    _count_part: Callable[..., Any]
 
     # -- writing -----------------------------------------------------------------------------
 
@@ -64,7 +64,7 @@ class Records(Payloads):
         if store_result and not _is_request_ignore_result(request):
             self.store_result(task_id, result, state, request=request)
         if request and request.chord:
-            self.on_chord_part_return(request, state, result)
+            self._count_part(request, state, result)
 
     def mark_as_failure(
         self,
@@ -82,7 +82,7 @@ class Records(Payloads):
         if not request:
             return
         if request.chord:
-            self.on_chord_part_return(request, state, exc)
+            self._count_part(request, state, exc)
         if isinstance(request.chain, (list, tuple)):
             self._fail_chain(request.chain, exc, traceback, store_result, state)
         if call_errbacks and request.errbacks:
@@ -101,7 +101,7 @@ class Records(Payloads):
         if store_result:
             self.store_result(task_id, exc, state, traceback=None, request=request)
         if request and request.chord:
-            self.on_chord_part_return(request, state, exc)
+            self._count_part(request, state, exc)
 
     def mark_as_retry(
         self,

@@ -24,6 +24,7 @@ from kombu.utils.url import maybe_sanitize_url
 
 from celery import states
 from celery._state import task_join_will_block
+from celery.app.outages import can_requeue, reraise_outage
 from celery.canvas import maybe_signature
 from celery.exceptions import BackendStoreError, ChordError, ImproperlyConfigured
 from celery.utils.log import get_logger
@@ -51,8 +52,11 @@ W_DECODED = "result_compression is ignored: decode_responses makes text of what 
 CHORD_REMEMBERED = 24 * 3600
 """Seconds for which it is known that the body of a chord was sent, where its keys never expire."""
 
+CLAIM_POLL = 0.1
+
 _LUA = Path(__file__).with_name("lua")
 CHORD_PART_RETURN_LUA = _LUA.joinpath("chord_part.lua").read_text()
+CHORD_ADD_LUA = _LUA.joinpath("chord_add.lua").read_text()
 CHORD_CLEANUP_LUA = _LUA.joinpath("chord_cleanup.lua").read_text()
 CHORD_CLAIM_EXTEND_LUA = _LUA.joinpath("chord_extend.lua").read_text()
 
@@ -172,11 +176,20 @@ class ResultConsumer(BaseResultConsumer):
                 time.sleep(timeout)
             return
         pubsub = self._pubsub
-        waits = 0.0 if _readable(pubsub, timeout) else timeout
+        waits = 0.0 if self._has_buffered(pubsub) or _readable(pubsub, timeout) else timeout
         with self._locked(), self.reconnect_on_error():
             message = pubsub.get_message(timeout=waits) if pubsub is self._pubsub else None
             if message and message["type"] == "message":
                 self.on_state_change(self._decode_result(message["data"]), message)
+
+    def _has_buffered(self, pubsub: Any) -> bool:
+        """Whether the parser has read ahead, which the socket does not show."""
+        connection = getattr(pubsub, "connection", None)
+        if not isinstance(getattr(connection, "_sock", None), socket.socket):
+            return False
+        with self._locked(), self.reconnect_on_error():
+            return bool(pubsub.connection.can_read(0))
+        return True
 
     def consume_from(self, task_id: str) -> None:
         if self._pubsub is None:
@@ -233,6 +246,7 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
     supports_native_join = True
     supports_result_compression = True
     supports_failure_expires = True
+    stores_chord_parts = True
 
     _MAX_STR_VALUE_SIZE = 512 * 1024 * 1024
     """More than that Redis does not take as a value."""
@@ -405,10 +419,19 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
     def expire(self, key: Any, value: Any) -> Any:
         return self.client.expire(key, value)
 
-    # -- chords of other makers --------------------------------------------------------------
+    # -- chords ------------------------------------------------------------------------------
 
     def add_to_chord(self, group_id: str, result: Any) -> None:
         self.client.incr(self.get_key_for_group(group_id, ".t"), 1)
+
+    def add_to_chord_once(self, group_id: str, result: Any) -> None:
+        """`add_to_chord` that can be repeated for the same result."""
+        keys = [self.get_key_for_group(group_id, name) for name in (".t", ".d", ".c")]
+        self.client.eval(CHORD_ADD_LUA, len(keys), *keys, result.id)
+
+    def reopen_chord(self, group_id: str) -> None:
+        """Forget that a chord with this id has finished: it is being applied again."""
+        self.delete(self.get_key_for_group(group_id, ".c"))
 
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
         with self.client.pipeline() as pipe:
@@ -464,29 +487,45 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         hold = int(2 * (self.app.conf.get("result_chord_join_timeout", None) or 3.0)) or 1
         score = "+inf" if index is None else index
         arguments = [task_id, part, 1 if self._chord_zset else "", score]
-        _, added, size, mine = self._chord_part_return_script(
-            keys=[keys[name] for name in (".j", ".t", ".s", ".d", "", ".c")],
+        count = partial(
+            self._chord_part_return_script,
+            keys=list(keys.values()),
             args=[*arguments, keep, keep_group, hold, token],
             client=self.client,
         )
+        ready, added, size, mine = count()
+        while can_requeue() and not mine and size and ready == int(size) + int(added or 0):
+            # Another worker has claimed the body. If it died, its claim will expire.
+            self._sleep(CLAIM_POLL)
+            ready, added, size, mine = count()
         if not mine:
             return
+        try:
+            self._finish_chord(request, keys[".j"], int(size) + int(added or 0))
+        except Exception:
+            self.client.eval(CHORD_CLAIM_EXTEND_LUA, 2, keys[".c"], keys[".s"], token, 1)
+            raise  # the parts stay, for the next attempt
+        self._chord_cleanup_script(
+            keys=[keys[name] for name in (".c", ".j", ".t", ".s", ".d")],
+            args=[token, int(self.chord_expires or 0) or CHORD_REMEMBERED],
+            client=self.client,
+        )
+
+    def _finish_chord(self, request: Any, key: Any, size: int) -> None:
         callback = maybe_signature(request.chord, app=self.app)
         try:
-            callback.delay(self._chord_values(group_id, keys[".j"], int(size) + int(added or 0)))
+            values = self._chord_values(request.group, key, size)
         except ChordError as error:
-            logger.exception("Chord %r raised: %r", group_id, error)
+            logger.exception("Chord %r raised: %r", request.group, error)
             self.chord_error_from_stack(callback, error)
         except Exception as error:
-            logger.exception("Chord %r raised: %r", group_id, error)
+            if isinstance(error, self.connection_errors):
+                reraise_outage(error)
+            logger.exception("Chord %r raised: %r", request.group, error)
             reason = f"Join error: {error!r}"
             self.chord_error_from_stack(callback, _create_chord_error_with_cause(reason, error))
-        finally:
-            self._chord_cleanup_script(
-                keys=[keys[name] for name in (".c", ".j", ".t", ".s", ".d")],
-                args=[token, int(self.chord_expires or 0) or CHORD_REMEMBERED],
-                client=self.client,
-            )
+        else:
+            self._send_body(callback, request.group, values)
 
     def _chord_values(self, group_id: str, key: Any, size: int) -> list[Any]:
         saved = base.GroupResult.restore(group_id, app=self.app)

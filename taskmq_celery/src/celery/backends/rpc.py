@@ -1,31 +1,49 @@
-"""``rpc://``: results go back to whoever asked.
+"""``rpc://``: the worker sends each state of a task to the caller's reply queue.
 
-With Celery every program has a queue of its own for them. Here the engine's record of the task is
-what is asked, by any program, and more than once.
+Where the engine has a record of the task, any process can read that as well. With an engine store
+as the broker there are no replies, only records.
 """
 
 from __future__ import annotations
 
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property
 from typing import Any
 
-from kombu.entity import Exchange, Queue
+import kombu
+
+from celery import states
+from celery._state import get_current_task, task_join_will_block
+from celery.app.outcomes import is_from_message
+from celery.result.polling import pauses
+from taskmq_celery import results
 
 from .native import NativeBackend
+from .replies import Inbox, inbox_for
 
 __all__ = ("BacklogLimitExceeded", "RPCBackend")
 
+Meta = dict[str, Any]
+
 
 class BacklogLimitExceeded(Exception):
-    """Too much came for others before the result that was asked for; never raised here."""
+    """Celery raises this for a long reply queue. Here the whole queue is read."""
 
 
 class RPCBackend(NativeBackend):
-    """Reads the jobs of the app's store."""
+    """Sends and receives results as messages, in Celery's format."""
 
     persistent = False
     BacklogLimitExceeded = BacklogLimitExceeded
-    Exchange = Exchange
-    Queue = Queue
+    Exchange = kombu.Exchange
+    Producer = kombu.Producer
+
+    class Queue(kombu.Queue):  # type: ignore[misc]  # kombu has no types
+        """Declared at each call: the broker deletes a reply queue that is not in use."""
+
+        can_cache_declaration = False
 
     def __init__(
         self,
@@ -38,34 +56,182 @@ class RPCBackend(NativeBackend):
         auto_delete: bool = True,
         **kwargs: Any,
     ) -> None:
-        """All about the queue of results is accepted; there is none."""
         super().__init__(app, serializer=serializer, **kwargs)
+        self.oid: str = app.thread_oid
+        """The name of the reply queue."""
+        self.auto_delete = auto_delete
+        self.persistent = self.prepare_persistent(persistent)
+        self.delivery_mode = 2 if self.persistent else 1
+        name = exchange or app.conf.result_exchange
+        kind = exchange_type or app.conf.result_exchange_type
+        self.exchange = self._create_exchange(name, kind, self.delivery_mode)
 
-    _oid: str | None = None
+    def as_uri(self, include_password: bool = True) -> str:
+        return "rpc://"
+
+    # -- the reply queue ---------------------------------------------------------------------
+
+    def _create_exchange(self, name: Any, type: str = "direct", delivery_mode: int = 2) -> Any:
+        """The default exchange. Celery, too, ignores ``result_exchange`` unless a subclass acts."""
+        return self.Exchange(None)
 
     @property
-    def oid(self) -> str:
-        """The name of this program's queue, where there is one: the thread's own, unless set."""
-        return self._oid or str(self.app.thread_oid)
+    def binding(self) -> Any:
+        """The reply queue."""
+        lifetime = {"durable": True, "auto_delete": True, "expires": self.expires}
+        return self.Queue(self.oid, self.exchange, self.oid, **lifetime)
 
-    @oid.setter
-    def oid(self, name: str) -> None:
-        self._oid = name
+    @property
+    def replies_by_message(self) -> bool:
+        """Whether every call needs the reply queue declared, and named in its signature."""
+        return self._wire.canvases
 
-    def get_task_meta(self, task_id: str, backlog_limit: int = 1000) -> dict[str, Any]:
-        """What is stored of a task. ``backlog_limit`` is accepted: nothing for others is read."""
-        return super().get_task_meta(task_id)
+    def on_task_call(self, producer: Any, task_id: str) -> None:
+        if self._wire.broker == "kombu" and not task_join_will_block():
+            policy = self.app.conf.task_publish_retry_policy or {}
+            producer.maybe_declare(self.binding, retry=self.app.conf.task_publish_retry, **policy)
+
+    @cached_property
+    def _inbox(self) -> Inbox:
+        return inbox_for(self)
+
+    def close(self) -> None:
+        if "_inbox" in vars(self):
+            self._inbox.close()
+
+    # -- in the worker -----------------------------------------------------------------------
+
+    def needs_outcome(self, request: Any) -> bool:
+        return self._wants_reply(request) or super().needs_outcome(request)
+
+    def _wants_reply(self, request: Any) -> bool:
+        return bool(getattr(request, "reply_to", None)) and self._wire.broker != "store"
+
+    def destination_for(self, task_id: str, request: Any) -> tuple[str, str]:
+        """The routing key and correlation id of a reply. Raises ``RuntimeError`` outside a task."""
+        request = request or getattr(get_current_task(), "request", None)
+        if request is None:
+            raise RuntimeError(f"rpc:// needs the request of task {task_id!r} to send its result")
+        return request.reply_to, request.correlation_id or task_id
+
+    def on_reply_declare(self, task_id: str) -> Any:
+        """Entities to declare before a reply is sent; for subclasses."""
+
+    def _store_result(
+        self,
+        task_id: str,
+        result: Any,
+        state: str | None,
+        traceback: Any = None,
+        request: Any = None,
+        **kwargs: Any,
+    ) -> Any:
+        request = request or getattr(get_current_task(), "request", None)
+        if self._has_store or (request is not None and not is_from_message(request)):
+            super()._store_result(task_id, result, state, traceback, request)
+        if self._wants_reply(request):
+            meta = self._get_result_meta(result, state, traceback, request)
+            self._send_reply({**meta, "task_id": task_id}, request)
+        return result
+
+    def _send_reply(self, meta: Meta, request: Any) -> None:
+        queue, correlation_id = self.destination_for(meta["task_id"], request)
+        with self.app.producer_or_acquire() as producer:
+            producer.publish(
+                meta,
+                routing_key=queue,
+                exchange=self.exchange,
+                declare=self.on_reply_declare(meta["task_id"]),
+                correlation_id=correlation_id,
+                delivery_mode=self.delivery_mode,
+                serializer=self.serializer,
+                retry_policy=self.retry_policy,
+                retry=True,
+            )
+
+    # -- in the caller -----------------------------------------------------------------------
+
+    @property
+    def _has_store(self) -> bool:
+        wire = self._wire
+        return wire.broker != "kombu" or not wire.tasks
+
+    def get_task_meta(self, task_id: str, backlog_limit: int = 1000, cache: bool = True) -> Meta:
+        """The latest state of a task. ``backlog_limit`` has no effect."""
+        return super().get_task_meta(task_id, cache)
 
     poll = get_task_meta
 
     def reload_group_result(self, task_id: str) -> Any:
-        """The record of a group, asked for once more."""
+        """Read a saved group again."""
         return super().reload_group_result(task_id)
 
-    def destination_for(self, task_id: str, request: Any) -> tuple[str, str]:
-        """Where whoever called the task waits for its result: routing key and correlation id."""
-        request = request or self.app.current_task.request
-        return request.reply_to, request.correlation_id or task_id
+    def _get_task_meta_for(self, task_id: str) -> Meta:
+        meta: Meta = {"task_id": task_id, "status": states.PENDING, "result": None}
+        if self._has_store or results.is_known(self.app, task_id):
+            meta = super()._get_task_meta_for(task_id)
+        if not self._wire.tasks:
+            return meta
+        self._inbox.fetch()
+        reply = self._inbox.latest(task_id)
+        if reply is None or (self._is_ready(meta) and not self._is_ready(reply)):
+            return meta
+        return {**meta, **self.meta_from_decoded(dict(reply))}
 
-    def as_uri(self, include_password: bool = True) -> str:
-        return "rpc://"
+    def _is_ready(self, meta: Meta) -> bool:
+        return meta["status"] in self.READY_STATES
+
+    def _finished(self, task_ids: Iterable[str]) -> dict[str, Meta]:
+        ids = list(task_ids)
+        found = super()._finished(ids) if self._has_store else results.ended_among(self.app, ids)
+        for reply in map(self._inbox.latest, ids if self._wire.tasks else ()):
+            if reply is not None and self._is_ready(reply):
+                task_id = reply["task_id"]
+                found[task_id] = {**found.get(task_id, {}), **self.meta_from_decoded(dict(reply))}
+        return found
+
+    def _watch(
+        self,
+        task_ids: Iterable[str],
+        timeout: float | None,
+        interval: float,
+        on_interval: Callable[[], Any] | None,
+        on_message: Callable[..., Any] | None = None,
+    ) -> Iterator[tuple[str, Meta]]:
+        left = set(task_ids)
+        arrived: deque[Meta] = deque()
+        with self._inbox.listening(arrived.append):
+            for pause in pauses(timeout, interval, on_interval):
+                for reply in self._receive(arrived, set(left), pause):
+                    if on_message is not None:
+                        on_message(self.meta_from_decoded(dict(reply)))
+                for task_id, meta in self._finished(left).items():
+                    left.remove(task_id)
+                    yield task_id, meta
+                if not left:
+                    return
+
+    def _receive(self, arrived: deque[Meta], awaited: set[str], seconds: float) -> Iterator[Meta]:
+        """Replies as they arrive, until time is up, an awaited task fails or all have finished."""
+        deadline = time.monotonic() + seconds
+        if not seconds:
+            self._inbox.fetch()
+        while True:
+            while arrived:
+                reply = arrived.popleft()
+                yield reply
+                if reply["task_id"] in awaited and self._is_ready(reply):
+                    awaited.remove(reply["task_id"])
+                    if reply["status"] != states.SUCCESS:
+                        awaited.clear()
+            remaining = deadline - time.monotonic()
+            if remaining <= 0 or not awaited:
+                return
+            self._inbox.wait(remaining)
+
+    def _forget(self, task_id: str) -> None:
+        if self._wire.tasks:
+            self._inbox.fetch()
+            self._inbox.forget(task_id)
+        if self._has_store or results.is_known(self.app, task_id):
+            super()._forget(task_id)

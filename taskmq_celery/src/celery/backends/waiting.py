@@ -6,8 +6,10 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from celery.exceptions import ImproperlyConfigured
-from celery.result import AsyncResult, EagerResult, ResultSet
-from taskmq_celery.results import are_known, wait_many
+from celery.result import AsyncResult, ResultSet
+from celery.result.polling import poll
+from taskmq_celery.results import are_held, ended_among, wait_many
+from taskmq_celery.wire.mode import broker_kind
 
 __all__ = ("EngineWaits", "SyncBackendMixin")
 
@@ -18,14 +20,28 @@ class EngineWaits:
 
     app: Any
     asks_engine = False
+    get_many: Callable[..., Iterator[Any]]
     READY_STATES: frozenset[str]
     get_task_meta: Callable[..., dict[str, Any]]
 
     def _in_engine(self, result: Any) -> bool:
-        """Whether the engine knows every member of a result."""
+        """Whether every member of a result will end in the engine."""
         ids = [getattr(each, "id", None) for each in result.results]
         single = all(isinstance(each, AsyncResult) for each in result.results)
-        return bool(ids) and single and self.asks_engine and are_known(self.app, ids)
+        return bool(ids) and single and self.asks_engine and are_held(self.app, ids)
+
+    @property
+    def _polls_both(self) -> bool:
+        """Whether a task that the engine does not know yet may end there or in the backend."""
+        return self.asks_engine and broker_kind(self.app.conf) != "store"
+
+    def _finished_anywhere(self, task_ids: list[str]) -> dict[str, dict[str, Any]]:
+        """The results of finished tasks: the backend's, or else the engine's."""
+        found = ended_among(self.app, task_ids)  # first, since workers write the backend first
+        if len(task_ids) > 1:
+            return found | dict(self.get_many(task_ids, interval=0, max_iterations=1))
+        meta = self.get_task_meta(task_ids[0])
+        return {task_ids[0]: meta} if meta["status"] in self.READY_STATES else found
 
     def _iter_engine(
         self,
@@ -59,7 +75,6 @@ class SyncBackendMixin(EngineWaits):
 
     _ensure_not_eager: Callable[[], None]
     _pause: Callable[[float, float | None, float], float]
-    get_many: Callable[..., Iterator[Any]]
 
     def iter_native(
         self,
@@ -75,23 +90,31 @@ class SyncBackendMixin(EngineWaits):
         if on_message is None and self._in_engine(result):
             yield from self._iter_engine(result, timeout, interval, on_interval)
             return
-        ids = set()
+        members: dict[Any, list[Any]] = {}
         for each in result.results:
             if isinstance(each, ResultSet):
                 yield getattr(each, "id", None), each.results
-            elif isinstance(each, EagerResult):
+            elif isinstance(each, AsyncResult) and each._cache is not None:
                 yield each.id, each._cache
             else:
-                ids.add(each.id)
-        if ids:
-            yield from self.get_many(
-                ids,
+                members.setdefault(each.id, []).append(each)
+        if not members:
+            return
+        if on_message is None and self._polls_both:
+            finished = poll(self._finished_anywhere, members, timeout, interval, on_interval)
+        else:
+            finished = self.get_many(
+                set(members),
                 timeout=timeout,
                 interval=interval,
                 no_ack=no_ack,
                 on_message=on_message,
                 on_interval=on_interval,
             )
+        for task_id, meta in finished:
+            for each in members.get(task_id, ()):
+                each._maybe_set_cache(dict(meta))
+            yield task_id, meta
 
     def wait_for_pending(
         self,
@@ -126,6 +149,8 @@ class SyncBackendMixin(EngineWaits):
     ) -> dict[str, Any]:
         """Block until a task is finished; its record. Raises `TimeoutError`."""
         self._ensure_not_eager()
+        if self._polls_both:
+            return next(poll(self._finished_anywhere, [task_id], timeout, interval, on_interval))[1]
         waited = 0.0
         while True:
             meta = self.get_task_meta(task_id)

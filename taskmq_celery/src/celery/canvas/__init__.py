@@ -5,8 +5,8 @@
 >>> chord([add.s(1, 1), add.s(2, 2)], tsum.s())  # a chord: and one after all of them
 >>> add.apply_async((2, 2), link=mul.s(8))
 
-A signature is a dict, and survives serialization as one. A canvas of any depth becomes one workflow
-of the engine, stored in one step.
+A signature is a dict, and survives serialization as one. A canvas is published as Celery
+messages (`messages`) or stored as one native workflow, depending on the broker and ``taskmq_wire``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How a canvas runs: stored as one workflow, or here and now."""
+"""Apply a canvas: as Celery messages, as one native workflow, or eagerly."""
 
 from __future__ import annotations
 
@@ -7,10 +7,11 @@ from typing import Any
 from kombu.utils.functional import maybe_list
 
 from celery._state import get_current_worker_task
-from celery.app.publishing import publish_canvas
+from celery.app.publishing import in_messages, publish_canvas
 from celery.result import EagerResult, GroupResult
 from celery.states import IGNORED, REJECTED
 
+from .messages import publish_messages, travels_in_messages
 from .signatures import Signature, maybe_signature
 
 __all__ = ("app_of", "apply_in_turn", "below_header", "first_of", "launch", "of_one")
@@ -27,21 +28,24 @@ def launch(
     *,
     add_to_parent: bool = True,
 ) -> Any:
-    """Store the jobs of a canvas, all or none; gives the result to come. The canvas stays as it
-    is."""
+    """Publish a copy of the canvas, and return its result."""
     canvas = canvas.clone()
+    is_messages = travels_in_messages(canvas.app, canvas, options)
     canvas._take_your_time()
-    used = canvas._ids_in_use()
+    used = [] if is_messages else canvas._ids_in_use()
     result = canvas.freeze(options.pop("task_id", None))
     if result is None:
         return None
     given = {name: value for name, value in options.items() if value is not None}
-    renamed = publish_canvas(canvas.app, canvas, args, kwargs, given, used)
+    if is_messages:
+        renamed = publish_messages(canvas.app, canvas, args, kwargs, given)
+    else:
+        renamed = publish_canvas(canvas.app, canvas, args, kwargs, given, used)
     if renamed:
         _rename(result, renamed)
     parent = get_current_worker_task() if add_to_parent else None
     if parent is not None:
-        parent.add_trail(result)
+        parent.add_trail(first_of(result) if in_messages() else result)
     return result
 
 

@@ -80,8 +80,7 @@ class _chain(Signature):  # noqa: N801  # Celery's name
         """Start the chain; gives the result of its last task, with those before as parents.
 
         Arguments and most options are for the first task; ``task_id`` and ``link`` are for the
-        last, ``link_error`` for all. It is stored as one workflow in one step: either the whole
-        chain is there, or nothing of it.
+        last, ``link_error`` for all.
         """
         if not self._steps():
             return self.freeze(options.get("task_id"))

@@ -133,7 +133,7 @@ class _chord(Signature):  # noqa: N801  # Celery's name
         """Start the header; gives the result of the body, with the header's as its parent.
 
         Arguments are for the tasks of the header, options for these and for the body, and
-        ``task_id`` is for the body. It is stored as one workflow in one step. That the header's
+        ``task_id`` is for the body. That the header's
         result is the parent also holds for a body of several tasks: those between are left out.
         """
         kwargs = dict(kwargs or {})
@@ -148,6 +148,8 @@ class _chord(Signature):  # noqa: N801  # Celery's name
                 _link_body(made.body, name, maybe_list(given) or [])
             with allow_join_result():
                 return made.apply(args, kwargs, body=made.body, task_id=task_id, **options)
+        if self.id and not isinstance(made.tasks, group):  # in a message, this is the header's id
+            made.tasks = group(made.tasks, app=self._app, task_id=self.id)
         own = {name: value for name, value in made["options"].items() if name != "task_id"}
         return made.run(
             made.tasks,
@@ -174,11 +176,12 @@ class _chord(Signature):  # noqa: N801  # Celery's name
         **options: Any,
     ) -> Any:
         """`apply_async`, whatever ``task_always_eager`` says. ``interval`` and ``max_retries`` are
-        for Celery's polling, of which there is none."""
+        for ``celery.chord_unlock``."""
         if countdown is not None:
             options["countdown"] = countdown
         made = _chord(header, body, args=self["args"], kwargs=self["kwargs"]["kwargs"], app=app)
         made["immutable"] = self["immutable"]
+        made["options"].update(interval=interval, max_retries=max_retries)
         made.tasks = header
         return below_header(launch(made, partial_args, kwargs, {**options, "task_id": task_id}))
 

@@ -29,7 +29,7 @@ class group(Signature):  # noqa: N801  # Celery's name
     >>> group(add.s(i, i) for i in range(3)).apply_async().get()
     [0, 2, 4]
 
-    Arguments and options of a call go to every one of them. It is stored in one step.
+    Arguments and options of a call go to every one of them.
     """
 
     __module__ = "celery.canvas"

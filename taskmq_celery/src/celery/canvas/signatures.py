@@ -219,7 +219,10 @@ class Signature(dict[str, Any]):
             options.setdefault("group_id", group_id)
         if group_index is not None:
             options["group_index"] = group_index
-        return self.AsyncResult(task_id)
+        result = self.AsyncResult(task_id)
+        if getattr(result.backend, "replies_by_message", False) is True:
+            options.setdefault("reply_to", self.app.thread_oid)
+        return result
 
     _freeze = freeze
 

@@ -116,8 +116,9 @@ class ResultSet(ResultBase):
     def _failed_join_report(self) -> Iterator[Any]:
         return (
             each
-            for each in self.results
-            if each.backend.is_cached(each.id) and each.state in states.PROPAGATE_STATES
+            for each in _leaves(self)
+            if (each._cache is not None or each.backend.is_cached(each.id))
+            and each.state in states.PROPAGATE_STATES
         )
 
     # -- acting ------------------------------------------------------------------------------

@@ -15,7 +15,7 @@ from celery._state import app_or_default
 from celery.exceptions import TimeoutError
 from celery.local import Subscriptable
 from celery.utils.time import maybe_iso8601
-from taskmq_celery.results import LOOK_AGAIN, ended, forget, is_known, wait
+from taskmq_celery.results import LOOK_AGAIN, are_held, ended, forget, is_known, wait
 
 from .blocking import assert_will_not_block
 from .relatives import Relatives, ResultBase
@@ -159,11 +159,11 @@ class AsyncResult(Relatives, Subscriptable):
     wait = get
 
     def _runs_here(self) -> bool:
-        """Whether the engine knows the task: then it wakes whoever waits. Where others wait for
+        """Whether the task will end in the engine, which wakes the caller. Where others wait for
         records in this process (`then`), this one has to let them come."""
         if not _asks_engine(self.backend) or any(self.backend._pending_results):
             return False
-        return is_known(self.app, self.id)
+        return are_held(self.app, [self.id])
 
     def _look_at_engine(self) -> Callable[[], None]:
         """What looks there once in a while: no record may ever come of a task that was revoked."""
@@ -172,7 +172,7 @@ class AsyncResult(Relatives, Subscriptable):
         def look() -> None:
             nonlocal looked
             if time.monotonic() - looked >= LOOK_AGAIN:
-                self._maybe_set_cache(ended(self.app, self.id))
+                self._get_task_meta()
                 looked = time.monotonic()
 
         return look

@@ -1,19 +1,24 @@
-"""How a request hears of the end of its job: the engine calls this, in the process that knows.
-
-Requests of the program's own classes (``Task.Request``) are told of every end; any request, of a
-task that was killed at its hard time limit: nobody else could tell of that.
-"""
+"""Report the end of a task outside the tracer: to a custom ``Task.Request``, after a hard time
+limit, and for a message that was revoked or lost."""
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Any
+
+from celery import states
+from celery.app.callbacks import call_errbacks
+from celery.app.context import Context
+from celery.app.outages import requeue_on_outage
+from celery.app.outcomes import is_from_message
+from celery.exceptions import Reject
 
 from .request import Request
 from .strategy import request_of
 
-__all__ = ("own_request", "tell_end", "tell_hard_limit")
+__all__ = ("own_request", "tell_end", "tell_hard_limit", "tell_unfinished")
 
 logger = logging.getLogger("celery.worker.request")
 
@@ -39,9 +44,46 @@ def tell_end(request: Any, answer: Any) -> None:
 def tell_hard_limit(task: Any, job: Any, hostname: str, seconds: float) -> None:
     """Tell it that its process was killed when ``seconds`` were over."""
     request = request_of(task.app, hostname, job, task)
-    request._context.chord = None  # the engine joins the parts of a chord
+    context = request._context
     limit = int(seconds) if seconds == int(seconds) else seconds
+    if is_from_message(context):
+        request._tell_backend = partial(  # type: ignore[method-assign]  # adds replies and retries
+            tell_unfinished, task.app, job.full_request, states.FAILURE
+        )
+    else:
+        context.chord = None  # the engine joins a native chord
     _guarded(request, lambda: request.on_timeout(False, limit))
+
+
+def tell_unfinished(app: Any, request: dict[str, Any], state: str, exc: BaseException) -> bool:
+    """Report a message that ended as ``REVOKED`` or ``FAILURE`` without reaching the tracer's end.
+
+    Stores the state, counts the chord part and ends the rest of the chain. Only a failure calls
+    error callbacks. Never raises: returns False if an outage prevented the report.
+    """
+    context, task = Context(request), app._tasks.get(request.get("task"))
+    backend = app.backend if task is None else task.backend
+    ignored = request.get("ignore_result")
+    if ignored is None:
+        ignored = getattr(task, "ignore_result", False)
+    store = not ignored or context.chord or getattr(task, "store_errors_even_if_ignored", False)
+
+    def report() -> None:
+        if backend.written_by_worker and backend.get_state(context.id) == states.SUCCESS:
+            if context.chord:  # the process may have died between storing and counting
+                backend._count_part(context, states.SUCCESS, backend.get_result(context.id))
+            return
+        options = {"request": context, "store_result": bool(store), "state": state}
+        backend.mark_as_failure(context.id, exc, call_errbacks=False, **options)
+
+    try:
+        requeue_on_outage(context.id, report)
+        if state == states.FAILURE:
+            call_errbacks(app, context, exc, "")
+    except Exception as error:
+        logger.exception("Cannot report task %s as %s", context.id, state)
+        return not isinstance(error, Reject)
+    return True
 
 
 def _guarded(request: Any, tell: Callable[[], Any]) -> None:

@@ -1,0 +1,107 @@
+"""Write the outcome of a task to the result backend, which also advances a message's chord."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from kombu.exceptions import EncodeError
+
+from celery.exceptions import Reject
+from celery.utils.log import get_logger
+from taskmq_celery.running import FROM_MESSAGE
+from taskmq_celery.wire.mode import broker_kind
+
+from .context import Context
+from .outages import requeue_on_outage
+
+__all__ = (
+    "continue_canvas",
+    "is_from_message",
+    "is_reported",
+    "record",
+    "record_failure",
+    "record_success",
+)
+
+logger = get_logger("celery.app.trace")
+
+
+def is_from_message(request: Any) -> bool:
+    """Whether the request came in a Celery message, which carries the rest of its canvas."""
+    return vars(request).get(FROM_MESSAGE) is True
+
+
+def is_reported(backend: Any, request: Any) -> bool:
+    """Whether the worker writes to the backend. If not, the engine's record is the result."""
+    if getattr(backend, "written_by_worker", False):
+        return True
+    return hasattr(backend, "needs_outcome") and bool(backend.needs_outcome(request))
+
+
+def continue_canvas(request: Any, publish: Callable[[], Any]) -> Any:
+    """Publish the successors of a task. Raises `Reject` if its message has to be requeued."""
+    return requeue_on_outage(request.id, publish) if is_from_message(request) else publish()
+
+
+def record(backend: Any, method: str, task_id: str, *args: Any, **kwargs: Any) -> None:
+    """Write to the backend where a failure loses no work: it is logged."""
+    try:
+        getattr(backend, method)(task_id, *args, **kwargs)
+    except EncodeError:
+        raise
+    except Exception:
+        logger.exception("Task %s: the result backend failed in %s", task_id, method)
+
+
+def record_success(backend: Any, request: Any, task_id: str, value: Any, *, store: bool) -> None:
+    """Raises `Reject` if the message has to be requeued; any other error fails the task."""
+    seen = _for_backend(backend, request)
+    if _is_read_by_chord(backend, request):
+        seen, store = Context(vars(seen), ignore_result=False), True
+    if _is_only_record(backend, request):
+        requeue_on_outage(task_id, lambda: backend.mark_as_done(task_id, value, seen, store))
+    else:
+        record(backend, "mark_as_done", task_id, value, seen, store)
+
+
+def record_failure(
+    backend: Any, request: Any, exc: BaseException, traceback: Any, *, store: bool
+) -> None:
+    """Fail a task and the steps after it. Raises `Reject` if its message has to be requeued."""
+    args = request.id, exc, traceback
+    options = {
+        "request": _for_backend(backend, request),
+        "store_result": store or _is_read_by_chord(backend, request),
+        "call_errbacks": False,
+    }
+    if not _is_only_record(backend, request):
+        record(backend, "mark_as_failure", *args, **options)
+        return
+    try:
+        requeue_on_outage(request.id, lambda: backend.mark_as_failure(*args, **options))
+    except Reject:
+        raise
+    except Exception:
+        logger.exception("Task %s: the result backend failed in mark_as_failure", request.id)
+
+
+def _is_only_record(backend: Any, request: Any) -> bool:
+    """Whether a failed write would lose a result or stall a canvas."""
+    if not is_from_message(request):
+        return False
+    return bool(request.chord or request.chain) or broker_kind(backend.app.conf) == "kombu"
+
+
+def _is_read_by_chord(backend: Any, request: Any) -> bool:
+    """Whether a chord needs the stored result, whatever ``ignore_result`` says."""
+    return bool(request.chord) and is_from_message(request) and not backend.stores_chord_parts
+
+
+def _for_backend(backend: Any, request: Any) -> Any:
+    changes: dict[str, Any] = {}
+    if request.chord is not None and not (request.is_eager or is_from_message(request)):
+        changes["chord"] = None  # the engine joins a native chord
+    if not getattr(backend, "written_by_worker", False):
+        changes["_is_settling"] = True
+    return Context(vars(request), **changes) if changes else request

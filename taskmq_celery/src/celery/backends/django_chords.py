@@ -1,0 +1,63 @@
+"""Count chord parts in django-celery-results' ``ChordCounter`` table, safely under redelivery.
+
+The package's own code decrements once per delivery and deletes the row before it sends the body,
+so a duplicate or a crash stalls the chord. Here the row is deleted last, and a count that may be
+wrong is replaced by ``celery.chord_unlock``, which reads the results themselves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib import import_module
+from typing import Any
+
+__all__ = ("count_part", "poll_if_open", "uses_django_counter")
+
+
+def uses_django_counter(backend: Any) -> bool:
+    """Whether the backend's ``on_chord_part_return`` is that of django-celery-results."""
+    module = getattr(backend.on_chord_part_return, "__module__", None)
+    return module == "django_celery_results.backends.database"
+
+
+def count_part(backend: Any, request: Any) -> None:
+    """Count a finished part, and send the body after the last."""
+    body = backend._signature(request.chord)
+    if (request.delivery_info or {}).get("redelivered"):
+        poll_if_open(backend, request.group, body)
+        return
+    with _locked_counter(request.group) as counter:
+        if counter is None:
+            return
+        if counter.count > 1:
+            counter.count -= 1
+            counter.save(update_fields=["count"])
+            return
+    parts = counter.group_result(app=backend.app)
+    if parts.ready():
+        backend._run_body(body, parts)
+        counter.delete()
+    else:
+        poll_if_open(backend, request.group, body)
+
+
+def poll_if_open(backend: Any, group_id: str, body: Any) -> bool:
+    """Replace a chord's counter by ``celery.chord_unlock``. False if there is no counter."""
+    with _locked_counter(group_id) as counter:
+        if counter is None:
+            return False
+        backend.fallback_chord_unlock(counter.group_result(app=backend.app), body)
+        counter.delete()
+        return True
+
+
+@contextmanager
+def _locked_counter(group_id: str) -> Iterator[Any]:
+    model = import_module("django_celery_results.models").ChordCounter
+    database = import_module("django.db").router.db_for_write(model)
+    rows = model.objects.using(database).filter(group_id=group_id)
+    with import_module("django.db.transaction").atomic(using=database):
+        # An UPDATE takes the lock on SQLite too, which ignores SELECT FOR UPDATE.
+        rows.update(group_id=group_id)
+        yield rows.first()

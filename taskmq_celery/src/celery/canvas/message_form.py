@@ -1,0 +1,238 @@
+"""Rewrite a frozen canvas as the steps that a Celery message carries.
+
+A step is a task, a chord whose body is one step, or (in last place only) a group. Each member of a
+chord's header ends in exactly one task, so every backend can count it. Celery workers run this
+subset correctly at any depth.
+
+Steps are plain dicts. Lists of steps are in the order of a message's ``chain``: the next is last.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from itertools import repeat
+from typing import Any, NamedTuple
+from uuid import NAMESPACE_OID, uuid5
+
+from kombu.utils.uuid import uuid
+
+from celery.utils.sequences import is_concrete
+from taskmq_celery.graph.reading import (
+    CHAIN,
+    CHORD,
+    GROUP,
+    More,
+    anew,
+    holds_a_group,
+    immutable,
+    listed,
+    members_of,
+    steps_of,
+    tasks_of,
+)
+
+from .walking import header_of, last_tasks
+
+__all__ = ("Step", "as_one_step", "derived_id", "message_steps", "queue_of")
+
+Step = dict[str, Any]
+
+MEMBERSHIP = ("chord", "group_id", "group_index")
+"""The options that make a task a part of a group or chord."""
+HEADER_ONLY = ("countdown", "eta", "parent_id")
+POLLING = ("interval", "max_retries")
+"""Options of a chord for ``celery.chord_unlock``."""
+
+
+class _Parallel(NamedTuple):
+    """A group or a chord's header. Each member is a list of stages."""
+
+    id: str
+    members: Iterable[list[Any]]
+    polling: Mapping[str, Any]
+
+
+def message_steps(
+    app: Any, canvas: Any, args: Any = None, kwargs: Any = None, options: Any = None
+) -> list[Step]:
+    """The steps of a call of ``canvas``, followed by those of its ``chain`` option."""
+    options = dict(options or {})
+    outer = {**canvas["options"], **options}
+    for name in ("chain", *MEMBERSHIP, *POLLING):
+        options.pop(name, None)
+    if outer.get("root_id"):
+        options["root_id"] = outer["root_id"]
+    more = More(
+        args=tuple(args or ()),
+        kwargs=dict(kwargs or {}),
+        links=tuple(listed(options.pop("link", None))),
+        errbacks=tuple(listed(options.pop("link_error", None))),
+        options=options,
+    )
+    canvas = {**canvas, "options": {**canvas["options"], **_pick(outer, POLLING)}}
+    rest = listed(outer.get("chain"))
+    steps = _fold(app, _stages(app, canvas, more), rest)
+    membership = _pick(outer, MEMBERSHIP)
+    if membership and steps and not rest:
+        _pass_membership(steps[0], membership)
+    return steps
+
+
+def as_one_step(steps: list[Step]) -> Step:
+    """One signature for a list of steps."""
+    return steps[0] if len(steps) == 1 else _canvas(CHAIN, {"tasks": steps[::-1]})
+
+
+def derived_id(*parts: object) -> str:
+    """A task id that is the same each time a redelivered message is processed."""
+    return str(uuid5(NAMESPACE_OID, ":".join(map(str, parts))))
+
+
+def queue_of(app: Any, task: Mapping[str, Any]) -> str | None:
+    """The name of the queue that a task's signature is routed to."""
+    known = app._tasks.get(task["task"])
+    queue = task["options"].get("queue") or getattr(known, "queue", None)
+    if queue is None:
+        route = app.amqp.router.route({}, task["task"], task["args"], task["kwargs"], known)
+        queue = route.get("queue")
+    name: str | None = getattr(queue, "name", queue)
+    return name
+
+
+def _pass_membership(last: Step, membership: dict[str, Any]) -> None:
+    if last["task"] == GROUP:
+        last["kwargs"]["tasks"] = list(tasks_of(last))
+    tasks = list(last_tasks(last))
+    if len(tasks) > 1 and "chord" not in membership:
+        return
+    for task in tasks:
+        if not task["options"].get("chord"):
+            task["options"].update(membership)
+
+
+# -- from a tree to stages that run one after the other ------------------------------------------
+
+
+def _stages(app: Any, signature: Any, more: More) -> list[Any]:
+    if signature["task"] == CHAIN:
+        return _chain_stages(app, signature, more.within(signature))
+    if signature["task"] == CHORD:
+        return _chord_stages(app, signature, more.within(signature))
+    if signature["task"] == GROUP:
+        return [_parallel(app, signature, more)]
+    task, own = more.applied_to(signature), signature["options"]
+    if own.get("stamped_headers"):
+        task["options"].update(_pick(own, ("stamped_headers", *own["stamped_headers"])))
+    return [task]
+
+
+def _chain_stages(app: Any, chain: Any, more: More) -> list[Any]:
+    steps = [step for each in tasks_of(chain) for step in steps_of(each)]
+    stages = []
+    for index, step in enumerate(steps):
+        is_last = index == len(steps) - 1
+        given = More(errbacks=more.errbacks) if index else more
+        given = replace(given, links=more.links if is_last else ())
+        if step["task"] == GROUP:
+            if not index or steps[index - 1]["task"] != GROUP:
+                given = replace(given, links=(), for_each=given.links)
+            if not is_last:
+                given = _for_header(app, given)
+        stages += _stages(app, step, given)
+    return stages
+
+
+def _chord_stages(app: Any, chord: Any, more: More) -> list[Any]:
+    parts = chord["kwargs"]
+    header = parts["header"]
+    if not isinstance(header, Mapping):
+        header = _canvas(GROUP, {"tasks": header_of(chord)})
+    kwargs = {**(parts.get("kwargs") or {}), **more.kwargs}
+    first = _parallel(app, header, replace(_for_header(app, more), kwargs=kwargs))
+    options = {name: value for name, value in more.options.items() if name not in HEADER_ONLY}
+    body = _stages(app, parts["body"], replace(more, args=(), kwargs={}, options=options))
+    return [first._replace(polling=_pick(chord["options"], POLLING)), *body]
+
+
+def _for_header(app: Any, more: More) -> More:
+    errbacks = more.errbacks if app.conf.task_allow_error_cb_on_chord_header else ()
+    return replace(more, links=(), errbacks=errbacks)
+
+
+def _parallel(app: Any, group: Any, more: More) -> _Parallel:
+    members = _members(app, group, more.within(group), more.for_each)
+    group_id = group["options"].get("task_id") or uuid()
+    return _Parallel(group_id, list(members) if is_concrete(tasks_of(group)) else members, {})
+
+
+def _members(app: Any, group: Any, more: More, for_each: tuple[Any, ...]) -> Iterator[list[Any]]:
+    for_first = tuple(map(immutable, more.links))  # as `group.link` does
+    for member, given in members_of(group, more):
+        stages = _stages(app, member, replace(given, links=(*for_first, *for_each)))
+        if not stages and holds_a_group(member):
+            stages = [_Parallel(uuid(), [], {})]
+        if stages:
+            yield stages
+            for_first, for_each = (), tuple(map(anew, for_each))
+
+
+# -- from stages to steps ------------------------------------------------------------------------
+
+
+def _fold(app: Any, stages: list[Any], rest: Iterable[Step] = ()) -> list[Step]:
+    steps = list(rest)
+    for stage in reversed(stages):
+        if not isinstance(stage, _Parallel):
+            steps.append(stage)
+            continue
+        make = _header_member if steps else _group_member
+        members: Iterable[Step] = map(make, repeat(app), stage.members)
+        if isinstance(stage.members, list):
+            members = list(members)
+        if steps:
+            # Celery takes the id of the header from the chord's own task_id.
+            parts = {"header": members, "body": steps.pop(), "kwargs": {}}
+            steps.append(_canvas(CHORD, parts, task_id=stage.id, **stage.polling))
+        else:
+            steps.append(_canvas(GROUP, {"tasks": members}, task_id=stage.id))
+    return steps
+
+
+def _group_member(app: Any, stages: list[Any]) -> Step:
+    return as_one_step(_fold(app, stages))
+
+
+def _header_member(app: Any, stages: list[Any]) -> Step:
+    if isinstance(stages[-1], _Parallel):
+        stages = [*stages, _collector(app, stages[-1])]
+    for name in MEMBERSHIP:  # the process that starts the chord sets them
+        stages[-1]["options"].pop(name, None)
+    return as_one_step(_fold(app, stages))
+
+
+def _collector(app: Any, group: _Parallel) -> Step:
+    """A task that returns the list of a group's results, in a queue that the group uses."""
+    options: dict[str, Any] = {"task_id": derived_id(group.id, "collect"), "ignore_result": False}
+    neighbour: Any = group
+    while isinstance(neighbour, _Parallel):
+        neighbour = next(iter(neighbour.members), [None])[-1]
+    if neighbour is not None:
+        options["queue"] = queue_of(app, neighbour)
+    return {**_canvas("celery.accumulate", {"index": 0}, **options), "subtask_type": None}
+
+
+def _canvas(name: str, parts: dict[str, Any], **options: Any) -> Step:
+    kind = name.removeprefix("celery.")
+    return {
+        "task": name,
+        "args": (),
+        "kwargs": parts,
+        "options": options,
+        "subtask_type": kind,
+        "immutable": False,
+    }
+
+
+def _pick(options: Mapping[str, Any], names: Iterable[str]) -> dict[str, Any]:
+    return {name: options[name] for name in names if options.get(name) is not None}

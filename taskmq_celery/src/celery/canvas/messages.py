@@ -1,0 +1,144 @@
+"""Publish a canvas as Celery messages: its first tasks, each carrying the steps that follow."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from celery.app.configured import properly_configured
+from celery.app.publishing import as_messages, in_messages, publish_canvas
+from celery.utils.sequences import is_concrete
+from taskmq_celery.graph.growing import SLOW
+from taskmq_celery.graph.reading import CHAIN, CHORD, GROUP, listed, tasks_of
+from taskmq_celery.wire.mode import wire_of
+
+from .message_form import Step, as_one_step, message_steps
+from .signatures import signature
+from .walking import has_chord, header_of, is_canvas, last_tasks
+
+__all__ = ("counts_chords", "publish_messages", "travels_in_messages")
+
+LOCAL_OPTIONS = ("connection", "producer", "publisher", "router")
+"""Options of a call that are objects of this process. They apply to the first tasks only."""
+
+
+def counts_chords(app: Any) -> bool:
+    """Whether the result backend can join the parts of a chord that travels in messages."""
+    backend = app.backend
+    try:
+        backend.ensure_chords_allowed()
+    except NotImplementedError:
+        return False
+    return bool(getattr(backend, "written_by_worker", True))
+
+
+def travels_in_messages(app: Any, canvas: Any, options: dict[str, Any]) -> bool:
+    """Whether a call of ``canvas`` is published as messages rather than as a native workflow."""
+    with properly_configured():
+        wire = wire_of(app)
+    if wire.broker == "store":
+        return False
+    options = {**canvas["options"], **options}
+    is_group = canvas["task"] == GROUP
+    if wire.canvases or in_messages() or (wire.tasks and options.get("chord")):
+        parts = _available_members(canvas) if is_group else [canvas]
+        return counts_chords(app) or not any(map(has_chord, parts))
+    if not (wire.tasks and is_group) or options.get("link"):
+        return False
+    return all(map(_is_plain, _available_members(canvas)))
+
+
+def _is_plain(member: Any) -> bool:
+    return not is_canvas(member) and not member["options"].get("link")
+
+
+def _available_members(group: Any) -> Iterator[Any]:
+    """The members of a group, without waiting for a slow generator to end."""
+    for member in group.tasks:
+        yield member
+        if not is_concrete(group.tasks) and group.tasks.pace > SLOW:
+            return
+
+
+def publish_messages(
+    app: Any, canvas: Any, args: Any, kwargs: Any, options: dict[str, Any]
+) -> dict[str, str]:
+    """Start a frozen canvas. Returns the new ids of tasks whose ``apply_async`` chose another.
+
+    Raises `kombu.exceptions.OperationalError`; some tasks of a group may have been sent by then.
+    """
+    options = {k: v for k, v in options.items() if k not in ("add_to_parent", "app")}
+    local = {name: options.pop(name) for name in LOCAL_OPTIONS if name in options}
+    steps = message_steps(app, canvas, args, kwargs, options)
+    if getattr(app.backend, "replies_by_message", False):
+        # A first task that ignores its result would not declare the reply queue.
+        with app.producer_or_acquire(local.get("producer")) as producer:
+            app.backend.on_task_call(producer, canvas.id)
+    publisher = _Publisher(app, local)
+    if steps:
+        with as_messages():
+            publisher.start(steps[-1], steps[:-1])
+    return publisher.renamed
+
+
+class _Publisher:
+    def __init__(self, app: Any, local_options: dict[str, Any]) -> None:
+        self.renamed: dict[str, str] = {}
+        self._app = app
+        self._local_options = local_options
+
+    def start(self, step: Step, rest: list[Step]) -> None:
+        if step["task"] == CHAIN:
+            first, *others = tasks_of(step)
+            self.start(first, [*rest, *reversed(others)])
+        elif step["task"] == GROUP:
+            for member in tasks_of(step):
+                self.start(member, [])
+        elif step["task"] != CHORD:
+            self._send(self._followed_by(step, rest))
+        elif counts_chords(self._app):
+            self._start_chord(step, self._followed_by(step["kwargs"]["body"], rest))
+        else:  # it came late out of a slow generator
+            self.renamed |= publish_canvas(self._app, as_one_step([*rest, step]), (), {}, {})
+
+    def _followed_by(self, step: Step, rest: list[Step]) -> Any:
+        options = dict(step["options"])
+        if rest and self._app.conf.task_protocol == 1:  # it has no field for a chain
+            options["link"] = [*listed(options.get("link")), as_one_step(rest)]
+        elif rest:
+            options["chain"] = rest
+        return signature({**step, "options": options}, app=self._app)
+
+    def _send(self, task: Any) -> None:
+        result = task.apply_async(add_to_parent=False, **self._local_options)
+        if result is not None and result.id != task.id:
+            self.renamed[task.id] = result.id
+
+    def _start_chord(self, chord: Step, body: Any) -> None:
+        backend, polling = self._app.backend, dict(chord["options"])
+        group_id, header = polling.pop("task_id"), header_of(chord)
+        if not backend.stores_chord_parts:
+            header = list(header)
+        if header and isinstance(header, list):
+            ids = [next(last_tasks(member))["options"]["task_id"] for member in header]
+            backend._open_chord(group_id, list(map(self._app.AsyncResult, ids)), body, **polling)
+        size = 0
+        for size, (member, is_last) in enumerate(_flag_last(header), 1):
+            part = next(last_tasks(member))["options"]
+            part.update(chord=body, group_id=group_id, group_index=size - 1)
+            if size == 1 and backend.stores_chord_parts:
+                backend.reopen_chord(group_id)
+            if is_last:
+                backend.set_chord_size(group_id, size)
+            self.start(member, [])
+        if not size:
+            body.apply_async(([],), **self._local_options)
+
+
+def _flag_last(items: Iterable[Step]) -> Iterator[tuple[Step, bool]]:
+    iterator = iter(items)
+    current = next(iterator, None)
+    while current is not None:
+        following = next(iterator, None)
+        yield current, following is None
+        current = following

@@ -1,0 +1,51 @@
+"""The pace of polling for a result: quick at first, then every ``interval`` seconds."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
+
+from celery.exceptions import TimeoutError
+
+__all__ = ("pauses", "poll")
+
+FIRST_PAUSE, GROWTH, DEFAULT_INTERVAL = 0.005, 1.5, 0.5
+
+
+def poll(
+    finished: Callable[[list[str]], dict[str, dict[str, Any]]],
+    task_ids: Iterable[str],
+    timeout: float | None,
+    interval: float | None,
+    on_interval: Callable[[], Any] | None,
+) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Ids and results of tasks, as ``finished`` finds them. Raises `TimeoutError`."""
+    left = set(task_ids)
+    for pause in pauses(timeout, interval, on_interval):
+        time.sleep(pause)
+        found = finished(list(left))
+        left.difference_update(found)
+        yield from found.items()
+        if not left:
+            return
+
+
+def pauses(
+    timeout: float | None, interval: float | None, on_interval: Callable[[], Any] | None
+) -> Iterator[float]:
+    """Seconds to wait before each poll; the first is 0. Raises `TimeoutError` at the end."""
+    interval = DEFAULT_INTERVAL if interval is None else interval
+    started = due = time.monotonic()
+    pause = FIRST_PAUSE
+    yield 0.0
+    while True:
+        now = time.monotonic()
+        if on_interval is not None and now >= due:
+            due = now + interval
+            on_interval()
+        if timeout is not None and now - started >= timeout:
+            raise TimeoutError("The operation timed out.")
+        pause = min(pause, interval)
+        yield pause if timeout is None else min(pause, started + timeout - now)
+        pause *= GROWTH

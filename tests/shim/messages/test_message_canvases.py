@@ -1,0 +1,57 @@
+"""Canvases in Celery's messages, with each way of joining a chord."""
+
+import os
+import sys
+
+import pytest
+
+EVERYTHING = "show(compare(WITHOUT_CHORDS | WITH_CHORDS))"
+JOINS = [("redis", "redis"), ("rabbitmq", "django-db"), ("rabbitmq", "file")]
+CELERY = os.environ.get("REAL_CELERY_PYTHON")
+
+
+@pytest.mark.parametrize(("broker", "backend"), JOINS)
+def test_canvases_give_their_results(deploy, broker, backend):
+    deployment = deploy(broker, backend, taskmq_wire="celery")
+    deployment.worker()
+    actual, expected = deployment.ask("""
+        one = echo.s(1)
+        beyond_celery = {
+            "fan-out in header": (lambda: chord([one | pair(), one], echo.s()), [[2, 3], 1]),
+            "ignored part": (lambda: chord([echo.s(2).set(ignore_result=True), one], total.s()), 3),
+            "failed inner chord": (
+                lambda: chord([chord([fail.s(), one], echo.s()), one], echo.s() | echo.s()),
+                "ChordError",
+            ),
+        }
+        show(compare(WITHOUT_CHORDS | WITH_CHORDS | beyond_celery))
+    """)
+    assert actual == expected
+
+
+@pytest.mark.parametrize(("broker", "backend"), [("redis", "rpc"), ("rabbitmq", "sqlite")])
+def test_backends_that_cannot_count_keep_native_chords(deploy, broker, backend):
+    deployment = deploy(broker, backend)
+    deployment.worker()
+    actual, expected = deployment.ask(EVERYTHING)
+    assert actual == expected
+
+
+def test_protocol_1_carries_chains_as_links(deploy):
+    deployment = deploy("redis", "redis", taskmq_wire="celery", task_protocol=1)
+    deployment.worker()
+    assert deployment.ask("show(outcome(WITH_CHORDS['two chords'][0]().delay()))") == 14
+
+
+@pytest.mark.skipif(not CELERY, reason="set REAL_CELERY_PYTHON to a Python that has Celery")
+@pytest.mark.parametrize("workers", ["celery", "shim", "celery shim"])
+@pytest.mark.parametrize(("broker", "backend"), [*JOINS, ("rabbitmq", "rpc"), ("redis", "rpc")])
+def test_celery_and_the_shim_run_each_others_canvases(deploy, broker, backend, workers):
+    pythons = {"celery": CELERY, "shim": sys.executable}
+    deployment = deploy(broker, backend, taskmq_wire="celery")
+    for name in workers.split():
+        deployment.worker("-c", "1", python=pythons[name])
+    code = "show(compare(WITHOUT_CHORDS))" if backend == "rpc" else EVERYTHING
+    for client in pythons.keys() - {workers}:
+        actual, expected = deployment.ask(code, pythons[client])
+        assert actual == expected, client

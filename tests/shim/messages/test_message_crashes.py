@@ -1,0 +1,42 @@
+"""A canvas in messages ends correctly when a process dies or a task never finishes."""
+
+import pytest
+
+
+@pytest.mark.parametrize(("broker", "backend"), [("redis", "redis"), ("rabbitmq", "django-db")])
+def test_crashes_neither_stall_a_chord_nor_fire_it_early(deploy, tmp_path, broker, backend):
+    deployment = deploy(broker, backend, taskmq_wire="celery", result_chord_join_timeout=1)
+    deployment.worker("-c", "2")
+    actual, expected = deployment.ask("""
+        def canvas(first=None, last=None, body=None):
+            header = [add.s(1).set(task_id=first), add.s(2), add.s(3).set(task_id=last)]
+            return lambda: echo.s(0) | chord(header, echo.s().set(task_id=body))
+
+        show(compare({
+            "part counted, not acknowledged": (canvas(first="crash-after-part"), [1, 2, 3]),
+            "header half published": (canvas(last="crash-before-part"), [1, 2, 3]),
+            "body not published": (canvas(body="crash-before-body"), [1, 2, 3]),
+        }))
+    """)
+    assert actual == expected
+    assert len(list(tmp_path.glob("crash-*"))) == 3
+
+
+def test_tasks_that_end_outside_the_tracer_end_their_canvas(deploy):
+    deployment = deploy("rabbitmq", "redis")
+    deployment.worker("-c", "2")
+    actual, expected, told = deployment.ask("""
+        grows = grow.s(1).set(task_id="crash-after-adding")
+        hangs = hang.s().set(task_id="hangs").on_error(echo.s().set(task_id="errback"))
+        revokes = revoke.s("revoked") | echo.s().set(task_id="revoked")
+        outcomes = compare({
+            "added once": (lambda: chord([grows, echo.s(2)], echo.s()), [1, 2, 10]),
+            "time limit": (lambda: hangs | echo.s(), "TimeLimitExceeded"),
+            "time limit in chord": (lambda: chord([hang.s(), echo.s(1)], echo.s()), "ChordError"),
+            "lost child": (lambda: chord([die.s(), echo.s(1)], echo.s()), "ChordError"),
+            "revoked": (lambda: revokes | echo.s(), "TaskRevokedError"),
+        })
+        show([*outcomes, outcome(app.AsyncResult("errback"))])
+    """)
+    assert actual == expected
+    assert told == "hangs"

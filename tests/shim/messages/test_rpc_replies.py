@@ -1,0 +1,35 @@
+"""``rpc://`` replies."""
+
+
+def test_replies_on_rabbitmq(deploy):
+    deployment = deploy("rabbitmq", "rpc")
+    deployment.worker()
+    (actual, expected), states, again, elsewhere = deployment.ask("""
+        from concurrent.futures import ThreadPoolExecutor
+        from multiprocessing import get_context
+
+        def call(value):
+            return outcome(echo.delay(value))
+
+        seen, result = [], progress.delay()
+        result.get(timeout=60, on_message=lambda meta: seen.append(meta["status"]))
+        with get_context("fork").Pool(2) as children, ThreadPoolExecutor(2) as threads:
+            elsewhere = [*children.map(call, range(4)), *threads.map(call, range(4))]
+        outcomes = compare(WITHOUT_CHORDS | WITH_CHORDS)
+        show([outcomes, seen, app.AsyncResult(result.id).result, elsewhere])
+    """)
+    assert actual == expected
+    assert states == ["PROGRESS", "SUCCESS"]
+    assert again == 2
+    assert elsewhere == [0, 1, 2, 3] * 2
+
+
+def test_on_redis_any_process_reads_results_and_saved_groups(deploy):
+    deployment = deploy("redis", "rpc", taskmq_wire="celery")
+    deployment.worker()
+    group_id = deployment.ask("""
+        result = group(progress.s(), retried.s(3), become.s(echo.s(4))).delay()
+        show(result.save().id)
+    """)
+    for _ in range(2):
+        assert deployment.ask(f"show(outcome(app.GroupResult.restore({group_id!r})))") == [2, 3, 4]
