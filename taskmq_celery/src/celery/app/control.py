@@ -79,12 +79,25 @@ class Mailbox(pidbox.Mailbox):
             serializer=conf.task_serializer,
             queue_ttl=conf.control_queue_ttl,
             queue_expires=conf.control_queue_expires,
-            queue_durable=conf.control_queue_durable,
-            queue_exclusive=conf.control_queue_exclusive,
             reply_queue_ttl=conf.control_queue_ttl,
             reply_queue_expires=conf.control_queue_expires,
         )
+        self.queue_durable = conf.control_queue_durable
+        self.queue_exclusive = conf.control_queue_exclusive
         self._app = app
+
+    def get_queue(self, hostname: str) -> Any:
+        return self._configured(super().get_queue(hostname))  # type: ignore[no-untyped-call]  # kombu
+
+    def get_reply_queue(self) -> Any:
+        return self._configured(super().get_reply_queue())  # type: ignore[no-untyped-call]  # kombu
+
+    def _configured(self, queue: Any) -> Any:
+        """Apply the queue settings that kombu's mailbox lacks before 5.6."""
+        queue.durable = self.queue_durable
+        queue.exclusive = self.queue_exclusive
+        queue.auto_delete = not self.queue_durable
+        return queue
 
     @property
     def producer_pool(self) -> Any:
