@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import shutil
 import subprocess
 import sys
 from dataclasses import dataclass
@@ -40,8 +41,13 @@ class Host:
 
     def create(self) -> None:
         uv = find_uv_bin()
-        self._run(uv, "venv", "--python", sys.executable, self.venv)
-        self._run(uv, "pip", "install", "--python", self.venv, "-c", REAL.constraints, *PACKAGES)
+        self._run(uv, "venv", "--relocatable", "--python", sys.executable, self.venv)
+        options = ("--compile-bytecode", "--constraint", str(REAL.constraints))
+        self._run(uv, "pip", "install", "--python", self.venv, *options, *PACKAGES)
+
+    def copy_from(self, other: Host) -> None:
+        """Hard links are safe here because pip replaces files instead of editing them."""
+        shutil.copytree(other.venv, self.venv, symlinks=True, copy_function=os.link)
 
     def install(self, implementation: str) -> None:
         if implementation == self.implementation:
@@ -52,7 +58,7 @@ class Host:
         self.implementation = implementation
 
     def _run(self, *command: str | Path) -> None:
-        variables = os.environ | {"PIP_COMPILE": "0", "PYTHONPATH": "", "PYTHONDONTWRITEBYTECODE": ""}
+        variables = os.environ | {"PYTHONPATH": "", "PYTHONDONTWRITEBYTECODE": ""}
         done = subprocess.run(command, cwd=TOP, env=variables, capture_output=True, text=True)
         if done.returncode:
             raise Problem(f"{self.name}: {shlex.join(map(str, command))} failed:\n{done.stderr}")

@@ -56,10 +56,10 @@ class Procedure:
 
     def _deploy(self) -> None:
         self._fleet.log("deploy on Celery")
-        for host in (self._operator, *self._senders, *self._workers):
-            host.create()
+        self._operator.create()
         self._fleet.each(Deployment.prepare, self._operator)
         for host in (*self._senders, *self._workers):
+            host.copy_from(self._operator)
             self._fleet.each(Deployment.start, host)
 
     def _swap(self) -> None:
