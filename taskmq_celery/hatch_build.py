@@ -29,7 +29,7 @@ class CeleryMetadata(MetadataHookInterface):
 
     def update(self, metadata: dict[str, Any]) -> None:
         shim = ProjectMetadata(str(SHIM), None).config["project"]
-        for field in ("dependencies", "optional-dependencies", "scripts"):
+        for field in ("dependencies", "entry-points", "optional-dependencies", "scripts"):
             metadata[field] = shim[field]
         # pip skips a wheel whose version is already installed, so it includes our release.
         default = f"{CELERY_VERSION}+taskmq.{shim['version']}"

@@ -44,14 +44,6 @@ UNTRACED = ("compat", "differential", "install", "migrate", "shim", "typing")
 TRACED_PROCESSES = ("integration", "property", "unit")
 COVERAGE_OF_PROCESSES = ("COVERAGE_PROCESS_START", "COVERAGE_PROCESS_CONFIG")
 
-# No test may reach a cloud, or its metadata service, through an SDK's defaults.
-os.environ.update(
-    AWS_ACCESS_KEY_ID="dummy",
-    AWS_SECRET_ACCESS_KEY="dummy",  # noqa: S106  # no secret
-    AWS_EC2_METADATA_DISABLED="true",
-    AWS_ENDPOINT_URL="http://127.0.0.1:9",
-)
-
 
 def under_ci() -> bool:
     return os.environ.get("CI", "").lower() not in ("", "0", "false")

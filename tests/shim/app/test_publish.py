@@ -11,7 +11,6 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from kombu import Exchange, Queue
 from kombu.entity import Exchange, Queue
 from kombu.exceptions import EncodeError
 

@@ -32,7 +32,7 @@ def test_taskmq_commands_cover_messages(site, by_url):
     assert "hello" in shown
     taskmq(site, "revoke", "first", *where)
     assert app.AsyncResult("first").state == "REVOKED"
-    assert taskmq(site, "purge", "mail", "--yes", *where) == "2 jobs deleted\n"
+    assert taskmq(site, "purge", "-q", "mail", "--yes", *where) == "2 jobs deleted\n"
 
 
 def test_doctor_lists_the_differences_of_this_configuration(site):

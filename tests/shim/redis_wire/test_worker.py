@@ -170,6 +170,7 @@ def test_the_workers_definition_decides_for_calls_by_name(site, store):
     app = site.app(
         broker_url=url, result_backend=url, task_acks_late=False, result_accept_content=["pickle"]
     )
+    app.conf.result_serializer = "pickle"
     once, twice, quiet, rich = map(app.send_task, ["once", "twice", "quiet", "rich"])
     site.worker("-c", "1", CELERY_BROKER_URL=url, CELERY_RESULT_BACKEND=url)
     assert rich.get(PATIENCE) == {1, 2}

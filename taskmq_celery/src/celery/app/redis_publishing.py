@@ -127,7 +127,7 @@ def _is_plain(
     app: Celery, options: Mapping[str, Any], message: task_message, routing: Mapping[str, Any]
 ) -> bool:
     conf, queue, headers = app.conf, routing.get("queue"), message.headers
-    if not headers or headers["eta"] or headers["expires"] or queue is None:
+    if conf.task_protocol == 1 or headers["eta"] or headers["expires"] or queue is None:
         return False
     if any(value is not None for key, value in routing.items() if key not in TEMPLATE_ROUTING):
         return False

@@ -21,6 +21,8 @@ from .exits import CommandFailed, Exit
 
 __all__ = ["explain_import", "load_app", "open_app", "open_store", "plugins_of", "program_of"]
 
+BROKERS = "taskmq.brokers"
+"""Entry points that take a URL, and return a transport with the broker's queues or ``None``."""
 HOW = "pass --app module:attribute or set TASKMQ_APP"
 
 
@@ -53,7 +55,7 @@ def open_store(arguments: argparse.Namespace) -> App:
 def _bare_app(config: Config) -> App:
     """An installed package may add a broker's own queues to what the URL shows."""
     if config.transport.startswith(("redis", "amqp", "pyamqp")):
-        for point in entry_points("taskmq.brokers"):
+        for point in entry_points(BROKERS):
             if (transport := point.load()(config.transport)) is not None:
                 return App(config, transport=transport)
     return App(config)
