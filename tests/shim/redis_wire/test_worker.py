@@ -138,18 +138,20 @@ def test_topic_and_broadcast_routing(site):
     site.tasks("""
         topic = Exchange("topic", "topic")
         app.conf.task_queues = [Queue("celery"), Queue("feeds", topic, "feed.#"), Broadcast("all")]
+        app.conf.task_queues += [Queue("fan", Exchange("fan", "fanout"))]
         @app.task(bind=True)
         def where(self, text): note(f"{text} {self.request.hostname}")
     """)
-    site.worker("-P", "solo", "-n", "a@x", "-Q", "celery,all")
-    site.worker("-P", "solo", "-n", "b@x", "-Q", "feeds,all")
+    site.worker("-P", "solo", "-n", "a@x", "-Q", "celery,all,fan")
+    site.worker("-P", "solo", "-n", "b@x", "-Q", "feeds,all,fan")
     site.program.ask("""
         from proj import where
         where.apply_async(["feed"], queue="feeds", routing_key="feed.import")
         where.apply_async(["all"], queue="all")
+        where.apply_async(["fan"], queue="fan")
         print(0)
     """)
-    assert sorted(site.notes(3)) == ["all a@x", "all b@x", "feed b@x"]
+    assert sorted(site.notes(5)) == ["all a@x", "all b@x", "fan a@x", "fan b@x", "feed b@x"]
 
 
 @pytest.mark.parametrize("store", ["redis", "sqlite"])

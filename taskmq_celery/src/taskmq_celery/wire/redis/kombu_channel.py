@@ -38,7 +38,9 @@ class KombuChannel:
         self._queues = [app.amqp.queues[name] for name in names]
         self._fanout = [queue for queue in self._queues if queue.exchange.type == "fanout"]
         for queue in self._fanout:  # each worker runs its own copy of a fanout message
-            store.lists.keys.setdefault(queue.name, f"{store.lists.prefix}{queue.name}.{uuid()}")
+            if not queue.name.startswith("bcast."):  # such a name is this worker's alone
+                private = f"{store.lists.prefix}{queue.name}.{uuid()}"
+                store.lists.keys.setdefault(queue.name, private)
         self._tried, self._closed = threading.Event(), threading.Event()
         self._thread = threading.Thread(target=self._run, name="taskmq-kombu", daemon=True)
         self._thread.start()
