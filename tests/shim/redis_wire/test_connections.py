@@ -70,7 +70,7 @@ def test_prefixes_separate_messages_and_workflows(site):
 
 
 def test_jobs_that_were_stored_without_the_prefix_are_drained(site):
-    # What version 0.2.0 wrote, whatever the prefix was.
+    # What the earlier version wrote, whatever the prefix was.
     site.app(broker_url=f"{site.url}?namespace=taskmq").send_task("mark", [1], task_id="old")
     app = site.app(broker_transport_options={"global_keyprefix": "a:"})
     assert [each.job_id for each in site.reserve(app)] == ["old"]

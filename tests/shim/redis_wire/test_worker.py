@@ -30,7 +30,7 @@ def test_protocols_serializers_and_compression(site):
                 name = f"{protocol} {serializer} {compression}"
                 options = {"serializer": serializer, "compression": compression}
                 results[name] = app.send_task("mark", [name], **options)
-    site.worker("-c", "1")
+    site.worker("-c", "1", C_FORCE_ROOT="1")
     assert [each.get(PATIENCE) for each in results.values()] == list(results)
 
 

@@ -1,4 +1,4 @@
-"""Drain the jobs that version 0.2.0 stored outside an app's ``global_keyprefix``.
+"""Drain the jobs that an earlier version stored outside an app's ``global_keyprefix``.
 
 That version ignored the prefix. Its store is served beside the prefixed one, until a deployment
 without a prefix claims it as its own.
