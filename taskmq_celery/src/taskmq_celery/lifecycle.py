@@ -37,7 +37,7 @@ from .message import BODY, MESSAGE, NOBODY, Growth, Member, requeued_envelope, r
 from .received import Received
 from .requests import request_dict
 from .result_encoding import ResultEncoder
-from .running import CHECK_RESULT, DONE_BEFORE, GROWTH, PENDING_RETRY
+from .running import CHECK_RESULT, DONE_BEFORE, GROWTH, PENDING_RETRY, TRAIL
 from .wire.mode import wire_of
 
 __all__ = ["MEMBER_TASK", "call_unreached", "run_job", "run_member"]
@@ -76,6 +76,7 @@ def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dic
     encoder = ResultEncoder(ctx, ignored=request["ignore_result"])
     request[CHECK_RESULT] = encoder.check
     growth = request.get(GROWTH) or Growth()
+    request[TRAIL] = growth.trail
     eventer = celery_task.app._eventers.get(ctx.worker)
     told = eventer is not None and eventer.tells_of(celery_task)
     own = None
