@@ -102,6 +102,13 @@ def revoke(task_id):
     app.control.revoke(task_id, reply=True, limit=1, timeout=60)
 
 
+@app.task(bind=True)
+def fill_backend_until_redelivered(self):
+    redelivered = self.request.delivery_info["redelivered"]
+    self.backend.client.config_set("maxmemory", 0 if redelivered else 1)
+    return redelivered
+
+
 @app.task(time_limit=0.2)
 def hang():
     signal.pause()

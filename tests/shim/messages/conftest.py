@@ -67,7 +67,7 @@ def deploy(request, tmp_path, redis_url):
         settings["broker_url"] = request.getfixturevalue(f"{broker}_url")
         settings["result_backend"] = backends.get(backend, backend)
         made = Deployment(tmp_path, settings)
-        request.addfinalizer(made.close)
+        request.node.addfinalizer(made.close)
         if backend == "django-db":
             made.ask("from django.core import management; show(management.call_command('migrate'))")
         return made

@@ -1,6 +1,7 @@
 """A canvas in messages ends correctly when a process dies or a task never finishes."""
 
 import pytest
+from tests import services
 
 
 @pytest.mark.parametrize(("broker", "backend"), [("redis", "redis"), ("rabbitmq", "django-db")])
@@ -20,6 +21,13 @@ def test_crashes_neither_stall_a_chord_nor_fire_it_early(deploy, tmp_path, broke
     """)
     assert actual == expected
     assert len(list(tmp_path.glob("crash-*"))) == 3
+
+
+def test_a_part_that_cannot_be_counted_is_requeued(deploy, start_service):
+    deployment = deploy("rabbitmq", start_service(services.Redis).url)
+    deployment.worker()
+    code = "show(outcome(chord([fill_backend_until_redelivered.s()], echo.s()).delay()))"
+    assert deployment.ask(code) == [True]
 
 
 def test_tasks_that_end_outside_the_tracer_end_their_canvas(deploy):

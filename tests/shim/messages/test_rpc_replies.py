@@ -24,6 +24,20 @@ def test_replies_on_rabbitmq(deploy):
     assert elsewhere == [0, 1, 2, 3] * 2
 
 
+def test_on_redis_only_progress_is_sent_to_a_shim_caller(deploy, redis_server):
+    deployment = deploy("redis", "rpc")
+    deployment.worker()
+    queue, states, task_id = deployment.ask("""
+        seen = []
+        progress.delay().get(timeout=60, on_message=lambda meta: seen.append(meta["status"]))
+        app.backend.close()
+        show([app.thread_oid, seen, echo.delay(5).id])
+    """)
+    assert states == ["PROGRESS", "SUCCESS"]
+    assert deployment.ask(f"show(outcome(app.AsyncResult({task_id!r})))") == 5
+    assert int(redis_server.cli("LLEN", queue)) == 0
+
+
 def test_on_redis_any_process_reads_results_and_saved_groups(deploy):
     deployment = deploy("redis", "rpc", taskmq_wire="celery")
     deployment.worker()

@@ -13,7 +13,6 @@ from datetime import datetime, tzinfo
 from functools import cached_property
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, ClassVar
-from uuid import UUID, uuid5
 
 from kombu.clocks import LamportClock
 from kombu.utils.imports import symbol_by_name
@@ -37,6 +36,7 @@ from . import builtins  # noqa: F401  # the tasks of every app
 from .configuration import Configured
 from .connections import Connected
 from .declared import Declared
+from .reply_queues import reply_queue_name
 from .utils import DEPRECATED, Settings, appstr
 
 if TYPE_CHECKING:
@@ -504,7 +504,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
     @property
     def thread_oid(self) -> str:
         """An id of this app in this process and thread: the name of its ``rpc://`` reply queue."""
-        return str(uuid5(UUID(self.oid), f"{os.getpid()}:{threading.get_ident()}"))
+        return reply_queue_name(self.oid, os.getpid(), threading.get_ident())
 
     @cached_property
     def log(self) -> Any:

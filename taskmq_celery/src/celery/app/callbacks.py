@@ -36,11 +36,16 @@ def follow_up(app: Any, request: Any, retval: Any, task_id: str) -> None:
     # By name at the time of use, here and below: libraries replace it there.
     called = [canvas.maybe_signature(each, app=app) for each in request.callbacks or ()]
     for callback in _together(called, app):
-        continue_canvas(request, partial(callback.apply_async, (retval,), **options))
+        _send(app, request, callback, retval, **options)
     if request.chain:
         *rest, following = request.chain  # the next one is the last of the list
         following = canvas.maybe_signature(following, app=app)
-        continue_canvas(request, partial(following.apply_async, (retval,), chain=rest, **options))
+        _send(app, request, following, retval, chain=rest, **options)
+
+
+def _send(app: Any, request: Any, signature: Any, argument: Any, **options: Any) -> Any:
+    publish = partial(app.amqp._retry_publish, signature.apply_async, (argument,), **options)
+    return continue_canvas(request, publish)
 
 
 def _together(callbacks: list[Any], app: Any) -> list[Any]:
@@ -85,6 +90,5 @@ def call_errbacks(app: Any, request: Any, exc: BaseException, traceback: str) ->
                 logger.exception("Error callback %s of task %s failed", errback.task, request.id)
         else:
             options = {"parent_id": request.id, "root_id": request.root_id or request.id}
-            send = partial(errback.apply_async, (request.id,), **options)
-            sent.append(continue_canvas(request, send))
+            sent.append(_send(app, request, errback, request.id, **options))
     return sent

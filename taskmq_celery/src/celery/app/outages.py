@@ -11,6 +11,8 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any, TypeVar
 
+from amqp.exceptions import MessageNacked
+
 from celery.exceptions import Reject
 from celery.utils.log import get_logger
 
@@ -30,7 +32,7 @@ OUTAGES = frozenset(
         *("ConnectionError", "TimeoutError", "gaierror", "SSLError", "TransportUnavailable"),
         *("OperationalError", "InterfaceError", "DisconnectionError"),  # kombu and SQL drivers
         *("ReadOnlyError", "OutOfMemoryError", "ClusterDownError"),  # Redis
-        *("MessageNacked", "MemcacheUnexpectedCloseError", "ConnectionFailure", "HTTPClientError"),
+        *("MemcacheUnexpectedCloseError", "ConnectionFailure", "HTTPClientError"),
         *("NoHostAvailable", "ServiceUnavailable", "ServiceRequestError"),
     }
 )
@@ -43,7 +45,12 @@ can_requeue = _can_requeue.get
 
 
 def is_outage(error: BaseException) -> bool:
-    """Whether an error, or its direct cause, says that a server is unavailable."""
+    """Whether an error, or its direct cause, says that a server is unavailable.
+
+    A full queue that refuses a message is no outage: the task fails, as in Celery.
+    """
+    if isinstance(error.__cause__, MessageNacked):
+        return False
     return any(
         getattr(each, "errno", None) in UNREACHABLE
         or (kind.__name__ in OUTAGES and kind.__module__ != "celery.exceptions")

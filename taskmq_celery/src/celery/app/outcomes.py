@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from kombu.exceptions import EncodeError
@@ -59,10 +60,11 @@ def record_success(backend: Any, request: Any, task_id: str, value: Any, *, stor
     seen = _for_backend(backend, request)
     if _is_read_by_chord(backend, request):
         seen, store = Context(vars(seen), ignore_result=False), True
+    write = partial(backend.mark_as_done, task_id, value, seen, store)
     if _is_only_record(backend, request):
-        requeue_on_outage(task_id, lambda: backend.mark_as_done(task_id, value, seen, store))
+        _write_with_retries(task_id, write, can_stall=bool(request.chord))
     else:
-        record(backend, "mark_as_done", task_id, value, seen, store)
+        record(backend, "mark_as_done", *write.args)
 
 
 def record_failure(
@@ -79,11 +81,22 @@ def record_failure(
         record(backend, "mark_as_failure", *args, **options)
         return
     try:
-        requeue_on_outage(request.id, lambda: backend.mark_as_failure(*args, **options))
+        write = partial(backend.mark_as_failure, *args, **options)
+        _write_with_retries(request.id, write, can_stall=bool(request.chord or request.chain))
     except Reject:
         raise
     except Exception:
         logger.exception("Task %s: the result backend failed in mark_as_failure", request.id)
+
+
+def _write_with_retries(task_id: str, write: Callable[[], Any], *, can_stall: bool) -> None:
+    """A result alone does not justify running the task, and its successors, again and again."""
+    try:
+        requeue_on_outage(task_id, write)
+    except Reject:
+        if can_stall:
+            raise
+        logger.exception("Task %s: the result backend is unavailable; no result stored", task_id)
 
 
 def _is_only_record(backend: Any, request: Any) -> bool:

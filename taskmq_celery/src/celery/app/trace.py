@@ -403,7 +403,7 @@ class _Tracer:
                 check(retval)
             self._follow_up(context, uuid, retval)
             if is_reported(task.backend, context):
-                record_success(task.backend, context, uuid, retval, store=self._stores(context))
+                self._record_success(context, uuid, retval)
             elif context.get("_children"):
                 _keep_children(task, context)
         except Reject as exc:
@@ -427,6 +427,13 @@ class _Tracer:
         if signals.task_success.receivers:
             send_success(sender=task, result=retval, runtime=runtime)
         return None, retval, runtime, self._log_success(context, retval, runtime)
+
+    def _record_success(self, context: Any, uuid: str, retval: Any) -> None:
+        backend, store = self.task.backend, self._stores(context)
+        if self.eager:
+            record(backend, "mark_as_done", uuid, retval, context, store)
+        else:
+            record_success(backend, context, uuid, retval, store=store)
 
     def _on_error(self, context: Any, state: str, exc: BaseException) -> Any:
         if self.propagate:

@@ -220,7 +220,7 @@ class CacheBackend(KeyValueStoreBackend):
         return self.client.incr(key, 1)
 
     def expire(self, key: Key, value: Any) -> Any:
-        return self.client.touch(key, int(value or 0))
+        return self.client.touch(key, min(int(value or 0), MAX_RELATIVE_EXPIRES))
 
     def _apply_chord_incr(self, header_result_args: Any, body: Any, **kwargs: Any) -> Any:
         chord_key = self.get_key_for_chord(header_result_args[0])
@@ -229,7 +229,8 @@ class CacheBackend(KeyValueStoreBackend):
             logger.warning(W_CHORD_EXPIRES_TOO_LONG)
             expires = MAX_RELATIVE_EXPIRES
         self.client.set(chord_key, 0, expires)
-        return super()._apply_chord_incr(header_result_args, body, **kwargs)
+        super()._apply_chord_incr(header_result_args, body, **kwargs)
+        self.expire(self.get_key_for_group(header_result_args[0]), expires)
 
     def as_uri(self, *args: Any, **kwargs: Any) -> str:
         servers = ";".join(self.servers or ())

@@ -150,7 +150,7 @@ class Chords(Records):
         for step in chain or ():
             # Other tasks of the step are parts of chords that never started.
             last = {id(task) for task in last_tasks(step)}
-            for task in all_tasks(step):
+            for task in all_tasks(step) if can_requeue() else last_tasks(step):
                 request = _request_of(task)
                 if request.id is None:
                     continue
@@ -327,6 +327,8 @@ class CountedChords(Chords):
     expire: Any
     delete: Any
     get_key_for_chord: Any
+    get_key_for_group: Any
+    get_key_for_task: Any
 
     @property
     def chord_expires(self) -> Any:
@@ -362,6 +364,7 @@ class CountedChords(Chords):
         if count < size:
             if self.chord_expires:
                 self.expire(key, self.chord_expires)
+            self._keep_for_chord(request)
             return
         if count > size:
             logger.warning(
@@ -374,6 +377,12 @@ class CountedChords(Chords):
                 self.set(self.get_key_for_chord(request.group, ".done"), self.encode(True))
             parts.delete()
             self.delete(key)
+
+    def _keep_for_chord(self, request: Any) -> None:
+        """Keep the header and this part's result for as long as the counter."""
+        seconds = self.expires and self.chord_expires and max(self.expires, self.chord_expires)
+        for key in (self.get_key_for_group(request.group), self.get_key_for_task(request.id)):
+            self.expire(key, seconds or 0)
 
     def _is_late_duplicate(self, request: Any) -> bool:
         """Whether the chord's state is gone because its body was sent already."""

@@ -18,6 +18,7 @@ from typing import Any
 from kombu.utils.encoding import bytes_to_str
 from kombu.utils.url import url_to_parts
 
+from celery.app.outages import can_requeue
 from celery.canvas import maybe_signature
 from celery.exceptions import ChordError, ImproperlyConfigured
 from celery.result import GroupResult, allow_join_result
@@ -209,7 +210,8 @@ class GCSBackend(KeyValueStoreBackend):
         self._firestore_document(key).set({self._field_expires: ends}, merge=True)
 
     def expire(self, key: Any, value: Any) -> None:
-        self._expire_chord_key(key, value)
+        if key.startswith(self.chord_keyprefix):  # blobs expire by the bucket's rule
+            self._expire_chord_key(key, value)
 
     def _delete_chord_key(self, key: Any) -> None:
         self._firestore_document(key).delete()
@@ -222,6 +224,9 @@ class GCSBackend(KeyValueStoreBackend):
 
     def on_chord_part_return(self, request: Any, state: Any, result: Any, **kwargs: Any) -> None:
         """Count a part; the saved results are looked for when it was the last."""
+        if can_requeue():
+            super().on_chord_part_return(request, state, result, **kwargs)
+            return
         if not request.group:
             return
         key = self.get_key_for_chord(request.group)

@@ -65,8 +65,7 @@ class KeyValueRecords(Records):
         raise NotImplementedError("Does not implement incr")
 
     def expire(self, key: Any, value: Any) -> Any:
-        """Let a key vanish after so many seconds."""
-        raise NotImplementedError("Does not implement expire")
+        """Let a key vanish after so many seconds, where the store can."""
 
     # -- keys --------------------------------------------------------------------------------
 

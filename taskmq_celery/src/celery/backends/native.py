@@ -18,7 +18,7 @@ from celery.exceptions import TimeoutError
 from celery.result import result_from_tuple
 from celery.result.polling import poll
 from taskmq_celery import notes, results
-from taskmq_celery.wire.mode import Wire, wire_of
+from taskmq_celery.wire.mode import Wire, broker_kind, wire_of
 
 from .base import BaseBackend
 
@@ -84,13 +84,12 @@ class NativeBackend(BaseBackend):
         if not is_from_message(request):
             return True
         is_first = not (request.retries or request.replaced_task_nesting)
-        return is_first and self._wire.broker == "redis"
+        return is_first and broker_kind(self.app.conf) == "redis"
 
     def _can_block(self, task_ids: list[str]) -> bool:
         """Whether the engine will wake a caller that waits for these tasks."""
         if not self._wire.tasks:
             return True
-        # A finished job may be a message that was retried or replaced by another one.
         return not self._wire.canvases and results.are_held(self.app, task_ids)
 
     def _finished(self, task_ids: Iterable[str]) -> dict[str, dict[str, Any]]:
@@ -111,7 +110,9 @@ class NativeBackend(BaseBackend):
         on_message: Callable[..., Any] | None = None,
     ) -> Iterator[tuple[str, dict[str, Any]]]:
         """Poll for tasks that the engine may never see. Raises `TimeoutError`."""
-        for task_id, meta in poll(self._finished, task_ids, timeout, interval, on_interval):
+        for task_id, meta in poll(
+            self.app, self._finished, task_ids, timeout, interval, on_interval
+        ):
             if on_message is not None:
                 on_message(meta)
             yield task_id, meta
@@ -179,7 +180,7 @@ class NativeBackend(BaseBackend):
     ) -> Iterator[tuple[str, dict[str, Any]]]:
         """Ids and records of tasks, as they end. Raises `TimeoutError`."""
         ids = list(task_ids)
-        if not self._can_block(ids):
+        if not self._can_block(ids) or (on_message is not None and self._wire.tasks):
             yield from self._watch(ids, timeout, interval, on_interval, on_message)
             return
         with properly_configured():

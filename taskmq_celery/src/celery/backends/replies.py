@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from kombu import Consumer
+from kombu.messaging import Consumer
 
 from celery import states
 from celery.utils.log import get_logger

@@ -9,21 +9,24 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from functools import cached_property
 from typing import Any
 
-import kombu
+from kombu import entity, messaging
 
 from celery import states
 from celery._state import get_current_task, task_join_will_block
 from celery.app.outcomes import is_from_message
-from celery.result.polling import pauses
+from celery.app.reply_queues import is_shim_caller
+from celery.result.polling import engine_wakeups, pauses
+from celery.utils.log import get_logger
 from taskmq_celery import results
 
 from .native import NativeBackend
 from .replies import Inbox, inbox_for
 
 __all__ = ("BacklogLimitExceeded", "RPCBackend")
+
+logger = get_logger(__name__)
 
 Meta = dict[str, Any]
 
@@ -37,10 +40,10 @@ class RPCBackend(NativeBackend):
 
     persistent = False
     BacklogLimitExceeded = BacklogLimitExceeded
-    Exchange = kombu.Exchange
-    Producer = kombu.Producer
+    Exchange = entity.Exchange
+    Producer = messaging.Producer
 
-    class Queue(kombu.Queue):  # type: ignore[misc]  # kombu has no types
+    class Queue(entity.Queue):
         """Declared at each call: the broker deletes a reply queue that is not in use."""
 
         can_cache_declaration = False
@@ -57,8 +60,8 @@ class RPCBackend(NativeBackend):
         **kwargs: Any,
     ) -> None:
         super().__init__(app, serializer=serializer, **kwargs)
-        self.oid: str = app.thread_oid
-        """The name of the reply queue."""
+        self._oid: str | None = None if self.thread_safe else app.thread_oid
+        self._inboxes: dict[str, Inbox] = {}
         self.auto_delete = auto_delete
         self.persistent = self.prepare_persistent(persistent)
         self.delivery_mode = 2 if self.persistent else 1
@@ -76,6 +79,15 @@ class RPCBackend(NativeBackend):
         return self.Exchange(None)
 
     @property
+    def oid(self) -> str:
+        """The name of the reply queue. Threads that share a backend each have their own."""
+        return self._oid or str(self.app.thread_oid)
+
+    @oid.setter
+    def oid(self, name: str) -> None:
+        self._oid = name
+
+    @property
     def binding(self) -> Any:
         """The reply queue."""
         lifetime = {"durable": True, "auto_delete": True, "expires": self.expires}
@@ -91,18 +103,22 @@ class RPCBackend(NativeBackend):
             policy = self.app.conf.task_publish_retry_policy or {}
             producer.maybe_declare(self.binding, retry=self.app.conf.task_publish_retry, **policy)
 
-    @cached_property
+    @property
     def _inbox(self) -> Inbox:
-        return inbox_for(self)
+        return self._inboxes.get(self.oid) or self._inboxes.setdefault(self.oid, inbox_for(self))
 
     def close(self) -> None:
-        if "_inbox" in vars(self):
-            self._inbox.close()
+        for inbox in list(self._inboxes.values()):
+            inbox.close()
 
     # -- in the worker -----------------------------------------------------------------------
 
     def needs_outcome(self, request: Any) -> bool:
-        return self._wants_reply(request) or super().needs_outcome(request)
+        if super().needs_outcome(request):
+            return True
+        if not request.reply_to:
+            return False
+        return not is_shim_caller(request.reply_to) or self.replies_by_message
 
     def _wants_reply(self, request: Any) -> bool:
         return bool(getattr(request, "reply_to", None)) and self._wire.broker != "store"
@@ -156,9 +172,9 @@ class RPCBackend(NativeBackend):
         wire = self._wire
         return wire.broker != "kombu" or not wire.tasks
 
-    def get_task_meta(self, task_id: str, backlog_limit: int = 1000, cache: bool = True) -> Meta:
+    def get_task_meta(self, task_id: str, backlog_limit: int = 1000) -> Meta:
         """The latest state of a task. ``backlog_limit`` has no effect."""
-        return super().get_task_meta(task_id, cache)
+        return super().get_task_meta(task_id)
 
     poll = get_task_meta
 
@@ -200,27 +216,41 @@ class RPCBackend(NativeBackend):
     ) -> Iterator[tuple[str, Meta]]:
         left = set(task_ids)
         arrived: deque[Meta] = deque()
-        with self._inbox.listening(arrived.append):
+        expects_replies = self.replies_by_message or on_message is not None
+        with self._inbox.listening(arrived.append), engine_wakeups(self.app, left) as sleep:
             for pause in pauses(timeout, interval, on_interval):
-                for reply in self._receive(arrived, set(left), pause):
-                    if on_message is not None:
-                        on_message(self.meta_from_decoded(dict(reply)))
-                for task_id, meta in self._finished(left).items():
+                if not expects_replies:
+                    sleep(pause)
+                self._receive(arrived, set(left), pause if expects_replies else 0, on_message)
+                finished = self._finished(left)
+                if finished and on_message is not None:  # progress that preceded the record
+                    self._receive(arrived, set(), 0, on_message)
+                for task_id, meta in finished.items():
                     left.remove(task_id)
+                    if on_message is not None:
+                        on_message(meta)
                     yield task_id, meta
                 if not left:
                     return
 
-    def _receive(self, arrived: deque[Meta], awaited: set[str], seconds: float) -> Iterator[Meta]:
-        """Replies as they arrive, until time is up, an awaited task fails or all have finished."""
+    def _receive(
+        self,
+        arrived: deque[Meta],
+        awaited: set[str],
+        seconds: float,
+        on_progress: Callable[..., Any] | None,
+    ) -> None:
+        """Receive until time is up, an awaited task fails or all have finished."""
         deadline = time.monotonic() + seconds
         if not seconds:
             self._inbox.fetch()
         while True:
             while arrived:
                 reply = arrived.popleft()
-                yield reply
-                if reply["task_id"] in awaited and self._is_ready(reply):
+                if not self._is_ready(reply):
+                    if on_progress is not None:
+                        on_progress(self.meta_from_decoded(dict(reply)))
+                elif reply["task_id"] in awaited:
                     awaited.remove(reply["task_id"])
                     if reply["status"] != states.SUCCESS:
                         awaited.clear()
@@ -228,6 +258,15 @@ class RPCBackend(NativeBackend):
             if remaining <= 0 or not awaited:
                 return
             self._inbox.wait(remaining)
+
+    def _save_group(self, group_id: str, result: Any) -> Any:
+        if not self._has_store:
+            logger.warning(
+                "Group %s cannot be restored by other processes: rpc:// has no storage on this "
+                "broker. Use Redis or a database as result_backend.",
+                group_id,
+            )
+        return super()._save_group(group_id, result)
 
     def _forget(self, task_id: str) -> None:
         if self._wire.tasks:

@@ -11,6 +11,8 @@ from celery.result.polling import poll
 from taskmq_celery.results import are_held, ended_among, wait_many
 from taskmq_celery.wire.mode import broker_kind
 
+from .payloads import Payloads
+
 __all__ = ("EngineWaits", "SyncBackendMixin")
 
 
@@ -101,7 +103,9 @@ class SyncBackendMixin(EngineWaits):
         if not members:
             return
         if on_message is None and self._polls_both:
-            finished = poll(self._finished_anywhere, members, timeout, interval, on_interval)
+            finished = poll(
+                self.app, self._finished_anywhere, members, timeout, interval, on_interval
+            )
         else:
             finished = self.get_many(
                 set(members),
@@ -112,7 +116,7 @@ class SyncBackendMixin(EngineWaits):
                 on_interval=on_interval,
             )
         for task_id, meta in finished:
-            for each in members.get(task_id, ()):
+            for each in members.get(task_id, ()) if isinstance(self, Payloads) else ():
                 each._maybe_set_cache(dict(meta))
             yield task_id, meta
 
@@ -150,7 +154,8 @@ class SyncBackendMixin(EngineWaits):
         """Block until a task is finished; its record. Raises `TimeoutError`."""
         self._ensure_not_eager()
         if self._polls_both:
-            return next(poll(self._finished_anywhere, [task_id], timeout, interval, on_interval))[1]
+            pace = timeout, interval, on_interval
+            return dict(poll(self.app, self._finished_anywhere, [task_id], *pace))[task_id]
         waited = 0.0
         while True:
             meta = self.get_task_meta(task_id)

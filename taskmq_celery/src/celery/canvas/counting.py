@@ -1,7 +1,7 @@
 """The option ``chord`` of a frozen canvas: which chord's body waits for a task.
 
 Programs that freeze a chord themselves find it there. When a canvas is applied nothing depends on
-it: who waits for whom is in the workflow.
+it: the native workflow or the publisher of messages decides again.
 """
 
 from __future__ import annotations

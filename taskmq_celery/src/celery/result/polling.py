@@ -4,16 +4,44 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
-from celery.exceptions import TimeoutError
+from kombu.exceptions import OperationalError
 
-__all__ = ("pauses", "poll")
+from celery.exceptions import TimeoutError
+from taskmq_celery.engine import engine_for, translated
+from taskmq_celery.wire.mode import broker_kind
+
+__all__ = ("engine_wakeups", "pauses", "poll")
 
 FIRST_PAUSE, GROWTH, DEFAULT_INTERVAL = 0.005, 1.5, 0.5
 
 
+@contextmanager
+def engine_wakeups(app: Any, task_ids: Iterable[str]) -> Iterator[Callable[[float], None]]:
+    """A ``sleep`` that returns early when a shim worker on a Redis broker ends one of the tasks."""
+    with ExitStack() as stack:
+        listener = None
+
+        def sleep(seconds: float) -> None:
+            nonlocal listener
+            if seconds and broker_kind(app.conf) == "redis":
+                with suppress(OperationalError), translated():  # the backend may still answer
+                    if listener is None:
+                        listener = engine_for(app).transport.listen(jobs=list(task_ids))
+                        stack.callback(listener.close)
+                        return  # a task may have ended before the subscription
+                    listener.wait(seconds)
+                    listener.clear()
+                    return
+            time.sleep(seconds)
+
+        yield sleep
+
+
 def poll(
+    app: Any,
     finished: Callable[[list[str]], dict[str, dict[str, Any]]],
     task_ids: Iterable[str],
     timeout: float | None,
@@ -22,13 +50,14 @@ def poll(
 ) -> Iterator[tuple[str, dict[str, Any]]]:
     """Ids and results of tasks, as ``finished`` finds them. Raises `TimeoutError`."""
     left = set(task_ids)
-    for pause in pauses(timeout, interval, on_interval):
-        time.sleep(pause)
-        found = finished(list(left))
-        left.difference_update(found)
-        yield from found.items()
-        if not left:
-            return
+    with engine_wakeups(app, left) as sleep:
+        for pause in pauses(timeout, interval, on_interval):
+            sleep(pause)
+            found = finished(list(left))
+            left.difference_update(found)
+            yield from found.items()
+            if not left:
+                return
 
 
 def pauses(

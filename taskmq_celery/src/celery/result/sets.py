@@ -117,7 +117,7 @@ class ResultSet(ResultBase):
         return (
             each
             for each in _leaves(self)
-            if (each._cache is not None or each.backend.is_cached(each.id))
+            if (isinstance(each._cache, dict) or each.backend.is_cached(each.id))
             and each.state in states.PROPAGATE_STATES
         )
 

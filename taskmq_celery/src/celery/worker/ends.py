@@ -47,9 +47,7 @@ def tell_hard_limit(task: Any, job: Any, hostname: str, seconds: float) -> None:
     context = request._context
     limit = int(seconds) if seconds == int(seconds) else seconds
     if is_from_message(context):
-        request._tell_backend = partial(  # type: ignore[method-assign]  # adds replies and retries
-            tell_unfinished, task.app, job.full_request, states.FAILURE
-        )
+        request._tell_backend = partial(tell_unfinished, task.app, job.full_request, states.FAILURE)
     else:
         context.chord = None  # the engine joins a native chord
     _guarded(request, lambda: request.on_timeout(False, limit))
