@@ -302,7 +302,7 @@ class Task(Subscriptable):
         """Call the task in a worker.
 
         Options: ``countdown`` (seconds) or ``eta`` (datetime), ``expires`` (seconds or datetime),
-        ``queue``, ``priority`` (0 first on Redis, else highest), ``task_id``, ``headers``, ``serializer``,
+        ``queue``, ``priority`` (on Redis, 0 first), ``task_id``, ``headers``, ``serializer``,
         ``link`` and ``link_error`` (signatures that run after success and failure),
         ``ignore_result``, ``shadow`` (the name in logs). Others travel as message properties.
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable
+from itertools import repeat
 from typing import Any
 
 __all__ = ("saferepr",)
@@ -14,6 +16,7 @@ BRACKETS: tuple[tuple[Any, str, str], ...] = (
     (set, "{", "}"),
 )
 PLAIN = (int, float, bool, type(None))
+FEW, SHORT = 64, 1024
 
 
 def saferepr(
@@ -28,7 +31,26 @@ def saferepr(
         type(o) is str and (maxlen is None or len(o) < maxlen) and "\\" not in o
     ):
         return repr(o)
+    if not seen and _is_small(o, maxlevels):
+        with contextlib.suppress(ValueError):  # an int with too many digits
+            text = repr(o)
+            if maxlen is None or len(text) <= maxlen:
+                return text
     return _Writer(maxlen, maxlevels, seen or set()).write(o)
+
+
+def _is_small(value: Any, levels: int) -> bool:
+    """Whether it is a few built-in values, whose own ``repr`` is cheap and not too deep."""
+    found = [(value, 0)]
+    for item, level in found:
+        kind = type(item)
+        if kind is dict or kind is list or kind is tuple:
+            if level >= levels or len(found) + len(item) > FEW:
+                return False
+            found += zip((*item, *item.values()) if kind is dict else item, repeat(level + 1))
+        elif kind not in PLAIN and (kind is not str or len(item) > SHORT):
+            return False
+    return True
 
 
 class _Writer:
