@@ -69,6 +69,8 @@ class Sandbox:
             "uv": [UV, "pip", "install"],
             "poetry": [*tool, POETRY, "add", "--no-interaction"],
         }
+        if installer == "poetry":  # it cannot parse a local git URL without a package name
+            requirements = [str(each).replace("git+", "celery @ git+") for each in requirements]
         self.run(*commands[installer], *requirements)
 
     def assert_runs(self, version, distribution="celery"):
