@@ -1,8 +1,7 @@
-"""What schedulers of periodic tasks share through the store: when each entry ran last.
+"""When each periodic task ran last, shared by all beats of an app.
 
-Every ``celery beat`` of an app may run. Before one sends what is due it looks here whether another
-one has done so; what it then sends has an idempotency key made of the entry and of the run before,
-so that of two who look at the same moment one stores a job.
+A beat reads this before it sends a task. If two read at once, the run's key decides: a store takes
+it as an idempotency key, and on a kombu broker the beats claim it in a queue.
 """
 
 from __future__ import annotations
@@ -14,8 +13,11 @@ import msgspec
 
 from taskmq.documents import DocumentChange
 from taskmq.ids import new_id
+from taskmq.transport import Documents
 
 from .engine import engine_for, translated
+from .wire.broker.beat_log import BeatLog
+from .wire.mode import wire_of
 
 __all__ = ["Journal", "Run"]
 
@@ -46,6 +48,20 @@ class Journal:
 
     def __init__(self, app: Any) -> None:
         self._app = app
+        self._log: BeatLog | None = None
+        wire = wire_of(app)
+        if wire.broker == "kombu" and wire.tasks:
+            transport: Any = engine_for(app).transport
+            self._log = BeatLog(transport.queues.admin)
+
+    @property
+    def _documents(self) -> Documents:
+        return self._log or engine_for(self._app).transport
+
+    def claim(self, entry: Any, before: Run | None) -> bool:
+        """Whether this beat may send the run that follows ``before``."""
+        with translated():
+            return self._log is None or self._log.claim(self.key_of(entry, before))
 
     def name_of(self, entry: Any) -> str:
         """The name of an entry among those of all apps."""
@@ -58,6 +74,8 @@ class Journal:
     @property
     def is_shared(self) -> bool:
         """Whether other processes can read it."""
+        if self._log is not None:
+            return self._log.is_supported
         with translated():
             return bool(engine_for(self._app).transport.capabilities.shared)
 
@@ -65,7 +83,7 @@ class Journal:
         """The last run of each of these entries; ``None`` if nobody has run it."""
         names = [self.name_of(entry) for entry in entries]
         with translated():
-            found = engine_for(self._app).transport.documents(KIND, names)
+            found = self._documents.documents(KIND, names)
         known = {one.name: _run(one) for one in found}
         return [known.get(name) for name in names]
 
@@ -80,7 +98,7 @@ class Journal:
             expected=before.revision if before else None,
         )
         with translated():
-            return bool(engine_for(self._app).transport.write([change])[0])
+            return bool(self._documents.write([change])[0])
 
 
 def _run(document: Any) -> Run:

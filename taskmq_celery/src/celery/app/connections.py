@@ -100,7 +100,7 @@ class Connected:
 
         conf, either = self.conf, self.either
         make: Callable[..., Any] = self.amqp.Connection
-        login = {
+        login: dict[str, Any] = {
             "userid": userid or conf.broker_user,
             "password": password or conf.broker_password,
             "login_method": login_method or conf.broker_login_method,
@@ -112,7 +112,7 @@ class Connected:
             "transport": transport or conf.broker_transport,
             "failover_strategy": failover_strategy or conf.broker_failover_strategy,
         }
-        times = {
+        times: dict[str, Any] = {
             "connect_timeout": either("broker_connection_timeout", connect_timeout),
             "heartbeat": heartbeat,  # only for callers that send them
         }

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from kombu.common import Broadcast
 
 from celery import signals
+from celery.utils.quorum_queues import detect_quorum_queues
 
 from .republishing import _callback_publish_retry, policy_with, publish_again
 
@@ -51,6 +52,9 @@ def send_task_message(
     queue, name_of_exchange, key = place
     if declare is None and queue is not None and not isinstance(queue, Broadcast):
         declare = [queue]
+    eta = sent_headers.get("eta")
+    if isinstance(eta, str) and name_of_exchange and detect_quorum_queues(amqp.app, "amqp")[0]:
+        name_of_exchange, key = _delayed(amqp, producer, place, eta) or (name_of_exchange, key)
     policy = policy_with(conf, retry_policy)
     told = {
         "sender": name,
@@ -109,6 +113,18 @@ def _place(
         return queue, exchange, routing_key
     key = routing_key or queue.routing_key or amqp.app.conf.task_default_routing_key
     return queue, queue.exchange.name or amqp.default_exchange, key
+
+
+def _delayed(amqp: AMQP, producer: Any, place: tuple[Any, ...], eta: str) -> tuple[Any, str] | None:
+    """The route through RabbitMQ's delay queues, if they lead to the message's queue."""
+    from taskmq_celery.wire.broker.delayed_delivery import delayed_route, original_route
+
+    queue, exchange, key = place
+    route = getattr(exchange, "name", exchange), key
+    for each in list(amqp.queues.values()) if queue is None else [queue]:
+        if original_route(each) == route:
+            return delayed_route(producer.connection, each, eta)
+    return None
 
 
 def _delivery_mode(queue: Any, given: Any, default: Any) -> Any:

@@ -7,6 +7,7 @@ import datetime
 import dbm
 import errno
 import os
+import random
 import shelve
 from functools import cached_property
 from pickle import UnpicklingError
@@ -149,18 +150,19 @@ class PersistentScheduler(Scheduler):
         """Whether an entry is due: not if another beat has just run it, nor while the store is
         away, since then it could not be sent."""
         due = super().is_due(entry)
-        if not due[0]:
+        if not due[0] or self._journal is None:
             return due
         try:
-            last = self._journal.read(entry)[0] if self._journal is not None else None
+            last = self._seen[entry.name] = self._journal.read(entry)[0]
+            if last is not None and last.at > _epoch(entry):
+                self._adopt(entry, last)
+                due = super().is_due(entry)
+            if due[0] and not self._journal.claim(entry, last):
+                return schedstate(False, random.uniform(0.05, 0.5))  # both may have lost
         except OperationalError as exc:
             beat.warning("beat: %s is due, and waits for the store: %s", entry.name, exc)
             return schedstate(False, STORE_AWAY)
-        self._seen[entry.name] = last
-        if last is None or last.at <= _epoch(entry):
-            return due
-        self._adopt(entry, last)
-        return super().is_due(entry)
+        return due
 
     def _adopt(self, entry: Any, last: Run) -> None:
         at = datetime.datetime.fromtimestamp(last.at, datetime.timezone.utc)

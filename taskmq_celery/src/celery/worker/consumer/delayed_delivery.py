@@ -10,6 +10,6 @@ __all__ = ("DelayedDelivery",)
 
 
 class DelayedDelivery(bootsteps.StartStopStep):
-    """Stands for the queues that hold tasks back: steps can come behind it."""
+    """For steps that require it. `Tasks` declares the delay queues with the others."""
 
     requires = (Tasks,)

@@ -8,7 +8,9 @@ from typing import Any
 
 from taskmq.documents import Document, DocumentChange
 from taskmq.envelope import Sealed
+from taskmq.records import JobFilter
 from taskmq.transport import Enqueued, Listener, Transport
+from taskmq_celery.revoking import UNFINISHED
 from taskmq_celery.wire.merged import MergedTransport
 
 from .stores import chosen_store, implicit_stores
@@ -17,6 +19,10 @@ from .transport import QueueTransport
 __all__ = ["BrokerTransport", "job_stores"]
 
 
+SHARED = (
+    "taskmq: {} holds jobs of an earlier release, which other deployments may have sent. Let "
+    "taskmq workers drain them or, if they are all yours, repeat this with TASKMQ_WIRE=native.\n"
+)
 FALLBACK = (
     "taskmq: this workflow cannot travel in Celery messages, so it is stored in {}. Only workers "
     "that can open that store will run it. Use a result backend that supports chords, or set "
@@ -51,10 +57,10 @@ class BrokerTransport(MergedTransport):
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
     ) -> Listener:
-        if queues:
+        stores: list[Transport] = [one for one in self.implicit if one.is_open]
+        if queues or len(stores) > 1:
             return super().listen(queues, jobs, kinds)
-        stores = [one for one in self.implicit if one.is_open] or [self.inner]
-        return (stores[0] if len(stores) == 1 else super()).listen(queues, jobs, kinds)
+        return (stores[0] if stores else self.inner).listen(queues, jobs, kinds)
 
     def documents(self, kind: str, names: Sequence[str] | None = None) -> list[Document]:
         return self._document_store().documents(kind, names)
@@ -63,12 +69,17 @@ class BrokerTransport(MergedTransport):
         return self._document_store().write(changes)
 
     def _document_store(self) -> Transport:
-        return next((one for one in self.implicit if one.has_results and one.probe()), self.inner)
+        return next((one for one in self.implicit if not one.is_shared and one.probe()), self.inner)
 
 
 def job_stores(app: Any) -> list[Transport]:
-    """The job stores that exist beside an app's broker."""
+    """The stores whose jobs are known to be this deployment's."""
     transport = BrokerTransport(app)
-    stores: list[Transport] = [store for store in transport.implicit if store.probe()]
+    stores = [transport.chosen] if transport.chosen else []
+    for store in transport.implicit:
+        if not store.is_shared and store.probe():
+            stores.append(store)
+        elif store.find(JobFilter(states=UNFINISHED, limit=1)):
+            sys.stderr.write(SHARED.format(store.name))
     transport.queues.close()
-    return [transport.chosen] if transport.chosen else stores
+    return stores

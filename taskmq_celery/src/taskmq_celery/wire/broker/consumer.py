@@ -86,6 +86,8 @@ class QueueConsumer:
                     self._error = error
                 driver.wake()
             self._unmet = wanted.limit - len(deliveries) if wanted else 0
+            if wanted is None:
+                return Exchange()
             dropped, dispatcher.dropped = dispatcher.dropped, []
             due_at = dispatcher.jobs.next_due_at()
         return Exchange(deliveries=deliveries, dropped=dropped, next_due_at=due_at)
@@ -210,5 +212,5 @@ class QueueConsumer:
             window = slots + self._prefetch.ahead(now, max(collected, limited))
         scheduled, limit = len(jobs.scheduled), self._app.conf.worker_eta_task_limit
         uncounted = min(scheduled, max(0, limit - window)) if limit else scheduled
-        uncounted += sum([job.is_acked for job in jobs.running.values()])
-        return Demand(window, len(jobs.by_id) - uncounted, slots - running - len(jobs.ready))
+        unacked = len(jobs.by_id) - sum([job.is_acked for job in jobs.running.values()])
+        return Demand(window, unacked - uncounted, unacked, len(jobs.ready))

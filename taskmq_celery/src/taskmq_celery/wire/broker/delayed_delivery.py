@@ -2,16 +2,26 @@
 
 from __future__ import annotations
 
+import datetime
 import logging
+import time
 from typing import Any
 
 from amqp.exceptions import ChannelError
 from kombu.common import Broadcast
+from kombu.entity import Exchange
+from kombu.exceptions import OperationalError
 from kombu.transport import native_delayed_delivery as topology
 
 from taskmq import ConfigError
 
-__all__ = ["declare_delayed_delivery", "is_quorum", "uses_quorum_queues"]
+__all__ = [
+    "declare_delayed_delivery",
+    "delayed_route",
+    "is_quorum",
+    "original_route",
+    "uses_quorum_queues",
+]
 
 logger = logging.getLogger("celery.worker.consumer.delayed_delivery")
 
@@ -43,6 +53,47 @@ def declare_delayed_delivery(app: Any, template: Any) -> None:
                 topology.bind_queue_to_native_delayed_delivery_exchange(connection, queue)
             except ChannelError as error:
                 logger.warning("Cannot bind %r for native delayed delivery: %s", queue.name, error)
+
+
+def original_route(queue: Any) -> tuple[str, str]:
+    """The exchange and routing key of a queue."""
+    return getattr(queue.exchange, "name", ""), queue.routing_key
+
+
+def delayed_route(connection: Any, queue: Any, eta: str) -> tuple[Any, str] | None:
+    """The exchange and routing key that make RabbitMQ hold a message for ``queue`` until ``eta``.
+
+    ``None`` if the message goes straight to its queue and waits in a worker.
+    """
+    key = queue.routing_key
+    if connection.transport.driver_type != "amqp":
+        return None
+    when = datetime.datetime.fromisoformat(eta.replace("Z", "+00:00"))
+    seconds = int(
+        when.replace(tzinfo=when.tzinfo or datetime.timezone.utc).timestamp() - time.time()
+    )
+    if not (
+        1 <= seconds < 2**topology.MAX_NUMBER_OF_BITS_TO_USE and key and _can_be_delayed(queue)
+    ):
+        return None
+    if not _bind(connection, queue):
+        return None
+    exchange = Exchange(topology.level_name(topology.MAX_LEVEL), type="topic")
+    return exchange, topology.calculate_routing_key(seconds, key)
+
+
+def _bind(connection: Any, queue: Any) -> bool:
+    """Whether the delay queues lead to a queue. Without that, RabbitMQ would drop the message."""
+    mark = (__name__, queue.name)
+    if mark not in connection.declared_entities:
+        with connection.clone() as other:
+            try:
+                queue.bind(other.channel()).declare()
+                topology.bind_queue_to_native_delayed_delivery_exchange(other, queue)
+            except (ChannelError, OperationalError, *other.connection_errors):
+                return False  # no worker has declared them yet, or publishing reports the outage
+        connection.declared_entities.add(mark)
+    return True
 
 
 def _can_be_delayed(queue: Any) -> bool:

@@ -31,7 +31,7 @@ from taskmq.transport import (
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
 
 from .dead_letters import keep_dead_letter
-from .drivers.base import Driver
+from .drivers.base import SUSPECT, Driver
 from .fetched import Fetched
 from .held import HeldJob, HeldJobs
 from .revocations import Revocations
@@ -42,8 +42,6 @@ logger = logging.getLogger("celery.worker.consumer.consumer")
 
 Action = Callable[[Driver, Fetched], None]
 
-SUSPECT = 3
-"""Jobs that met this many crashes run one at a time, so that only the culprit reaches the cap."""
 MAX_PARK = 30.0
 """Seconds after which a task that this worker does not know is offered to the others."""
 REMEMBERED = 2000
@@ -57,6 +55,10 @@ def _requeue(driver: Driver, fetched: Fetched) -> None:
     driver.requeue([fetched])
 
 
+def _retry(driver: Driver, fetched: Fetched) -> None:
+    driver.retry(fetched)
+
+
 def _reject(driver: Driver, fetched: Fetched) -> None:
     driver.reject(fetched)
 
@@ -67,6 +69,9 @@ def _republish(driver: Driver, fetched: Fetched) -> None:
 
 def _publish_again(driver: Driver, fetched: Fetched) -> None:
     driver.put(fetched.queue, fetched.copy())
+
+
+RETURNS = (_requeue, _retry, _republish)
 
 
 class Dispatcher:
@@ -224,7 +229,7 @@ class Dispatcher:
         if isinstance(settlement, Defer):
             self._defer(job, settlement)
         elif isinstance(settlement, RetryLater):
-            self._finish(job, _requeue)
+            self._finish(job, _retry)
         elif isinstance(settlement, DeadLetter):
             self._fail(job, settlement.reason, settlement.failure)
         elif isinstance(settlement, Nack):
@@ -262,7 +267,7 @@ class Dispatcher:
             if job.is_acked or _acks(task, "acks_on_timeout" if is_timeout else "acks_on_failure"):
                 self._finish(job, _ack)
             else:
-                self._finish(job, _requeue if is_timeout else _reject)
+                self._finish(job, _retry if is_timeout else _reject)
         else:
             self.ended[job.id] = job.record(
                 JobState.FAILED, dead_reason=reason, failure=failure, finished_at=time.time()
@@ -273,10 +278,10 @@ class Dispatcher:
 
     def _finish(self, job: HeldJob, action: Action) -> None:
         self.jobs.remove(job)
-        if job.is_acked and action in (_requeue, _republish):
+        if job.is_acked and action in RETURNS:
             self._commands.append((_publish_again, job))
         elif job.is_orphan:
-            if action not in (_requeue, _republish):
+            if action not in RETURNS:
                 self._on_redelivery[job.identity] = action
         elif not (job.is_acked and action in (_ack, _reject)):
             self._commands.append((action, job))
@@ -319,7 +324,7 @@ class Dispatcher:
         for action, job in commands:
             if job.is_acked:
                 self._commands.append((action, job))
-            elif action not in (_requeue, _republish):
+            elif action not in RETURNS:
                 self._on_redelivery[job.identity] = action
         for job in self.jobs:
             if job.is_acked:

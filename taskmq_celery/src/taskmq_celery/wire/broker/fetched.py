@@ -44,7 +44,7 @@ class Fetched:
     @classmethod
     def from_kombu(cls, queue: str, source: Any, handle: Any) -> Fetched:
         """Wrap a ``kombu.Message``. A copy gets the delivery info of its original."""
-        notes = _read_notes(source.headers.pop(NOTES, None))
+        notes = _read_notes(source.headers.get(NOTES))
         try:
             message, error = BrokerMessage.from_kombu(source), None
         except MalformedMessage as problem:
@@ -53,7 +53,8 @@ class Fetched:
         if notes:
             names = notes.keys() & {"exchange", "routing_key", "redelivered"}
             info = {**message.delivery_info, **{name: notes[name] for name in names}}
-            message = message._replace(delivery_info=info)
+            headers = {k: v for k, v in message.headers.items() if k != NOTES}
+            message = message._replace(delivery_info=info, headers=headers)
         return cls(queue, message, handle, notes, error)
 
     @property

@@ -24,8 +24,8 @@ __all__ = ["OptionalStore"]
 class OptionalStore(ForwardingTransport):
     """Empty until ``exists`` finds the store, which is asked every ``interval`` seconds at most.
 
-    A worker's loop never waits for that: the thread that calls `listen` does. ``has_results`` says
-    that the store may have results which are nowhere else.
+    A worker's loop never waits for that: the thread that calls `listen` does. ``is_shared`` marks
+    the store on the result server: the backend has its results, and its jobs may be anyone's.
     """
 
     def __init__(
@@ -35,12 +35,12 @@ class OptionalStore(ForwardingTransport):
         open_store: Callable[[], Transport],
         *,
         interval: float,
-        has_results: bool = True,
+        is_shared: bool = False,
         may_create: bool = True,
     ) -> None:
         super().__init__(open_transport("memory://", clock=SystemClock()))
         self.name = without_passwords(url)
-        self.has_results, self.may_create = has_results, may_create
+        self.is_shared, self.may_create = is_shared, may_create
         self.is_open = False
         self._exists, self._open_store = exists, open_store
         self._interval, self._probe_at = interval, 0.0
@@ -86,7 +86,7 @@ class OptionalStore(ForwardingTransport):
         return super().listen(queues, jobs, kinds)
 
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
-        if self.has_results:
+        if not self.is_shared:
             self.probe()
         return super().get(job_ids)
 

@@ -100,7 +100,7 @@ def _in_result_backend(app: Any, admin: BrokerAdmin) -> OptionalStore:
     def open_store() -> Transport:
         return _with_notices(_notice_options(app), AnnouncedJobs)
 
-    return OptionalStore(url, exists, open_store, interval=SERVER_INTERVAL, has_results=False)
+    return OptionalStore(url, exists, open_store, interval=SERVER_INTERVAL, is_shared=True)
 
 
 def _notice_options(app: Any) -> Options:

@@ -13,10 +13,24 @@ from taskmq.errors import TransportUnavailable
 from taskmq_celery.wire.broker.fetched import Fetched
 from taskmq_celery.wire.messages import BrokerMessage
 
-__all__ = ["DEAD_QUEUE", "REVOKED_QUEUE", "Demand", "Driver", "NotPermitted", "prepared"]
+__all__ = [
+    "BEAT_QUEUE",
+    "DEAD_QUEUE",
+    "REVOKED_QUEUE",
+    "REVOKED_TTL",
+    "SUSPECT",
+    "Demand",
+    "Driver",
+    "NotPermitted",
+    "logger",
+    "prepared",
+]
 
 logger = logging.getLogger("celery.worker.consumer.consumer")
 
+SUSPECT = 3
+"""Jobs that met this many crashes run one at a time, so that only the culprit reaches the cap."""
+BEAT_QUEUE = "taskmq.beat"
 DEAD_QUEUE = "taskmq.dead"
 REVOKED_QUEUE = "taskmq.revoked"
 REVOKED_TTL = 7 * 86_400
@@ -34,8 +48,10 @@ class Demand(NamedTuple):
     """The prefetch limit, running tasks included."""
     active: int
     """Held messages that count towards it."""
-    idle: int
-    """Free slots for which no message is held."""
+    unacked: int
+    """All held messages, scheduled ones included."""
+    ready: int
+    """Held messages that wait for a slot."""
 
     @property
     def room(self) -> int:
@@ -103,9 +119,13 @@ class Driver(ABC):
     @abstractmethod
     def requeue(self, messages: Sequence[Fetched]) -> None: ...
 
+    def retry(self, fetched: Fetched) -> None:
+        """`requeue` at the wish of a task that ran."""
+        self.requeue([fetched])
+
+    @abstractmethod
     def reject(self, fetched: Fetched) -> None:
         """Discard a message, through its queue's own dead-letter policy if there is one."""
-        self.ack([fetched])
 
     def abandon(self, fetched: Fetched) -> None:
         """Give up a dead letter that `DEAD_QUEUE` does not take."""

@@ -28,17 +28,28 @@ from typing import Any
 
 from amqp.exceptions import AMQPError, AMQPNotImplementedError, MessageNacked, NotFound
 from kombu.exceptions import OperationalError
+from kombu.transport.native_delayed_delivery import CELERY_DELAYED_DELIVERY_EXCHANGE
 
 from taskmq_celery.wire.broker.delayed_delivery import (
     declare_delayed_delivery,
     is_quorum,
+    original_route,
     uses_quorum_queues,
 )
 from taskmq_celery.wire.broker.fetched import Fetched, json_message
 from taskmq_celery.wire.broker.options import seconds_option
 from taskmq_celery.wire.messages import BrokerMessage
 
-from .base import DEAD_QUEUE, REVOKED_QUEUE, REVOKED_TTL, Demand, Driver, NotPermitted, logger
+from .base import (
+    BEAT_QUEUE,
+    DEAD_QUEUE,
+    REVOKED_QUEUE,
+    REVOKED_TTL,
+    Demand,
+    Driver,
+    NotPermitted,
+    logger,
+)
 from .rabbitmq_admin import AdminConnection, close_quickly
 
 __all__ = ["RabbitMQDriver"]
@@ -50,6 +61,7 @@ BATCH = 500
 DAY_MS = 86_400_000
 HOLDING_TTL_MS = 15_000
 OWN_QUEUES: dict[str, dict[str, int]] = {
+    BEAT_QUEUE: {},
     DEAD_QUEUE: {},
     REVOKED_QUEUE: {"x-message-ttl": REVOKED_TTL * 1000, "x-max-length": 50_000},
 }
@@ -172,6 +184,9 @@ class RabbitMQDriver(Driver):
         self._queues[name].consume(consumer.tag, callback, no_ack=False)
 
     def _on_message(self, queue: str, consumer: _Consumer, raw: Any) -> None:
+        info = raw.delivery_info
+        if info["exchange"] == CELERY_DELAYED_DELIVERY_EXCHANGE:  # a retry takes the original route
+            info["exchange"], info["routing_key"] = original_route(self.app.amqp.queues[queue])
         handle = _Handle(raw.delivery_tag, consumer)
         fetched = Fetched.from_kombu(queue, self._channel.message_to_python(raw), handle)
         consumer.unacked.add(fetched)

@@ -1,0 +1,95 @@
+"""Base for brokers from which kombu deletes a message when it fetches it.
+
+These drivers claim the message instead, in kombu's own storage, and delete it when it is settled.
+"""
+
+from __future__ import annotations
+
+import base64
+import time
+import uuid
+from abc import abstractmethod
+from collections.abc import Sequence
+
+from kombu.utils import json
+
+from taskmq_celery.wire.broker.fetched import Fetched
+from taskmq_celery.wire.messages import BrokerMessage
+
+from .base import Demand, prepared
+from .generic import GenericDriver
+
+__all__ = ["ClaimingDriver"]
+
+RECOVERY_INTERVAL = 2.0
+
+
+class ClaimingDriver(GenericDriver):
+    """Any worker returns the claims of dead workers to their queues."""
+
+    revocation_interval = 1.0
+    _recover_at = 0.0
+
+    @abstractmethod
+    def claim(self, queue: str, limit: int) -> list[Fetched]: ...
+
+    @abstractmethod
+    def rewrite(self, fetched: Fetched, payload: str) -> None:
+        """Replace the stored form of a claimed message, atomically."""
+
+    @abstractmethod
+    def release(self, fetched: Fetched) -> None:
+        """End a claim: the message has its old place again."""
+
+    @abstractmethod
+    def recover(self) -> None:
+        """Give the claims of dead workers to `redeliver`."""
+
+    def on_subscribe(self, name: str) -> None:
+        self._poll_at = 0.0
+
+    def poll(self, demand: Demand) -> list[Fetched]:
+        found: list[Fetched] = []
+        for name in list(self.queues):
+            if len(found) < demand.room:
+                self.queues[name] = self.queues.pop(name)  # last in the next round
+                found += self.claim(name, demand.room - len(found))
+        return found
+
+    def keep_alive(self, held: Sequence[Fetched]) -> list[Fetched]:
+        if time.monotonic() >= self._recover_at:
+            self._recover_at = time.monotonic() + RECOVERY_INTERVAL
+            self.recover()
+        return []
+
+    def redeliver(self, fetched: Fetched) -> None:
+        self._annotate(fetched, redelivered=True)
+        self.release(fetched)
+
+    def requeue(self, messages: Sequence[Fetched]) -> None:
+        for fetched in messages:
+            self.redeliver(fetched)
+
+    def reject(self, fetched: Fetched) -> None:
+        self.ack([fetched])
+
+    def record_start(self, fetched: Fetched) -> None:
+        self._annotate(fetched, crashes=self.crashes(fetched) + 1)
+
+    def _annotate(self, fetched: Fetched, **notes: object) -> None:
+        if fetched.error is None:
+            self.rewrite(fetched, self.encode(fetched.queue, fetched.copy(**notes)))
+
+    def encode(self, queue: str, message: BrokerMessage) -> str:
+        """The inverse of `decode`."""
+        fields = prepared(self.channel, message)
+        fields["body"] = base64.b64encode(message.body).decode()
+        fields["properties"].update(
+            body_encoding="base64",
+            delivery_tag=str(uuid.uuid4()),
+            delivery_info={"exchange": "", "routing_key": queue},
+        )
+        return str(json.dumps(fields))
+
+    def risks(self) -> list[str]:
+        return []
