@@ -123,7 +123,7 @@ def _delayed(amqp: AMQP, producer: Any, place: tuple[Any, ...], eta: str) -> tup
     route = getattr(exchange, "name", exchange), key
     for each in list(amqp.queues.values()) if queue is None else [queue]:
         if original_route(each) == route:
-            return delayed_route(producer.connection, each, eta)
+            return delayed_route(amqp.app, producer.connection, each, eta)
     return None
 
 

@@ -60,7 +60,7 @@ def original_route(queue: Any) -> tuple[str, str]:
     return getattr(queue.exchange, "name", ""), queue.routing_key
 
 
-def delayed_route(connection: Any, queue: Any, eta: str) -> tuple[Any, str] | None:
+def delayed_route(app: Any, connection: Any, queue: Any, eta: str) -> tuple[Any, str] | None:
     """The exchange and routing key that make RabbitMQ hold a message for ``queue`` until ``eta``.
 
     ``None`` if the message goes straight to its queue and waits in a worker.
@@ -76,17 +76,17 @@ def delayed_route(connection: Any, queue: Any, eta: str) -> tuple[Any, str] | No
         1 <= seconds < 2**topology.MAX_NUMBER_OF_BITS_TO_USE and key and _can_be_delayed(queue)
     ):
         return None
-    if not _bind(connection, queue):
+    if not _bind(app, connection, queue):
         return None
     exchange = Exchange(topology.level_name(topology.MAX_LEVEL), type="topic")
     return exchange, topology.calculate_routing_key(seconds, key)
 
 
-def _bind(connection: Any, queue: Any) -> bool:
+def _bind(app: Any, connection: Any, queue: Any) -> bool:
     """Whether the delay queues lead to a queue. Without that, RabbitMQ would drop the message."""
     mark = (__name__, queue.name)
     if mark not in connection.declared_entities:
-        with connection.clone() as other:
+        with app.connection_for_write() as other:
             try:
                 queue.bind(other.channel()).declare()
                 topology.bind_queue_to_native_delayed_delivery_exchange(other, queue)
