@@ -215,9 +215,10 @@ class Chords(Records):
             frozen = group_callback.freeze()
             of_group = maybe_list(group_callback.options.get("link_error")) or []
             own = {
-                task["options"].get("task_id"): _errbacks_of(task) or _errbacks_of(member)
+                task["options"].get("task_id"): _errbacks_of(task)
                 for member in group_callback.tasks
-                for task in last_tasks(member)
+                for step in (message_steps(self.app, member)[:1] if is_canvas(member) else [member])
+                for task in last_tasks(step)
             }
             for result in frozen.results:
                 mine = own.get(result.id, [])

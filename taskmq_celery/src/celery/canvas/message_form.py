@@ -205,15 +205,16 @@ def _group_member(app: Any, stages: list[Any]) -> Step:
 
 def _header_member(app: Any, stages: list[Any]) -> Step:
     if isinstance(stages[-1], _Parallel):
-        stages = [*stages, _collector(app, stages[-1])]
+        # Two, because Celery tells the outer chord of a failure only from a step after the body.
+        stages = [*stages, *(_collector(app, stages[-1], number) for number in (1, 2))]
     for name in MEMBERSHIP:  # the process that starts the chord sets them
         stages[-1]["options"].pop(name, None)
     return as_one_step(_fold(app, stages))
 
 
-def _collector(app: Any, group: _Parallel) -> Step:
+def _collector(app: Any, group: _Parallel, number: int) -> Step:
     """A task that returns the list of a group's results, in a queue that the group uses."""
-    options: dict[str, Any] = {"task_id": derived_id(group.id, "collect"), "ignore_result": False}
+    options: dict[str, Any] = {"task_id": derived_id(group.id, number), "ignore_result": False}
     neighbour: Any = group
     while isinstance(neighbour, _Parallel):
         neighbour = next(iter(neighbour.members), [None])[-1]
