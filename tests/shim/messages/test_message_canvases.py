@@ -5,6 +5,8 @@ import sys
 
 import pytest
 
+from celery import Celery, group
+
 EVERYTHING = "show(compare(WITHOUT_CHORDS | WITH_CHORDS))"
 JOINS = [("redis", "redis"), ("rabbitmq", "django-db"), ("rabbitmq", "file")]
 CELERY = os.environ.get("REAL_CELERY_PYTHON")
@@ -35,6 +37,19 @@ def test_backends_that_cannot_count_keep_native_chords(deploy, broker, backend):
     deployment.worker()
     actual, expected = deployment.ask(EVERYTHING)
     assert actual == expected
+
+
+def test_a_group_from_a_generator_waits_for_tasks_still_in_the_queue(redis_url):
+    with Celery(broker=redis_url, backend=redis_url, set_as_current=False) as app:
+        result = group((app.signature("queued") for _ in range(3)), app=app).delay()
+        unfinished = list(enumerate(result))
+
+        def finish_one():
+            if unfinished:
+                value, member = unfinished.pop()
+                app.backend.mark_as_done(member.id, value)
+
+        assert result.get(timeout=60, on_interval=finish_one) == [0, 1, 2]
 
 
 def test_protocol_1_carries_chains_as_links(deploy):

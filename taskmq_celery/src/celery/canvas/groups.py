@@ -135,7 +135,7 @@ class group(Signature):  # noqa: N801  # Celery's name
         place = {"root_id": root_id, "parent_id": parent_id, "chord": chord}
         options.update({name: value for name, value in place.items() if value})
         results: list[Any] = []
-        given = self.tasks
+        given, whole = self.tasks, app.GroupResult(own, results)
 
         def frozen() -> Iterator[Any]:
             for member in self._members(given):
@@ -150,13 +150,14 @@ class group(Signature):  # noqa: N801  # Celery's name
                 if result is not None:  # None: an empty chain
                     results.append(result)
                     yield task
+            whole._await_members()
 
         if self._as_taken:
             self.tasks = regen(frozen())
             self.tasks.paced_by = given
         else:
             self.tasks = list(frozen())
-        return app.GroupResult(own, results)
+        return whole
 
     _freeze = freeze
 

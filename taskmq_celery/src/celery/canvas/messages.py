@@ -74,7 +74,7 @@ def publish_messages(
         # A first task that ignores its result would not declare the reply queue.
         with app.producer_or_acquire(local.get("producer")) as producer:
             app.backend.on_task_call(producer, canvas.id)
-    publisher = _Publisher(app, local)
+    publisher = _Publisher(app, local, header_of(canvas))
     if steps:
         with as_messages():
             publisher.start(steps[-1], steps[:-1])
@@ -82,7 +82,9 @@ def publish_messages(
 
 
 class _Publisher:
-    def __init__(self, app: Any, local_options: dict[str, Any]) -> None:
+    def __init__(self, app: Any, local_options: dict[str, Any], header: Any) -> None:
+        """``header``: that of the outermost chord, which may come from a generator."""
+        self._header = header
         self.renamed: dict[str, str] = {}
         self._app = app
         self._local_options = local_options
@@ -123,7 +125,7 @@ class _Publisher:
             ids = [next(last_tasks(member))["options"]["task_id"] for member in header]
             backend._open_chord(group_id, list(map(self._app.AsyncResult, ids)), body, **polling)
         size = 0
-        for size, (member, is_last) in enumerate(_flag_last(header), 1):
+        for size, (member, is_last) in enumerate(self._flag_last(header), 1):
             part = next(last_tasks(member))["options"]
             part.update(chord=body, group_id=group_id, group_index=size - 1)
             if size == 1 and backend.stores_chord_parts:
@@ -134,11 +136,15 @@ class _Publisher:
         if not size:
             body.apply_async(([],), **self._local_options)
 
-
-def _flag_last(items: Iterable[Step]) -> Iterator[tuple[Step, bool]]:
-    iterator = iter(items)
-    current = next(iterator, None)
-    while current is not None:
-        following = next(iterator, None)
-        yield current, following is None
-        current = following
+    def _flag_last(self, members: Iterable[Step]) -> Iterator[tuple[Step, bool]]:
+        """Each member, and whether it is the last. A generator is read one task ahead."""
+        remaining = iter(members)
+        for count, member in enumerate(remaining, 1):
+            if not isinstance(members, list):
+                self._header.know(count + 1)
+                if not self._header.is_done:
+                    yield member, False
+                    continue
+            *others, last = member, *remaining
+            yield from ((each, False) for each in others)
+            yield last, True

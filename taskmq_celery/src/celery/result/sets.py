@@ -43,11 +43,15 @@ class ResultSet(ResultBase):
         if result not in self.results:
             self.results.append(result)
             if self._on_full.ready:
-                self._on_full = _barrier_of(self.results)
-                self.on_ready = promise(args=(proxy(self),))
-                self._on_full.then(promise(self._on_ready, weak=True))
+                self._await_members()
             else:
                 self._on_full.add(_promise_of(result))
+
+    def _await_members(self) -> None:
+        """Make `on_ready` wait for the current members."""
+        self._on_full = _barrier_of(self.results)
+        self.on_ready = promise(args=(proxy(self),))
+        self._on_full.then(promise(self._on_ready, weak=True))
 
     def remove(self, result: Any) -> None:
         """Take a result out, given as such or by its id. Raises ``KeyError`` if it is not there."""
