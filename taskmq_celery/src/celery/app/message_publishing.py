@@ -45,6 +45,8 @@ def build_message(
             fields[key] = routed
     if options.get("priority") is None and app.conf.task_default_priority is not None:
         options["priority"] = app.conf.task_default_priority
+    if options.get("priority") is None:
+        options.pop("priority", None)  # kombu then sends 0
     message = amqp.create_task_message(task_id, name, args, kwargs, **{**options, **fields})
     for stamp in options.pop("stamped_headers", None) or ():
         options.pop(stamp, None)
