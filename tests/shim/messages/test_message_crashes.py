@@ -42,6 +42,7 @@ def test_tasks_that_end_outside_the_tracer_end_their_canvas(deploy):
             "time limit": (lambda: hangs | echo.s(), "TimeLimitExceeded"),
             "time limit in chord": (lambda: chord([hang.s(), echo.s(1)], echo.s()), "ChordError"),
             "lost child": (lambda: chord([die.s(), echo.s(1)], echo.s()), "ChordError"),
+            "expired": (lambda: echo.s(1).set(expires=0) | echo.s(), "TaskRevokedError"),
             "revoked": (lambda: revokes | echo.s(), "TaskRevokedError"),
         })
         show([*outcomes, outcome(app.AsyncResult("errback"))])

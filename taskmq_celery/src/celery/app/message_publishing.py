@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from celery.utils.functional import maybe_list
 from celery.utils.log import get_logger
+from taskmq_celery.wire.mode import broker_kind
 
 if TYPE_CHECKING:
     from .amqp import task_message
@@ -22,6 +23,10 @@ MESSAGE_FIELDS = (
     *("shadow", "soft_time_limit", "time_limit"),
 )
 """Options of a call that go into the message. The others are for the router and the producer."""
+
+EXPIRY_GRACE = 60.0
+"""Seconds that RabbitMQ keeps an expired message, so that a worker can report it as revoked.
+Celery's workers see such messages because they prefetch more."""
 
 
 def build_message(
@@ -52,6 +57,8 @@ def build_message(
         options.pop(stamp, None)
     if fields.get("expires") is not None:
         options["expiration"] = _time_to_live(app, task_id, fields["expires"])
+        if _must_report_expiry(app, fields, options.get("queue")):
+            options["expiration"] += EXPIRY_GRACE
     return message, options
 
 
@@ -70,6 +77,14 @@ def wants_task_calls(backend: Any) -> bool:
     """Whether ``on_task_call`` matters. Our Redis backend subscribes only once a caller waits."""
     is_ours = backend.on_task_call.__module__.startswith("celery.backends.")
     return not is_ours or bool(getattr(backend, "replies_by_message", False))
+
+
+def _must_report_expiry(app: Celery, fields: dict[str, Any], queue: Any) -> bool:
+    """Whether a caller or a canvas would wait forever if the broker dropped the message."""
+    if "x-dead-letter-exchange" in (getattr(queue, "queue_arguments", None) or ()):
+        return False
+    is_awaited = fields.get("chord") or fields.get("chain") or not fields.get("ignore_result")
+    return bool(is_awaited and app.conf.result_backend) and broker_kind(app.conf) == "kombu"
 
 
 def _time_to_live(app: Celery, task_id: str, expires: Any) -> float:
