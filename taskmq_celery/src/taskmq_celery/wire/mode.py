@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from importlib.util import find_spec
 from typing import Any, Literal, NamedTuple
 from urllib.parse import parse_qsl
 
@@ -85,6 +86,8 @@ def broker_kind(conf: Any) -> BrokerKind:
     scheme = url.partition(":")[0]
     if scheme in STORE_SCHEMES:
         return "store"
+    if scheme.startswith(("sqla+sqlite", "sqla+postgresql")) and not find_spec("sqlalchemy"):
+        return "store"  # kombu cannot open it, and the engine can
     if (conf.broker_transport or scheme) not in REDIS_SCHEMES:
         if "://" in url and not conf.broker_transport:
             _check_scheme(scheme)
