@@ -21,7 +21,7 @@ __all__ = ["QueueConsumer", "WorkerLink"]
 logger = logging.getLogger("celery.worker.consumer.consumer")
 
 TICK = 0.25
-"""Seconds between two rounds of heartbeats and renewals."""
+"""Seconds between two rounds of heartbeats and renewals; longer while very many jobs are held."""
 CELERY_MULTIPLIER = 4
 
 
@@ -162,14 +162,16 @@ class QueueConsumer:
                 self._subscribe(driver, queues)
             is_tick = now >= self._tick_at
             if is_tick:
-                self._tick_at = now + TICK
+                self._tick_at = now + TICK * (1 + len(dispatcher.jobs.by_id) / 20_000)
                 self._keep_alive(driver)
             has_due = dispatcher.release_due()
             dispatcher.flush(driver)
             demand, slots = self._demand(now), self.link.slots()
             arrived = driver.fetch(demand)
+            scheduled = len(dispatcher.jobs.scheduled)
             for fetched in arrived:
                 dispatcher.receive(driver, fetched, slots)
+            self._prefetch.finished += len(dispatcher.jobs.scheduled) - scheduled
             if is_tick:
                 self._give_back_surplus(queues, demand)
             dispatcher.flush(driver)
@@ -212,5 +214,6 @@ class QueueConsumer:
             window = slots + self._prefetch.ahead(now, max(collected, limited))
         scheduled, limit = len(jobs.scheduled), self._app.conf.worker_eta_task_limit
         uncounted = min(scheduled, max(0, limit - window)) if limit else scheduled
-        unacked = len(jobs.by_id) - sum([job.is_acked for job in jobs.running.values()])
+        gone = sum([job.is_acked or job.is_orphan for job in jobs.running.values()])
+        unacked = len(jobs.by_id) - gone
         return Demand(window, unacked - uncounted, unacked, len(jobs.ready))

@@ -63,11 +63,13 @@ class DeadLetterQueue:
         self._app = app
         self._admin = admin
         self._reader = MessageReader(app)
+        self._listed: set[str] = set()
 
     def records(self) -> list[JobRecord]:
         with suppress(NotPermitted), self._admin.driver() as driver:  # noqa: SIM117
             with driver.browse(DEAD_QUEUE) as letters:
                 records = {record.id: record for record in map(self._record, letters)}
+                self._listed = set(records)
                 return sorted(records.values(), key=lambda record: record.finished_at or 0.0)
         return []
 
@@ -81,6 +83,9 @@ class DeadLetterQueue:
         return [job_id in replayed for job_id in job_ids]
 
     def bury(self, job_ids: Sequence[str]) -> int:
+        """Only letters that `records` has listed: forgetting a result must not read the queue."""
+        if self._listed.isdisjoint(job_ids):
+            return 0
         return len(self._remove(job_ids, lambda *_: None))
 
     def _remove(

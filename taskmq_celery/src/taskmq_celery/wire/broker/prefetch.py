@@ -15,7 +15,7 @@ class AdaptivePrefetch:
 
     def __init__(self) -> None:
         self.finished = 0
-        """Tasks finished in this period. The caller raises it."""
+        """Tasks finished or scheduled in this period. The caller raises it."""
         self._period_end = 0.0
         self._previous = self._current = 0
 

@@ -103,6 +103,7 @@ class RabbitMQDriver(Driver):
         self._consumers: dict[str, _Consumer] = {}
         self._arrived: list[Fetched] = []
         self._holding: dict[str, str] = {}
+        self._copies: set[Fetched] = set()
         self._channel_limit: int | None = None
         self._admin_retry_at = 0.0
 
@@ -149,8 +150,7 @@ class RabbitMQDriver(Driver):
 
     def _limit_channel(self, demand: Demand) -> None:
         # Copies from a holding queue do not count towards RabbitMQ's limit.
-        counted = sum(len(consumer.unacked) for consumer in self._consumers.values())
-        limit = max(1, counted - len(self._arrived) + demand.window - demand.active)
+        limit = max(1, demand.unacked - len(self._copies) + demand.window - demand.active)
         if limit > MAX_PREFETCH:
             limit = 0 if demand.room else MAX_PREFETCH
         if limit != self._channel_limit:
@@ -255,6 +255,7 @@ class RabbitMQDriver(Driver):
             if handle.consumer is not None:
                 handle.consumer.unacked.discard(fetched)
             handle.tag, handle.consumer = raw.delivery_tag, None
+            self._copies.add(fetched)
             fetched.renewed_at = time.monotonic()
         return True
 
@@ -327,6 +328,7 @@ class RabbitMQDriver(Driver):
         handle = fetched.handle
         if handle.consumer is not None:
             handle.consumer.unacked.discard(fetched)
+        self._copies.discard(fetched)
         if handle.counter is not None:
             with self._optional() as is_available:
                 if is_available:
@@ -400,7 +402,7 @@ class RabbitMQDriver(Driver):
 
     def close(self) -> None:
         self.admin.close()
-        close_quickly(self.connection)
+        close_quickly(self.connection, self._channel)
         if self._channel is not None:
             self._selector.close()
             self._wake_reader.close()

@@ -151,11 +151,13 @@ class AdminConnection:
             close_quickly(connection)
 
 
-def close_quickly(connection: Any) -> None:
+def close_quickly(connection: Any, channel: Any = None) -> None:
     """Close a kombu connection without waiting long for a broker that is gone."""
     with suppress(Exception):
         if connection.connected:
-            connection.connection.sock.settimeout(2.0)
+            connection.connection.sock.settimeout(5.0)
+            if channel is not None:
+                channel.close()  # waits until its last acks are processed
             connection.connection.close()
     with suppress(Exception):
         connection.collect()
