@@ -321,3 +321,9 @@ def test_with_a_namespace_the_other_attributes_are_not_even_looked_at() -> None:
     app.config_from_object(Source(), namespace="CELERY")
     assert app.conf.task_acks_late is True
     assert app.conf.get("CELERY_DB_REUSE_MAX", None) is None
+
+
+def test_djangos_time_zone_is_read_outside_the_namespace():
+    with Celery(set_as_current=False) as app:
+        app.config_from_object({"TIME_ZONE": "Asia/Tokyo"}, namespace="CELERY")
+        assert str(app.timezone) == "Asia/Tokyo"

@@ -54,6 +54,8 @@ class Source:
             written.append(self.prefix + (name.upper() if self.prefix.isupper() else name))
         if setting is not None:
             written.append(setting.old_name)
+        elif self.prefix and name == "TIME_ZONE":  # Django's own, outside the namespace
+            written.append(name)
         return written
 
     def get(self, name: str, missing: Any) -> Any:
