@@ -5,17 +5,19 @@ from __future__ import annotations
 import datetime
 import logging
 import time
+from importlib import import_module
+from importlib.util import find_spec
 from typing import Any
 
 from amqp.exceptions import ChannelError
 from kombu.common import Broadcast
 from kombu.entity import Exchange
 from kombu.exceptions import OperationalError
-from kombu.transport import native_delayed_delivery as topology
 
 from taskmq import ConfigError
 
 __all__ = [
+    "DELIVERY_EXCHANGE",
     "declare_delayed_delivery",
     "delayed_route",
     "is_quorum",
@@ -24,6 +26,10 @@ __all__ = [
 ]
 
 logger = logging.getLogger("celery.worker.consumer.delayed_delivery")
+
+DELIVERY_EXCHANGE = "celery_delayed_delivery"
+TOPOLOGY = "kombu.transport.native_delayed_delivery"
+"""New in kombu 5.5. Without it, ETA tasks wait in a worker."""
 
 
 def is_quorum(queue: Any) -> bool:
@@ -42,6 +48,9 @@ def declare_delayed_delivery(app: Any, template: Any) -> None:
             "broker_native_delayed_delivery_queue_type must be 'classic' or 'quorum', "
             f"got {queue_type!r}"
         )
+    if find_spec(TOPOLOGY) is None:
+        return
+    topology = import_module(TOPOLOGY)
     with template.clone(heartbeat=0) as connection:
         try:
             topology.declare_native_delayed_delivery_exchanges_and_queues(connection, queue_type)
@@ -66,8 +75,9 @@ def delayed_route(app: Any, connection: Any, queue: Any, eta: str) -> tuple[Any,
     ``None`` if the message goes straight to its queue and waits in a worker.
     """
     key = queue.routing_key
-    if connection.transport.driver_type != "amqp":
+    if connection.transport.driver_type != "amqp" or find_spec(TOPOLOGY) is None:
         return None
+    topology = import_module(TOPOLOGY)
     when = datetime.datetime.fromisoformat(eta.replace("Z", "+00:00"))
     seconds = int(
         when.replace(tzinfo=when.tzinfo or datetime.timezone.utc).timestamp() - time.time()
@@ -89,7 +99,7 @@ def _bind(app: Any, connection: Any, queue: Any) -> bool:
         with app.connection_for_write() as other:
             try:
                 queue.bind(other.channel()).declare()
-                topology.bind_queue_to_native_delayed_delivery_exchange(other, queue)
+                import_module(TOPOLOGY).bind_queue_to_native_delayed_delivery_exchange(other, queue)
             except (ChannelError, OperationalError, *other.connection_errors):
                 return False  # no worker has declared them yet, or publishing reports the outage
         connection.declared_entities.add(mark)

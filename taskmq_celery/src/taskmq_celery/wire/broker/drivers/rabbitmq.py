@@ -28,9 +28,9 @@ from typing import Any
 
 from amqp.exceptions import AMQPError, AMQPNotImplementedError, MessageNacked, NotFound
 from kombu.exceptions import OperationalError
-from kombu.transport.native_delayed_delivery import CELERY_DELAYED_DELIVERY_EXCHANGE
 
 from taskmq_celery.wire.broker.delayed_delivery import (
+    DELIVERY_EXCHANGE,
     declare_delayed_delivery,
     is_quorum,
     original_route,
@@ -185,7 +185,7 @@ class RabbitMQDriver(Driver):
 
     def _on_message(self, queue: str, consumer: _Consumer, raw: Any) -> None:
         info = raw.delivery_info
-        if info["exchange"] == CELERY_DELAYED_DELIVERY_EXCHANGE:  # a retry takes the original route
+        if info["exchange"] == DELIVERY_EXCHANGE:  # a retry takes the original route
             info["exchange"], info["routing_key"] = original_route(self.app.amqp.queues[queue])
         handle = _Handle(raw.delivery_tag, consumer)
         fetched = Fetched.from_kombu(queue, self._channel.message_to_python(raw), handle)
