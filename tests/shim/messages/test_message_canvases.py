@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from celery import Celery, group
+from celery import Celery, chord, group
 
 EVERYTHING = "show(compare(WITHOUT_CHORDS | WITH_CHORDS))"
 JOINS = [("redis", "redis"), ("rabbitmq", "django-db"), ("rabbitmq", "file")]
@@ -50,6 +50,20 @@ def test_a_group_from_a_generator_waits_for_tasks_still_in_the_queue(redis_url):
                 app.backend.mark_as_done(member.id, value)
 
         assert result.get(timeout=60, on_interval=finish_one) == [0, 1, 2]
+
+
+def test_a_header_from_a_generator_is_read_one_task_ahead(redis_url, redis_server):
+    published = []
+
+    def header():
+        for _ in range(5):
+            published.append(int(redis_server.cli("LLEN", "celery")))
+            yield app.signature("part")
+
+    with Celery(broker=redis_url, backend=redis_url, set_as_current=False) as app:
+        app.conf.taskmq_wire = "celery"
+        chord(header(), app.signature("body"))()
+    assert published == [0, 0, 1, 2, 3]
 
 
 def test_protocol_1_carries_chains_as_links(deploy):

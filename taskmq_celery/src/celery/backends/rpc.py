@@ -40,7 +40,7 @@ class RPCBackend(NativeBackend):
 
     persistent = False
     BacklogLimitExceeded = BacklogLimitExceeded
-    Exchange = entity.Exchange
+    Exchange: Any = entity.Exchange
     Producer = messaging.Producer
 
     class Queue(entity.Queue):
@@ -91,7 +91,7 @@ class RPCBackend(NativeBackend):
     def binding(self) -> Any:
         """The reply queue."""
         lifetime = {"durable": True, "auto_delete": True, "expires": self.expires}
-        return self.Queue(self.oid, self.exchange, self.oid, **lifetime)
+        return self.Queue(self.oid, self.exchange, self.oid, **lifetime)  # type: ignore[no-untyped-call]
 
     @property
     def replies_by_message(self) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterator, Mapping
 from copy import deepcopy
 from typing import TYPE_CHECKING, Any
@@ -138,7 +139,7 @@ class group(Signature):  # noqa: N801  # Celery's name
         given, whole = self.tasks, app.GroupResult(own, results)
 
         def frozen() -> Iterator[Any]:
-            for member in self._members(given):
+            for member in self._members(_on_demand(given)):
                 task = member.clone()
                 result = task.freeze(
                     group_id=own,
@@ -271,6 +272,18 @@ def maybe_unroll_group(group: Any) -> Any:
     except TypeError:
         return group
     return maybe_signature(tasks[0]) if count == 1 else group
+
+
+def _on_demand(tasks: Any) -> Iterator[Any]:
+    """Iterate without the read-ahead of `regen`: the frozen tasks are read one ahead already."""
+    if is_concrete(tasks):
+        yield from tasks
+        return
+    for index in itertools.count():
+        tasks.know(index + 1)
+        if tasks.is_done and index == len(tasks):
+            return
+        yield tasks[index]
 
 
 def _given(task: Any, outer: Any) -> Any:

@@ -151,7 +151,8 @@ def _chord_stages(app: Any, chord: Any, more: More) -> list[Any]:
     kwargs = {**(parts.get("kwargs") or {}), **more.kwargs}
     first = _parallel(app, header, replace(_for_header(app, more), kwargs=kwargs))
     options = {name: value for name, value in more.options.items() if name not in HEADER_ONLY}
-    body = _stages(app, parts["body"], replace(more, args=(), kwargs={}, options=options))
+    for_body = replace(more, args=(), kwargs={}, options=options)
+    body = [] if parts["body"] is None else _stages(app, parts["body"], for_body)
     return [first._replace(polling=_pick(chord["options"], POLLING)), *body]
 
 
