@@ -91,7 +91,8 @@ class RPCBackend(NativeBackend):
     def binding(self) -> Any:
         """The reply queue."""
         lifetime = {"durable": True, "auto_delete": True, "expires": self.expires}
-        return self.Queue(self.oid, self.exchange, self.oid, **lifetime)  # type: ignore[no-untyped-call]
+        make: Any = self.Queue
+        return make(self.oid, self.exchange, self.oid, **lifetime)  # type: ignore[no-untyped-call]
 
     @property
     def replies_by_message(self) -> bool:
