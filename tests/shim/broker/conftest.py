@@ -1,0 +1,171 @@
+"""A Celery project on a real broker, with workers as processes and the producer in the test."""
+
+import os
+import time
+import uuid
+
+import pytest
+from kombu import Exchange, Queue
+from kombu.common import Broadcast
+from tests import services
+from tests.waiting import wait_for
+
+from celery import Celery
+from taskmq_celery.engine import engine_for
+
+PROJECT = """
+import os, pathlib, signal, time
+from celery import Celery
+from celery.exceptions import Reject
+from kombu import Exchange, Queue
+from kombu.common import Broadcast
+
+app = Celery("proj")
+app.conf.update({settings})
+
+@app.task(name="note")
+def note(text):
+    with open("notes", "a") as file:
+        print(text, file=file)
+    return text
+
+@app.task(name="block")
+def block(text):
+    note(text)
+    while not pathlib.Path("go").exists():
+        time.sleep(0.02)
+    note(text + " done")
+
+@app.task(name="crash")
+def crash():
+    note("crash")
+    os.kill(os.getpid(), signal.SIGKILL)
+
+@app.task(name="reject", acks_late=True)
+def reject():
+    raise Reject(requeue=False)
+
+@app.task(name="requeue", acks_late=True)
+def requeue(runs):
+    note("requeue")
+    if len(pathlib.Path("notes").read_text().splitlines()) < runs:
+        raise Reject(requeue=True)
+
+@app.task(name="fail", acks_late=True, acks_on_failure_or_timeout=False)
+def fail():
+    raise ValueError
+
+@app.task(name="retry", bind=True)
+def retry(self, countdown):
+    note("try " + str(self.request.retries))
+    if self.request.retries < 2:
+        raise self.retry(countdown=countdown)
+"""
+
+
+class Deployment:
+    def __init__(self, program, url, options):
+        self.program, self.url, self.options = program, url, options
+        self.app = None
+        program.environment = {**os.environ, "PYTHONUNBUFFERED": "1"}
+        self.configure()
+
+    def configure(self, settings="", code="", **options):
+        """``settings`` are keyword arguments as source text, ``options`` transport options."""
+        options = {**self.options, **options}
+        settings = f"broker_url={self.url!r}, broker_transport_options={options!r}, {settings}"
+        self.program.write(PROJECT.format(settings=settings) + code)
+        self.close()
+        self.app = Celery("proj", set_as_current=False)
+        names = {"Broadcast": Broadcast, "Exchange": Exchange, "Queue": Queue}
+        self.app.conf.update(eval(f"dict({settings})", names))  # noqa: S307  # our own text
+
+    @property
+    def transport(self):
+        return engine_for(self.app).transport
+
+    @property
+    def dead_letters(self):
+        return engine_for(self.app).dead_letters
+
+    def send(self, task, *args, **options):
+        return self.app.send_task(task, args, **options).id
+
+    def worker(self, *options):
+        quiet = "--without-mingle", "--without-gossip", "-n", uuid.uuid4().hex
+        return self.program.ready_worker("-c", "1", *quiet, *options)
+
+    def notes(self, count=0):
+        """What the tasks have written, once there are ``count`` lines."""
+        path = self.program.folder / "notes"
+        path.touch()
+        wait_for(lambda: len(path.read_text().splitlines()) >= count, f"note {count}")
+        return path.read_text().splitlines()
+
+    def unblock(self):
+        (self.program.folder / "go").touch()
+
+    def depth(self, queue="celery"):
+        time.sleep(0.02)  # it is polled, and the broker shares the CPU
+        with self.transport.queues.admin.driver() as driver:
+            return driver.depth(queue)
+
+    def close(self):
+        if self.app is not None:
+            self.app.close()
+
+
+@pytest.fixture
+def deploy(program, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(program.folder / "state"))
+    made = []
+
+    def make(url, **options):
+        made.append(Deployment(program, url, options))
+        return made[-1]
+
+    yield make
+    for worker in program._workers:
+        print(worker.output)
+    (program.folder / "go").touch()
+    program.close()
+    for deployment in made:
+        deployment.close()
+
+
+@pytest.fixture
+def rabbit(rabbitmq_url, deploy):
+    return deploy(rabbitmq_url, confirm_publish=True)
+
+
+@pytest.fixture(scope="session")
+def moto():
+    with services.Moto() as server:
+        yield server
+
+
+@pytest.fixture
+def sqs(moto, deploy, monkeypatch):
+    for name, value in moto.client_environment.items():
+        monkeypatch.setenv(name, value)
+    timing = {"wait_time_seconds": 1, "polling_interval": 0.05, "visibility_timeout": 3}
+    prefix = f"{uuid.uuid4().hex}-"
+    return deploy(moto.url, queue_name_prefix=prefix, **timing, **moto.transport_options)
+
+
+@pytest.fixture
+def files(deploy, tmp_path):
+    box = tmp_path / "box"
+    box.mkdir()
+    folders = dict.fromkeys(("data_folder_in", "data_folder_out", "control_folder"), str(box))
+    return deploy("filesystem://", polling_interval=0.05, **folders)
+
+
+@pytest.fixture
+def sql(deploy, tmp_path):
+    return deploy(f"sqla+sqlite:///{tmp_path}/broker.db", lease=1.5)
+
+
+@pytest.fixture(params=["rabbit", "sqs", "files", "sql"])
+def site(request):
+    return request.getfixturevalue(request.param)
