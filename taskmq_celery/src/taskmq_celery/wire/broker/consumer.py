@@ -22,6 +22,8 @@ logger = logging.getLogger("celery.worker.consumer.consumer")
 
 TICK = 0.25
 """Seconds between two rounds of heartbeats and renewals; longer while very many jobs are held."""
+MAX_PAUSE = 8.0
+"""The longest backoff, in seconds, after connections that open and then fail."""
 CELERY_MULTIPLIER = 4
 
 
@@ -107,10 +109,15 @@ class QueueConsumer:
         self._thread.join(1.0 if driver is None else 30.0)
 
     def _run(self) -> None:
+        pause = TICK / 2
         try:
             while (connection := self.link.connect()) is not None:
                 driver = driver_class(connection)(self._app, connection, self._learned)
-                if not self._serve(driver) or self.stopped.wait(TICK):
+                began = time.monotonic()
+                if not self._serve(driver):
+                    break
+                pause = TICK if time.monotonic() - began > MAX_PAUSE else min(2 * pause, MAX_PAUSE)
+                if self.stopped.wait(pause):
                     break
         except Exception as error:
             self.link.on_error(error, is_recoverable=False)
@@ -122,11 +129,12 @@ class QueueConsumer:
         try:
             self._begin(driver)
             while not self.stopped.is_set():
-                if self._step(driver):
+                has_news = self._step(driver)
+                self.started.set()
+                if has_news:
                     self._notify()
                 else:
                     driver.wait(TICK)
-                self.started.set()
             with self.lock:
                 self._subscribe(driver, ())
                 self.dispatcher.flush(driver)

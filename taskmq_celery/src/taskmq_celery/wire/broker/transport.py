@@ -104,6 +104,9 @@ class QueueTransport(ForwardingTransport):
     def exchange(
         self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
     ) -> Exchange:
+        if reservation is not None and reservation.worker not in self._consumers:
+            with self.admin.driver() as driver:
+                driver.warn_once("This worker does not read Celery's queues: use `celery worker`.")
         answer = Exchange()
         for name, consumer in self._consumers.items():
             running = consumer.dispatcher.jobs.running
