@@ -260,8 +260,11 @@ def _tell_end(app: Any, record: JobRecord) -> None:
         job = Received(engine, delivery_of(record), envelope, record.worker or "")
         import_module(ENDS).tell_unfinished(app, job.full_request, state, error)
     elif getattr(app.backend, "written_by_worker", False):
-        if state == REVOKED and app.backend.get_state(record.id) in (SUCCESS, FAILURE):
-            return  # it had ended on another worker
+        if state == REVOKED:
+            stored = app.backend.get_state(record.id)
+            is_started = not record.deliveries and stored not in (PENDING, RETRY)
+            if is_started or stored in (SUCCESS, FAILURE):
+                return  # a Celery worker runs it, or has finished it
         app.backend.store_result(record.id, error, state, traceback=meta["traceback"])
 
 

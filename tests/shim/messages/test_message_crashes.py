@@ -49,3 +49,12 @@ def test_tasks_that_end_outside_the_tracer_end_their_canvas(deploy):
     """)
     assert actual == expected
     assert told == "hangs"
+
+
+def test_revoke_keeps_the_stored_state_of_a_task_on_a_celery_worker(deploy):
+    states = deploy("redis", "redis").ask("""
+        app.backend.mark_as_started("running")
+        app.control.revoke(["running", "queued"])
+        show([app.backend.get_state("running"), app.backend.get_state("queued")])
+    """)
+    assert states == ["STARTED", "REVOKED"]
