@@ -12,6 +12,7 @@ from pytest_docker_tools.wrappers import container  # type: ignore[import-not-fo
 from . import fixtures
 
 RELEASED = "TASKMQ_COMPAT_RELEASED"
+MIXED_CLUSTERS = ("stamping/test_hybrid_cluster.py", "stamping/test_revoke.py")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -45,6 +46,15 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """In the same order in every process: pytest-celery makes parameters of sets of strings."""
     items.sort(key=lambda item: item.nodeid)
+
+
+@pytest.fixture(autouse=True)
+def _celery_wire_in_mixed_clusters(
+    request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As in a real swap, the shim sends Celery's messages while Celery workers are around."""
+    if request.path.as_posix().endswith(MIXED_CLUSTERS):
+        monkeypatch.setenv("TASKMQ_WIRE", "celery")
 
 
 def _tests_inside_container() -> bool:

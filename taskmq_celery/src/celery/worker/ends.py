@@ -13,7 +13,6 @@ from celery.app.callbacks import call_errbacks
 from celery.app.context import Context
 from celery.app.outages import requeue_on_outage
 from celery.app.outcomes import is_from_message
-from celery.exceptions import Reject
 
 from .request import Request
 from .strategy import request_of
@@ -53,11 +52,11 @@ def tell_hard_limit(task: Any, job: Any, hostname: str, seconds: float) -> None:
     _guarded(request, lambda: request.on_timeout(False, limit))
 
 
-def tell_unfinished(app: Any, request: dict[str, Any], state: str, exc: BaseException) -> bool:
+def tell_unfinished(app: Any, request: dict[str, Any], state: str, exc: BaseException) -> None:
     """Report a message that ended as ``REVOKED`` or ``FAILURE`` without reaching the tracer's end.
 
     Stores the state, counts the chord part and ends the rest of the chain. Only a failure calls
-    error callbacks. Never raises: returns False if an outage prevented the report.
+    error callbacks. An error, or an outage that outlasts the retries, is logged.
     """
     context, task = Context(request), app._tasks.get(request.get("task"))
     backend = app.backend if task is None else task.backend
@@ -78,10 +77,8 @@ def tell_unfinished(app: Any, request: dict[str, Any], state: str, exc: BaseExce
         requeue_on_outage(context.id, report)
         if state == states.FAILURE:
             call_errbacks(app, context, exc, "")
-    except Exception as error:
+    except Exception:
         logger.exception("Cannot report task %s as %s", context.id, state)
-        return not isinstance(error, Reject)
-    return True
 
 
 def _guarded(request: Any, tell: Callable[[], Any]) -> None:

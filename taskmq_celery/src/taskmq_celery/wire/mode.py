@@ -68,7 +68,7 @@ def first_url(urls: Any) -> str:
     """The first URL of a failover list; Celery's default broker if there is none."""
     if not urls:
         return "amqp://"
-    return urls.partition(";")[0] if isinstance(urls, str) else str(urls[0])
+    return str(urls[0] if isinstance(urls, (list, tuple)) else urls).partition(";")[0]
 
 
 def is_signed(conf: Any) -> bool:

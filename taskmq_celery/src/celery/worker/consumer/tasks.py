@@ -31,7 +31,7 @@ class Tasks(bootsteps.StartStopStep):
     def start(self, c: Any) -> None:
         """Returns when the queues are declared and consumed, or the worker stops."""
         c.update_strategies()
-        if not (self._uses_kombu and getattr(c.controller, "runs", False)):
+        if not (self._uses_kombu and getattr(c.controller, "runs", False) is True):
             return
         transport: Any = engine_for(c.app).transport
         consumer = transport.queues.consume(c.hostname, BrokerLink(c))

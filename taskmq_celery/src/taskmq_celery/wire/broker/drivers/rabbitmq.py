@@ -368,8 +368,8 @@ class RabbitMQDriver(Driver):
         return self.admin.depth(queue) or 0
 
     def purge(self, queue: str) -> int:
-        with suppress(NotFound), self.admin.channel() as channel:
-            return int(channel.queue_purge(queue) or 0)
+        with suppress(NotFound), self.app.connection_for_write() as connection:
+            return int(connection.default_channel.queue_purge(queue) or 0)
         return 0
 
     def has_exchange(self, name: str) -> bool:
