@@ -119,6 +119,13 @@ WITH_EXTRAS = (
     "celery.security",
 )
 """Modules for those who have another package, which they import."""
+WITH_DRIVERS = (
+    "taskmq_celery.wire.broker.drivers.sql",
+    "taskmq_celery.wire.broker.drivers.sqs",
+    "taskmq_celery.wire.broker.stores",
+    "taskmq_celery.wire.redis",
+)
+"""Modules that import a client library only when the broker or store needs it."""
 
 
 def test_nothing_is_said_to_need_an_extra_that_does_not() -> None:
@@ -149,7 +156,7 @@ def test_a_package_imports_only_what_its_distribution_requires(
     provided = {
         file.parts[0].removesuffix(".py") for name in required for file in files(name) or []
     }
-    assert third_party_imports(package, outside=WITH_EXTRAS) - ours <= provided
+    assert third_party_imports(package, outside=WITH_EXTRAS + WITH_DRIVERS) - ours <= provided
 
 
 @pytest.mark.parametrize("package", ["celery", "taskmq", "taskmq_celery", "taskmq_migrate"])

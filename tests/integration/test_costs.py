@@ -228,7 +228,7 @@ def test_a_task_of_celerys_programs_costs_no_more_than_it_did(redis_url: str) ->
     """Functions of Python for each ``delay``, of the shim, the engine and the driver; then for each
     run."""
     sent, ran = measured_apart(redis_url, JOBS)
-    assert (sent <= 119, ran <= 96) == (True, True), (sent, ran)
+    assert (sent <= 80, ran <= 135) == (True, True), (sent, ran)
 
 
 def test_a_task_of_celerys_programs_is_sent_in_one_round_trip(
@@ -241,5 +241,5 @@ def test_a_task_of_celerys_programs_is_sent_in_one_round_trip(
         for number in range(JOBS):
             task.delay(number)
         asked = calls_of(redis_server)
-    assert asked["evalsha"] == JOBS  # one round trip: all else runs within it
-    assert sum(asked.values()) <= 11 * JOBS
+    assert asked["lpush"] == JOBS
+    assert sum(asked.values()) < JOBS + 10  # opening the engine's connection

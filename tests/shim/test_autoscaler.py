@@ -177,7 +177,7 @@ def wait():
 def test_a_worker_runs_the_autoscaler_of_the_program(program: Any) -> None:
     program.add_to_tasks(SLOW)
     worker = program.ready_worker("--autoscale=3,1")
-    program.ask("from proj import wait; [wait.delay() for _ in range(6)]; print(1)")
+    program.ask("from proj import wait; [wait.delay() for _ in range(3)]; print(1)")
     worker.wait_for(r"wants \d more")
     worker.wait_for("Scaling up 1 processes")
     worker.wait_for("wants 1 more")  # the last one that it may have

@@ -89,10 +89,10 @@ class Inspection:
         return len(self._worker.running()), self._worker.processed()
 
     def waiting(self) -> int:
-        """How many jobs in its queues could run if there was a slot for them."""
+        """How many jobs need a slot: those that it holds, and the ready ones of its queues."""
         with translated():
             found = self._engine.transport.stats(list(self._worker.queues))
-        return sum(each.ready for each in found)
+        return len(self._worker.in_flight()) + sum(each.ready for each in found)
 
     def grow(self, slots: int) -> None:
         """Have more slots, or (below 0) less. Raises ``ValueError`` with the reason why not."""

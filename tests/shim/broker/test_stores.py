@@ -30,9 +30,9 @@ def test_a_named_store_is_served_beside_messages(rabbit, tmp_path):
     rabbit.configure(state=f"sqlite:///{tmp_path}/named.db")
     task_id = rabbit.send("note", "job")
     assert rabbit.transport.stats(["celery"])[0].ready == 2
+    assert rabbit.transport.get([task_id])[0] is not None
     rabbit.worker()
     assert sorted(rabbit.notes(2)) == ["job", "message"]
-    assert rabbit.transport.get([task_id])[0] is not None
 
 
 def test_a_named_store_does_not_bypass_tls(rabbit, tmp_path):

@@ -59,6 +59,7 @@ def test_a_task_that_runs(app: Any, ask: Any) -> None:
 def test_a_task_that_waits_for_its_time(app: Any, ask: Any) -> None:
     eta = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(hours=1)
     sent = app.tasks["add"].apply_async((1, 2), eta=eta)
+    wait_for(lambda: ask.query_task([sent.id]))  # the worker has taken its message
     (found,) = ask.scheduled()
     assert datetime.datetime.fromisoformat(found["eta"]) == eta
     assert found["priority"] == 6

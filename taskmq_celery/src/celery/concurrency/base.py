@@ -259,7 +259,7 @@ class BasePool:
         self._resize(by)
 
     def backlog(self) -> int:
-        """How many tasks wait for a slot in the queues of the worker that it belongs to."""
+        """How many tasks its worker holds, or could take from its queues."""
         return 0 if self._waiting is None else self._waiting()
 
     @property

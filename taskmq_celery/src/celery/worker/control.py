@@ -349,7 +349,7 @@ def revoke(
 
 def _job_ids(state: Any, task_ids: set[Any]) -> set[str]:
     """The jobs that this worker holds for these tasks: their ids may differ from the tasks'."""
-    controller = getattr(state.consumer, "controller", None)
+    controller = getattr(getattr(state, "consumer", None), "controller", None)
     if getattr(controller, "runs", False) is not True:
         return set()
     held = [*_inspection(state).reserved(), *(each.job for each in _inspection(state).active())]

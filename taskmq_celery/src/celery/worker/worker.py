@@ -163,7 +163,7 @@ class WorkController(Decided):
             self.consumer.register_with_event_loop(hub)
 
     def waiting(self) -> int:
-        """How many tasks wait in its queues, as of a moment ago: an autoscaler asks at every task
+        """How many tasks need a slot, as of a moment ago: an autoscaler asks at every task
         that arrives."""
         if self._engine is None or self._stopping:
             return 0
