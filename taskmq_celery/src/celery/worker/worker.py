@@ -233,7 +233,9 @@ class WorkController(Decided):
         if retry and broker_kind(conf) == "redis":  # other brokers' transports retry by themselves
             most = conf.broker_connection_max_retries
             with self.app.connection_for_read() as connection:
-                connection.ensure_connection(Tries(connection, most), most)
+                connection.ensure_connection(
+                    Tries(connection, most), most, callback=self._end_if_stopping
+                )
         if retry or not carries_control(conf.broker_read_url):
             return
         with self.app.connection_for_read() as connection:
@@ -242,6 +244,10 @@ class WorkController(Decided):
             except connection.recoverable_connection_errors as error:
                 logger.critical(NO_RETRY, connection.as_uri(), error, name)
                 raise WorkerShutdown(EX_FAILURE) from error
+
+    def _end_if_stopping(self) -> None:
+        if self._stopping:
+            raise WorkerShutdown(EX_OK)
 
     def _run(self) -> None:
         self._check_broker()
