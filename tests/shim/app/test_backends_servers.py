@@ -10,6 +10,7 @@ import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import pytest
 import sqlalchemy as sa
@@ -59,6 +60,29 @@ def rows(database: str, statement: str) -> list[Any]:
 # -- redis -----------------------------------------------------------------------------------
 
 
+@pytest.mark.parametrize("scripting", ["+@scripting", "-@scripting"])
+@pytest.mark.parametrize("expires", [None, 600])
+def test_results_are_stored_and_published_with_or_without_scripts(
+    make_app, redis_url, client, scripting, expires
+):
+    user = f"results-{uuid4().hex}"
+    client.execute_command("ACL", "SETUSER", user, "on", ">pw", "~*", "&*", "+@all", scripting)
+    app = make_app(backend=redis_url.replace("://", f"://{user}:pw@"))
+    app.conf.result_expires = expires
+    key = f"celery-task-meta-{user}"
+    try:
+        with client.pubsub() as subscriber:
+            subscriber.subscribe(key)
+            assert subscriber.get_message(timeout=PATIENCE)["type"] == "subscribe"
+            for value in (b"first", b"\xffsecond"):
+                app.backend.set(key, value)
+                assert subscriber.get_message(timeout=PATIENCE)["data"] == value
+                assert client.get(key) == value
+                assert (client.ttl(key) > 0) == bool(expires)
+    finally:
+        client.acl_deluser(user)
+
+
 def test_a_worker_writes_celerys_keys(redis_app: Any, work: Any, client: Any) -> None:
     @redis_app.task
     def add(x: int, y: int) -> int:
@@ -90,7 +114,7 @@ def test_a_record_costs_one_round_trip(redis_app: Any, client: Any) -> None:
     after = client.info("commandstats")
     calls = {
         name: after.get(name, {"calls": 0})["calls"] - before.get(name, {"calls": 0})["calls"]
-        for name in ("cmdstat_exec", "cmdstat_get", "cmdstat_publish", "cmdstat_set")
+        for name in ("cmdstat_eval", "cmdstat_get", "cmdstat_publish", "cmdstat_set")
     }
     assert list(calls.values()) == [1, 0, 1, 1]
 

@@ -55,6 +55,7 @@ CHORD_REMEMBERED = 24 * 3600
 CLAIM_POLL = 0.1
 
 _LUA = Path(__file__).with_name("lua")
+STORE_RESULT_LUA = _LUA.joinpath("store_result.lua").read_text()
 CHORD_PART_RETURN_LUA = _LUA.joinpath("chord_part.lua").read_text()
 CHORD_ADD_LUA = _LUA.joinpath("chord_add.lua").read_text()
 CHORD_CLEANUP_LUA = _LUA.joinpath("chord_cleanup.lua").read_text()
@@ -401,10 +402,28 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         return self.ensure(self._set, (key, value, expires), **retry_policy)
 
     def _set(self, key: Any, value: Any, expires: Any = None) -> None:
+        script_refused = False
+        if self._use_store_script and isinstance(expires or 0, int):
+            try:
+                self.client.eval(STORE_RESULT_LUA, 1, key, value, expires or 0)
+            except _redis.ResponseError:
+                script_refused = True
+            else:
+                return
         with self.client.pipeline() as pipe:
             pipe.set(key, value, ex=expires or None)
             pipe.publish(key, value)
             pipe.execute()
+        if script_refused:
+            self._use_store_script = False
+
+    @cached_property
+    def _use_store_script(self) -> bool:
+        """Whether to store a result with one script call instead of a four-command transaction.
+
+        A custom client may override ``set`` or ``pipeline``, so it gets the transaction.
+        """
+        return _redis is not None and type(self.client) is _redis.Redis
 
     def forget(self, task_id: str) -> None:
         super().forget(task_id)
