@@ -115,25 +115,25 @@ def remembers_revoked() -> bool:
 
 
 def is_revoked(consumer: Any, job: Any) -> bool:
-    """Whether a job that has arrived is one of those; then it is told of."""
-    if not (job.id in state.revoked or job.headers.get(REVOKED_HEADER) or _has_revoked_stamp(job)):
+    """Whether a received job is revoked. If so, log it and send ``task_revoked``."""
+    stamp = _revoked_stamp(job)
+    if not (job.id in state.revoked or job.headers.get(REVOKED_HEADER) or stamp):
         return False
     state.revoked.add(job.id)
-    logger.info("Discarding revoked task: %s[%s]", job.name, job.id)
+    cause = f" (revoked by header: {stamp})" if stamp else ""
+    logger.info("Discarding revoked task: %s[%s]%s", job.name, job.id, cause)
     request = _request(consumer, job, consumer.app.tasks.get(job.name))
     told = {"request": request, "terminated": False, "signum": None, "expired": False}
     signals.task_revoked.send(sender=consumer.app.tasks.get(job.name), **told)
     return True
 
 
-def _has_revoked_stamp(job: Any) -> bool:
-    if not state.revoked_stamps:
-        return False
-    stamps = job.stamps
-    return any(
-        not revoked.isdisjoint(stamps.get(name, ()))
-        for name, revoked in ((k, stamp_values(v)) for k, v in state.revoked_stamps.items())
-    )
+def _revoked_stamp(job: Any) -> dict[str, Any] | None:
+    """The job's first revoked stamp, as ``{name: value}``."""
+    for name, revoked in state.revoked_stamps.items():
+        for value in stamp_values(revoked).intersection(job.stamps.get(name, ())):
+            return {name: value}
+    return None
 
 
 def _texts(job: Any) -> dict[str, str]:
