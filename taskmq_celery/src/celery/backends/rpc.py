@@ -92,7 +92,7 @@ class RPCBackend(NativeBackend):
         """The reply queue."""
         lifetime = {"durable": True, "auto_delete": True, "expires": self.expires}
         make: Any = self.Queue
-        return make(self.oid, self.exchange, self.oid, **lifetime)  # type: ignore[no-untyped-call]
+        return make(self.oid, self.exchange, self.oid, **lifetime)
 
     @property
     def replies_by_message(self) -> bool:
