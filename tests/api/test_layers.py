@@ -122,6 +122,7 @@ WITH_EXTRAS = (
 WITH_DRIVERS = (
     "taskmq_celery.wire.broker.drivers.sql",
     "taskmq_celery.wire.broker.drivers.sqs",
+    "taskmq_celery.wire.broker.drivers.sqs_queue",
     "taskmq_celery.wire.broker.stores",
     "taskmq_celery.wire.redis",
 )
