@@ -118,6 +118,8 @@ class Inspection:
             envelope = load(delivery.envelope)
         except MessageError:  # the worker deals with it; there is nothing to tell
             return None
+        if envelope.eta is not None and envelope.eta > self._engine.clock.now():
+            eta = envelope.eta  # the store's due time can be a round trip later
         return Received(self._engine, delivery, envelope, self._worker.name, eta=eta)
 
 
