@@ -16,7 +16,6 @@ from taskmq import Transport
 from taskmq.clock import SystemClock
 from taskmq.plugins import open_transport
 from taskmq.transports.amqp.options import Options, parse
-from taskmq.transports.postgres.options import parse as parse_postgres
 from taskmq_celery.brokers import BROKERS, STORES, broker_url, store_of_results
 from taskmq_celery.local_store import existing_file, writable_file
 from taskmq_celery.wire.mode import first_url, named_store, wire_of
@@ -139,6 +138,8 @@ def _has_postgres_schema(url: str) -> bool:
         import psycopg  # optional, and without it no store was written
     except ImportError:
         return False
+    from taskmq.transports.postgres.options import parse as parse_postgres  # needs psycopg
+
     options = parse_postgres(url)
     with suppress(psycopg.Error), psycopg.connect(options.conninfo, connect_timeout=5) as database:
         query = "SELECT 1 FROM pg_namespace WHERE nspname = %s"
