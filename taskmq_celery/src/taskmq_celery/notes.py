@@ -18,8 +18,9 @@ from taskmq.ids import new_id
 from .config import result_ttl
 from .engine import engine_for, translated
 
-__all__ = ["delete", "read", "read_many", "sweep", "write"]
+__all__ = ["SAVED_GROUP", "delete", "read", "read_many", "sweep", "write"]
 
+SAVED_GROUP = "celery.group"
 SWEEP_EVERY = 500
 """Writes between two looks for old notes, in one process."""
 

@@ -19,6 +19,7 @@ def test_canvases_give_their_results(deploy, broker, backend):
     actual, expected = deployment.ask("""
         one = echo.s(1)
         beyond_celery = {
+            "added part": (lambda: chord([grow.s(2), one], echo.s()), [2, 1, 20]),
             "fan-out in header": (lambda: chord([one | pair(), one], echo.s()), [[2, 3], 1]),
             "ignored part": (lambda: chord([echo.s(2).set(ignore_result=True), one], total.s()), 3),
             "failed inner chord": (

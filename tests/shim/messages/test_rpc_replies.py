@@ -47,3 +47,9 @@ def test_on_redis_any_process_reads_results_and_saved_groups(deploy):
     """)
     for _ in range(2):
         assert deployment.ask(f"show(outcome(app.GroupResult.restore({group_id!r})))") == [2, 3, 4]
+
+
+def test_without_a_store_a_saved_group_is_restored_on_the_same_machine(deploy):
+    deployment = deploy("rabbitmq", "rpc")
+    deployment.ask("show(app.GroupResult('saved', [app.AsyncResult('a')]).save().id)")
+    assert deployment.ask("show([one.id for one in app.GroupResult.restore('saved')])") == ["a"]

@@ -8,6 +8,7 @@ from typing import Any
 from kombu.utils.functional import maybe_list
 from kombu.utils.json import dumps, loads
 
+from celery.backends.added_parts import AFTER_HEADER, record_added
 from celery.canvas import _chain, _chord, group, maybe_signature
 from celery.canvas.message_form import derived_id
 from celery.canvas.walking import last_tasks
@@ -21,9 +22,6 @@ from .outcomes import continue_canvas, is_from_message
 from .publishing import graph_of
 
 __all__ = ("Replaced", "add_member", "member_graph", "replacement", "start_replacement")
-
-AFTER_HEADER = 2**30
-"""Added parts get indexes from here on, so that their results come last."""
 
 
 class Replaced(Ignore):
@@ -126,8 +124,10 @@ def _add_message(task: Any, sig: Any, *, lazy: bool) -> Any:
     number = request._parts_added = request.get("_parts_added", 0) + 1
     result = sig.freeze(derived_id(request.id, request.retries, number), root_id=request.root_id)
     sig.set(chord=request.chord, group_id=request.group, group_index=AFTER_HEADER + number)
-    add = backend.add_to_chord_once if backend.stores_chord_parts else backend.add_to_chord
-    continue_canvas(request, lambda: add(request.group, result))
+    if backend.stores_chord_parts:
+        continue_canvas(request, lambda: backend.add_to_chord_once(request.group, result))
+    else:
+        continue_canvas(request, lambda: record_added(backend, request, result.id))
     return sig if lazy else continue_canvas(request, sig.delay)
 
 

@@ -21,6 +21,7 @@ from celery.result import allow_join_result
 from celery.utils.log import get_logger
 from taskmq_celery.running import FROM_MESSAGE
 
+from .added_parts import is_added, with_added
 from .arity import takes_new_style
 from .django_chords import count_part, poll_if_open, uses_django_counter
 from .records import Records
@@ -252,12 +253,18 @@ class Chords(Records):
             self.apply_chord((group_id, parts), body, **polling)
 
     def _count_part(self, request: Any, state: Any, result: Any) -> None:
+        if not self.stores_chord_parts and is_added(request):
+            return
         if uses_django_counter(self) and can_requeue():
             count_part(self, request)
         else:
             self.on_chord_part_return(request, state, result)
 
     def _run_body(self, callback: Any, parts: Any) -> None:
+        extended = with_added(self, parts) if can_requeue() else None
+        if extended is not None:
+            self.fallback_chord_unlock(extended, callback)
+            return
         join = parts.join_native if parts.supports_native_join else parts.join
         try:
             with allow_join_result():

@@ -24,7 +24,7 @@ from .base import BaseBackend
 
 __all__ = ("NativeBackend",)
 
-TASK, GROUP, CHILDREN = "celery.state", "celery.group", "celery.children"
+TASK, GROUP, CHILDREN = "celery.state", notes.SAVED_GROUP, "celery.children"
 """Kinds of notes."""
 
 

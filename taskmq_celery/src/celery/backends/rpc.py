@@ -263,7 +263,7 @@ class RPCBackend(NativeBackend):
     def _save_group(self, group_id: str, result: Any) -> Any:
         if not self._has_store:
             logger.warning(
-                "Group %s cannot be restored by other processes: rpc:// has no storage on this "
+                "Group %s is saved on this machine only: rpc:// has no storage on this "
                 "broker. Use Redis or a database as result_backend.",
                 group_id,
             )

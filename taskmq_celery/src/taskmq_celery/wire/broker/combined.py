@@ -10,6 +10,7 @@ from taskmq.documents import Document, DocumentChange
 from taskmq.envelope import Sealed
 from taskmq.records import JobFilter
 from taskmq.transport import Enqueued, Listener, Transport
+from taskmq_celery.notes import SAVED_GROUP
 from taskmq_celery.revoking import UNFINISHED
 from taskmq_celery.wire.merged import MergedTransport
 
@@ -32,7 +33,7 @@ FALLBACK = (
 
 class BrokerTransport(MergedTransport):
     """A store that the settings choose takes all native jobs. Otherwise the implicit stores are
-    drained, and written only for a workflow that messages cannot carry."""
+    drained, and written only for a workflow that messages cannot carry, or a saved group."""
 
     def __init__(self, app: Any) -> None:
         self.queues = QueueTransport(app)
@@ -66,6 +67,8 @@ class BrokerTransport(MergedTransport):
         return self._document_store().documents(kind, names)
 
     def write(self, changes: Sequence[DocumentChange]) -> list[bool]:
+        if self.implicit and any(change.kind == SAVED_GROUP for change in changes):
+            next(one for one in self.implicit if one.may_create and not one.is_shared).open()
         return self._document_store().write(changes)
 
     def _document_store(self) -> Transport:

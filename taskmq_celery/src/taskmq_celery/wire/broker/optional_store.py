@@ -59,13 +59,14 @@ class OptionalStore(ForwardingTransport):
 
     def _try_to_open(self) -> None:
         try:
-            self._open()
+            self.open()
         except TaskmqError as error:
             if not self._has_failed:
                 logger.warning("Cannot open %s, which may hold jobs: %s", self.name, error)
             self._has_failed = True
 
-    def _open(self) -> None:
+    def open(self) -> None:
+        """Open the store, and create it if needed."""
         with self._lock:
             if not self.is_open:
                 placeholder, self.inner = self.inner, self._open_store()
@@ -75,7 +76,7 @@ class OptionalStore(ForwardingTransport):
                     self.inner.unpark(worker.tasks)
 
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
-        self._open()
+        self.open()
         return super().enqueue(sealed)
 
     def listen(
