@@ -138,3 +138,10 @@ def test_what_is_given_back_is_not_wanted_again(
     assert 0 <= surplus <= unstarted
     if surplus:
         assert held - surplus >= min(one.target(stuck), held)
+
+
+def test_children_with_a_backlog_are_settled_in_larger_batches():
+    children = Credit(2, None, beside=True)
+    children.observe(1, 0.001)
+    assert children.batch(22) == (11, 0.005)
+    assert children.batch(2) == (1, GATHER)

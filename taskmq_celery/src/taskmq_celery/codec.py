@@ -106,6 +106,11 @@ class JsonCodec:
             return _wrapped(value)
 
     def decode(self, data: bytes) -> Any:
+        if b'"__' not in data:  # no tagged value and no wrapper
+            try:
+                return _decode_quickly(data)
+            except ValueError:
+                pass
         return self.decode_kept(data).value
 
     def decode_kept(self, data: bytes) -> Kept:

@@ -32,7 +32,7 @@ from .premature import premature
 from .rates import rate_of_task
 from .received import Received
 from .setting_checks import check_settings
-from .wire.mode import wire_of
+from .wire.mode import BrokerKind, wire_of
 from .wire.opening import connection_settings, open_transport
 from .wire.policy import WorkerPolicy
 
@@ -248,6 +248,7 @@ class _Built(NamedTuple):
     engine: CeleryEngine
     workers: WeakSet[CeleryEngine]
     connection: tuple[Any, ...]
+    broker: BrokerKind
 
 
 def engine_for(app: Any, **changes: Any) -> CeleryEngine:
@@ -341,7 +342,9 @@ def _build(app: Any, before: _Built | None) -> _Built:
     opened = engine.transport  # opens the store, while no other thread can
     if in_memory:
         _memories[os.getpid(), config.transport] = opened
-    return _Built(os.getpid(), conf.revision, _url_of(conf), engine, workers, connection)
+    return _Built(
+        os.getpid(), conf.revision, _url_of(conf), engine, workers, connection, wire.broker
+    )
 
 
 def _url_of(conf: Any) -> str | None:

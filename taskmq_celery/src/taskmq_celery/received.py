@@ -8,8 +8,8 @@ from taskmq.envelope import Envelope
 from taskmq.inputs import inject
 from taskmq.transport import Delivery
 
-from .message import BODY, stamps_of, task_id_of
-from .requests import request_dict
+from .message import BODY, MESSAGE, REPRS, stamps_of, task_id_of
+from .requests import message_parts, request_dict
 from .wire.messages import decode_body
 
 __all__ = ["Received"]
@@ -88,6 +88,13 @@ class Received:
     def request(self) -> dict[str, Any]:
         """What ``task.request`` will be made of."""
         return request_dict(self._app.celery_conf, self._envelope, self.delivery, self._worker)
+
+    @property
+    def argument_reprs(self) -> tuple[str | None, str | None]:
+        """The caller's ``argsrepr`` and ``kwargsrepr``, without building the whole request."""
+        headers = self._envelope.headers
+        shown = message_parts(self._envelope)[0] if MESSAGE in headers else headers.get(REPRS, {})
+        return shown.get("argsrepr"), shown.get("kwargsrepr")
 
     @property
     def full_request(self) -> dict[str, Any]:

@@ -32,7 +32,7 @@ from .message import (
 from .running import FOLLOWS, FROM_MESSAGE, GIVEN_AS_LIST, GROWTH, OF_RUN, PENDING_RETRY, TRAIL
 from .wire.messages import EMBEDDED, decode_body
 
-__all__ = ["delivery_of", "request_dict"]
+__all__ = ["delivery_of", "message_parts", "request_dict"]
 
 UTC = datetime.timezone.utc
 NOT_FROM_PRODUCERS = OF_RUN | {"compression"}
@@ -89,8 +89,13 @@ def delivery_of(record: JobRecord) -> Delivery:
     )
 
 
+def message_parts(envelope: Envelope) -> Any:
+    """Headers, properties, delivery info and embedded canvas of a job that came in a message."""
+    return _decode(envelope.headers[MESSAGE].encode())
+
+
 def _message_fields(envelope: Envelope) -> dict[str, Any]:
-    headers, properties, delivery_info, embed = _decode(envelope.headers[MESSAGE].encode())
+    headers, properties, delivery_info, embed = message_parts(envelope)
     for name in NOT_FROM_PRODUCERS.intersection(headers):
         del headers[name]
     return {

@@ -103,7 +103,12 @@ def _is_only_record(backend: Any, request: Any) -> bool:
     """Whether a failed write would lose a result or stall a canvas."""
     if not is_from_message(request):
         return False
-    return bool(request.chord or request.chain) or broker_kind(backend.app.conf) == "kombu"
+    return bool(request.chord or request.chain) or _has_no_store(backend.app)
+
+
+def _has_no_store(app: Any) -> bool:
+    built = app._engine
+    return bool((built.broker if built else broker_kind(app.conf)) == "kombu")
 
 
 def _is_read_by_chord(backend: Any, request: Any) -> bool:

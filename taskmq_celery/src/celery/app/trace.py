@@ -376,8 +376,9 @@ class _Tracer:
         if self.eager:
             return
         try:
-            if getattr(self.task.backend, "written_by_worker", False):
-                self.task.backend.process_cleanup()
+            backend = self.task.backend
+            if getattr(backend, "written_by_worker", False):
+                backend.process_cleanup()
             self.loader.on_process_cleanup()
         except MemoryError:
             raise
@@ -429,10 +430,11 @@ class _Tracer:
         return None, retval, runtime, self._log_success(context, retval, runtime)
 
     def _record_success(self, context: Any, uuid: str, retval: Any) -> None:
-        backend, store = self.task.backend, self._stores(context)
+        backend = self.task.backend
         if self.eager:
-            record(backend, "mark_as_done", uuid, retval, context, store)
+            record(backend, "mark_as_done", uuid, retval, context, self._stores(context))
         else:
+            store = not _is_ignored(self.task, context)
             record_success(backend, context, uuid, retval, store=store)
 
     def _on_error(self, context: Any, state: str, exc: BaseException) -> Any:

@@ -37,7 +37,6 @@ from celery.utils.log import get_logger
 from celery.utils.nodenames import gethostname
 from celery.utils.saferepr import saferepr
 from celery.utils.time import maybe_iso8601, maybe_make_aware
-from taskmq_celery.message import stamp_values
 from taskmq_celery.running import as_given
 
 from . import state
@@ -316,19 +315,11 @@ class Request(PooledRequest):
         if self._already_revoked:
             return True
         expired = self.maybe_expire()
-        if not (expired or self.id in state.revoked or self._has_revoked_stamp()):
+        if not (expired or self.id in state.revoked or state.revoked_stamp(self.stamps)):
             return False
         info("Discarding revoked task: %s[%s]", self.name, self.id)
         self._announce_revoked("expired" if expired else "revoked", False, None, expired)
         return True
-
-    def _has_revoked_stamp(self) -> bool:
-        stamps = self.stamps
-        return any(
-            not stamp_values(values).isdisjoint(stamp_values(stamps.get(name)))
-            for name, values in state.revoked_stamps.items()
-            if name in stamps
-        )
 
     def _announce_revoked(self, reason: str, terminated: bool, signum: Any, expired: bool) -> None:
         state.task_ready(self)

@@ -19,6 +19,7 @@ from celery.app import duplicates
 from celery.app.duplicates import successful_requests
 from celery.exceptions import ImproperlyConfigured, WorkerShutdown, WorkerTerminate
 from celery.utils.collections import LimitedSet
+from taskmq_celery.message import stamp_values
 
 __all__ = (
     "SOFTWARE_INFO",
@@ -37,6 +38,14 @@ __all__ = (
 )
 
 N = TypeVar("N", int, float)
+
+
+def revoked_stamp(stamps: dict[str, Any]) -> dict[str, Any] | None:
+    """The first of a task's stamps that is revoked, as ``{name: value}``."""
+    for name in stamps.keys() & revoked_stamps.keys():
+        for value in stamp_values(revoked_stamps[name]) & stamp_values(stamps[name]):
+            return {name: value}
+    return None
 
 
 def from_environment(name: str, default: N) -> N:

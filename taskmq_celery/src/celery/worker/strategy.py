@@ -15,7 +15,6 @@ from celery.exceptions import InvalidTaskError
 from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
 from celery.utils.time import timezone
-from taskmq_celery.message import stamp_values
 from taskmq_celery.revoking import REVOKED_HEADER
 from taskmq_celery.running import as_given
 
@@ -116,7 +115,7 @@ def remembers_revoked() -> bool:
 
 def is_revoked(consumer: Any, job: Any) -> bool:
     """Whether a received job is revoked. If so, log it and send ``task_revoked``."""
-    stamp = _revoked_stamp(job)
+    stamp = state.revoked_stamp(job.stamps)
     if not (job.id in state.revoked or job.headers.get(REVOKED_HEADER) or stamp):
         return False
     state.revoked.add(job.id)
@@ -128,26 +127,17 @@ def is_revoked(consumer: Any, job: Any) -> bool:
     return True
 
 
-def _revoked_stamp(job: Any) -> dict[str, Any] | None:
-    """The job's first revoked stamp, as ``{name: value}``."""
-    for name, revoked in state.revoked_stamps.items():
-        for value in stamp_values(revoked).intersection(job.stamps.get(name, ())):
-            return {name: value}
-    return None
-
-
 def _texts(job: Any) -> dict[str, str]:
     """The arguments as text: what the caller wants to be shown, or what they are."""
-    request = job.request
     arguments: tuple[Any, Any] = ((), {})
-    shown = request.get("argsrepr"), request.get("kwargsrepr")
+    shown = job.argument_reprs
     if not all(shown):
         try:
             arguments = job.arguments
         except Exception:  # they cannot be read: whoever runs the job will say so
             return {"args": "?", "kwargs": "?"}
     return {
-        "args": shown[0] or saferepr(as_given(request, arguments[0])),
+        "args": shown[0] or saferepr(as_given(job.request, arguments[0])),
         "kwargs": shown[1] or saferepr(arguments[1]),
     }
 

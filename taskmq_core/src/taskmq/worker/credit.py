@@ -100,6 +100,10 @@ class Credit:
         if self.mean < SHORT and not self._beside:
             nearly_all = max(some, moving - self.slots + 1)
             return nearly_all, min(GATHER_ALL, (self.mean + OWN) * moving)
+        backlog = self.mean * (moving // self.slots - 1)
+        if self._beside and backlog > 2 * GATHER and moving >= 4 * self.slots:
+            # Children have prefetched work: settle half of it at once, before they run dry.
+            return moving // 2, min(GATHER_ALL, backlog / 2)
         if self.mean * 2 > GATHER * min(moving, self.slots):
             return 1, 0.0
         return some, GATHER
