@@ -189,7 +189,8 @@ def test_dev_serves_every_queue_that_its_tasks_name(project: Project) -> None:
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["--pool", "gevent"], "pool must be one of solo, threads"),
+        (["--pool", "gevent"], "needs a monkey-patched process"),
+        (["--pool", "fibers"], "pool must be one of solo, threads"),
         (["-c", "0"], "concurrency must be a whole number >= 1, got 0"),
         (["--lease", "-1"], "lease must be > 0 seconds, got -1.0"),
         (["--shutdown-timeout", "-1"], "shutdown_timeout must be >= 0 seconds"),

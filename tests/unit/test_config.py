@@ -124,7 +124,7 @@ def test_the_process_environment_is_the_default(monkeypatch: pytest.MonkeyPatch)
         ("TASKMQ_LEASE", "1m"),
         ("TASKMQ_LEASE", "nan"),
         ("TASKMQ_EAGER", "maybe"),
-        ("TASKMQ_POOL", "gevent"),
+        ("TASKMQ_POOL", "fibers"),
         ("TASKMQ_TRANSPORT", ""),
     ],
 )

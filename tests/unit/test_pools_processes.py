@@ -12,13 +12,13 @@ import pytest
 
 from taskmq import App, Config, ConfigError
 from taskmq.codec import Payload
-from taskmq.envelope import Envelope, Sealed, seal
+from taskmq.envelope import Envelope, Sealed, limits_of, seal
 from taskmq.events import JobStarted
 from taskmq.pools.processes import wire
 from taskmq.pools.processes.births import manner_of_death
 from taskmq.pools.processes.brake import Brake
 from taskmq.pools.processes.channel import Channel
-from taskmq.pools.processes.charge import hard_limit_of, is_given_up_when_lost
+from taskmq.pools.processes.charge import is_given_up_when_lost
 from taskmq.pools.processes.measure import MOST, Measure
 from taskmq.pools.processes.site import spec_of
 from taskmq.records import Failure
@@ -125,10 +125,10 @@ def test_what_was_taken_back_is_not_sent_if_that_can_be_helped() -> None:
 
 
 def test_a_hard_limit_is_found_in_the_envelope_and_not_in_the_arguments() -> None:
-    assert hard_limit_of(sealed(hard_timeout=2.5).data) == 2.5
-    assert hard_limit_of(sealed().data) is None
-    assert hard_limit_of(sealed(args=msgspec.Raw(b'[{"hard_timeout":1}]')).data) is None
-    assert hard_limit_of(b'no envelope "hard_timeout"') is None
+    assert limits_of(sealed(hard_timeout=2.5).data)[1][1] == 2.5
+    assert limits_of(sealed().data)[1][1] is None
+    assert limits_of(sealed(args=msgspec.Raw(b'[{"hard_timeout":1}]')).data)[1][1] is None
+    assert limits_of(b'no envelope "hard_timeout"')[1][1] is None
 
 
 def test_only_a_job_that_may_run_once_is_given_up() -> None:

@@ -35,7 +35,7 @@ from .registry import Registry
 from .result import Result
 from .sealing import Sealer
 from .tasks import INCLUDED, CoroutineTask, FunctionTask, Task
-from .transport import Capabilities, Enqueued, TransactionalProducer, Transport
+from .transport import Capabilities, Delivery, Enqueued, TransactionalProducer, Transport
 
 if TYPE_CHECKING:
     from .payloads import Offload, PayloadStore
@@ -69,6 +69,20 @@ class App:
     soft_limit_error: Callable[[str], Exception] = SoftTimeLimit
     """Makes what is raised in a task whose ``timeout`` is over, from a text. For a subclass whose
     tasks expect another exception."""
+
+    child_index: int | None = None
+    """In a child of the processes pool: its slot, counted from 0."""
+    overlaps_children = True
+    """Whether a child's replacement may start, with the same index, before that child exits."""
+    hard_limit_grace = 0.0
+    """Seconds between SIGTERM and SIGKILL at a ``hard_timeout``. With 0 there is no SIGTERM."""
+    child_factory: Callable[[], tuple[str, bytes]] | None = None
+    """For an app that no module holds: returns a ``module:function`` and the argument from which
+    that function rebuilds the app in a spawned child."""
+
+    def termination_signal(self, delivery: Delivery) -> int | None:
+        """The signal that a terminated job gets before its child is killed. For subclasses."""
+        return None
 
     def __init__(
         self,

@@ -357,7 +357,7 @@ _CHECKS: dict[str, Check] = {
     "default_queue": name_of,
     "queues": _queues,
     "concurrency": count,
-    "pool": _built_in_or_plugin("solo", "threads", "processes", "asyncio"),
+    "pool": _built_in_or_plugin("solo", "threads", "processes", "asyncio", "gevent", "eventlet"),
     "event_loop": one_of("asyncio", "uvloop"),
     "unsupported_limits": one_of("refuse", "warn"),
     "start_method": optional(one_of("fork", "forkserver", "spawn")),

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from .context import TaskContext
     from .tasks import Task
 
-__all__ = ["PUT_OFF", "Verdicts", "call_hook", "state_after"]
+__all__ = ["PUT_OFF", "Killed", "Verdicts", "call_hook", "state_after"]
 
 logger = logging.getLogger("taskmq.executor")
 
@@ -51,6 +51,14 @@ NULL = Payload("json", b"null")
 
 PUT_OFF = 5.0
 """Seconds until a job is offered again that could not be started for want of a server."""
+
+
+class Killed(BaseException):
+    """Ends a task in a greenlet. ``except Exception`` does not catch it."""
+
+    def __init__(self, cause: BaseException) -> None:
+        super().__init__(str(cause))
+        self.cause = cause
 
 
 class Verdicts:
@@ -99,6 +107,8 @@ class Verdicts:
         context: TaskContext,
     ) -> Settlement:
         """Of a task that raised. What the frames of ``error`` held is let go."""
+        if isinstance(error, Killed):
+            error = error.cause.with_traceback(error.__traceback__)
         try:
             if isinstance(error, ControlSignal):
                 return self._on_signal(error, delivery, envelope, task, context)

@@ -10,6 +10,7 @@ from taskmq.errors import ConfigError
 from taskmq.plugins import PREFIX
 
 from .base import Done, Execute, Pool, RunningJob, Setting
+from .green import LIBRARIES, GreenPool
 from .solo import SoloPool
 from .threads import ThreadPool
 
@@ -41,6 +42,8 @@ def make_pool(kind: str, concurrency: int, setting: Setting | None = None) -> Po
         return _plugged(kind, concurrency, setting)
     if kind == PROCESSES and setting is not None:
         return _process_pool(concurrency, setting)
+    if kind in LIBRARIES and setting is not None:
+        return GreenPool(kind, concurrency, setting)
     if kind == ASYNCIO and setting is not None and setting.executor is not None:
         from .aio import AsyncioPool  # with asyncio, which the others do not need
 

@@ -161,7 +161,7 @@ class InProcess:
         """Not possible: the task is told, as of any revocation."""
 
     def resize(self, slots: int) -> None:
-        raise ConfigError("this pool keeps the slots that it has: only 'processes' can change them")
+        raise ConfigError("this pool has a fixed number of slots: use 'processes' or a green pool")
 
 
 def run_one(execute: Execute, delivery: Delivery) -> Outcome:

@@ -137,6 +137,12 @@ class Worker:
         (`ConfigError`). Like `grow`."""
         return self._resize(-slots)
 
+    def restart_pool(self) -> None:
+        """Replace the pool's child processes, if it has any. Running jobs finish first."""
+        restart = getattr(self._session and self._session.pool, "restart", None)
+        if restart is not None:
+            restart()
+
     def _resize(self, by: int) -> int:
         session = self._session
         if session is None:

@@ -15,6 +15,8 @@ from taskmq.executor import Executor, Outcome
 from taskmq.hooks import WorkerHook
 from taskmq.limits import Rate
 from taskmq.pools import Done, Pool, RunningJob, Setting, make_pool
+from taskmq.pools.forking import reset_signals_in_forks
+from taskmq.pools.green import GreenPool
 from taskmq.records import Dropped
 from taskmq.transport import Delivery, Release, Settlement
 
@@ -79,7 +81,7 @@ class Session:
         setting = Setting(app, config, name, hooks, self._executor)
         slots = config.concurrency if config.autoscale is None else config.autoscale[0]
         self.pool = pools(config.pool, slots, setting)
-        if config.autoscale is not None and not self.pool.has_children:
+        if config.autoscale is not None and not _controls_slots(self.pool):
             raise ConfigError(f"autoscale wants the processes pool: {config.pool!r} cannot change")
         refuse_unsuited(app, self.pool, config)
         app.check_needs()
@@ -96,7 +98,7 @@ class Session:
             clock=app.clock,
             running=self._running,
             recall=inbox.recall,
-            terminate=self.pool.terminate if self.pool.has_children else None,
+            terminate=self.pool.terminate if _controls_slots(self.pool) else None,
         )
         self.fetcher = Fetcher(
             app,
@@ -192,6 +194,7 @@ class Session:
         self.pool.prepare()
         self._lookout.start()
         if not self.pool.has_children:
+            reset_signals_in_forks(tasks_only=True)
             self._call("on_child_start")
         self._neighbours.arrive()
         self.enter()
@@ -287,6 +290,11 @@ class Session:
         return len(self._running), self.fetcher.tally.processed
 
 
+def _controls_slots(pool: Pool) -> bool:
+    """Whether the pool can end a running job and change its size."""
+    return pool.has_children or isinstance(pool, GreenPool)
+
+
 def refuse_unsuited(app: App, pool: Pool, config: Config) -> None:
     """Raises `ConfigError` for a task that the pool cannot run, or whose limit it cannot keep."""
     unlimited = []
@@ -303,7 +311,7 @@ def refuse_unsuited(app: App, pool: Pool, config: Config) -> None:
                 f"process: children of the {config.pool} pool cannot ask it (use another store, "
                 "e.g. sqlite:///jobs.db, or pool='threads')"
             )
-        if task.policy.hard_timeout is not None and not pool.has_children:
+        if task.policy.hard_timeout is not None and not _controls_slots(pool):
             unlimited.append(task)
     if not unlimited:
         return

@@ -18,7 +18,8 @@ from collections.abc import Sequence
 from fcntl import ioctl
 from termios import FIONREAD
 
-from .child import CONTROL, TOKEN
+from .child import TOKEN
+from .control import CONTROL, Command
 from .nursery import Fds
 from .wire import Frames, Hello, Report, Work, decode_reports, encode
 
@@ -138,10 +139,10 @@ class Channel:
             if len(data) < CHUNK:
                 return reports
 
-    def tell(self, number: int, *, lease_lost: bool) -> None:
+    def tell(self, command: Command, number: int, value: int = 0) -> None:
         """Interrupt the child with news of the delivery that it runs."""
         with contextlib.suppress(OSError):  # it has gone, or looks at nothing any more
-            os.write(self._control, CONTROL.pack(number, lease_lost))
+            os.write(self._control, CONTROL.pack(command, number, value))
 
     def close(self) -> None:
         self.retire()

@@ -5,16 +5,14 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-import msgspec
-
-from taskmq.envelope import load
+from taskmq.envelope import limits_of, load
 from taskmq.errors import HardTimeLimit, JobCancelled, MalformedEnvelope, UnsupportedVersion
 from taskmq.transport import Delivery
 
 from .channel import Channel
 from .wire import Work
 
-__all__ = ["Charge", "RemoteJob", "hard_limit_of", "is_given_up_when_lost"]
+__all__ = ["Charge", "RemoteJob", "is_given_up_when_lost"]
 
 
 class RemoteJob:
@@ -59,7 +57,8 @@ class Charge:
     """One child. ``number`` is never used again; ``outstanding`` are the deliveries that it has
     and that have not ended, in the order in which it runs them."""
 
-    def __init__(self, number: int, channel: Channel) -> None:
+    def __init__(self, number: int, channel: Channel, index: int) -> None:
+        self.index = index
         self.number = number
         self.channel = channel
         self.pid = 0
@@ -80,6 +79,10 @@ class Charge:
         """Number of the delivery that runs, 0 if none is known to."""
         self.since = 0.0
         self.limits: dict[int, float] = {}  # hard ones, of outstanding deliveries
+        self.soft_limits: dict[int, float] = {}
+        self.was_signalled = False
+        self.grace_until: float | None = None
+        """Set while a task that was sent a signal has time to clean up."""
         self.condemned: int | None = None
         """The delivery on whose account it is being killed; 0 for whatever it runs."""
         self.cause: HardTimeLimit | JobCancelled | None = None
@@ -93,9 +96,12 @@ class Charge:
         for work in works:
             self.outstanding[work.seq] = work.delivery
             self.weight += len(work.delivery.envelope)
-            limit = hard_limit_of(work.delivery.envelope)
-            if limit is not None:
-                self.limits[work.seq] = limit
+            if b'timeout"' in work.delivery.envelope:  # cheaper than parsing every envelope
+                soft, hard = limits_of(work.delivery.envelope)[1]
+                if soft is not None:
+                    self.soft_limits[work.seq] = soft
+                if hard is not None:
+                    self.limits[work.seq] = hard
         self.fed += len(works)
         self.channel.send(works)
 
@@ -104,6 +110,7 @@ class Charge:
         delivery = self.outstanding.pop(number)
         self.weight -= len(delivery.envelope)
         self.limits.pop(number, None)
+        self.soft_limits.pop(number, None)
         return delivery
 
     def take_back(self) -> list[tuple[int, Delivery]]:
@@ -113,26 +120,16 @@ class Charge:
         return [(number, self.take(number)) for number in numbers]
 
     def kill_at(self) -> float | None:
-        """When the job that runs has to be over (monotonic clock)."""
-        limit = self.limits.get(self.current) if self.limits else None
-        return None if limit is None or self.condemned is not None else self.since + limit
+        """When to send SIGKILL (monotonic clock)."""
+        if self.condemned is not None:
+            return self.grace_until
+        limit = self.limits.get(self.current)
+        return None if limit is None else self.since + limit
 
-
-class _Limits(msgspec.Struct):
-    hard_timeout: float | None = None
-
-
-_decode_limits = msgspec.json.Decoder(_Limits).decode
-
-
-def hard_limit_of(envelope: bytes) -> float | None:
-    """``hard_timeout`` in seconds. Bytes that are no envelope have none."""
-    if b'"hard_timeout"' not in envelope:  # of many megabytes, perhaps, that nobody reads here
-        return None
-    try:
-        return _decode_limits(envelope).hard_timeout
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
-        return None
+    def interrupt_at(self) -> float | None:
+        """When the running job reaches its soft limit (monotonic clock)."""
+        limit = self.soft_limits.get(self.current)
+        return None if limit is None else self.since + limit
 
 
 def is_given_up_when_lost(envelope: bytes) -> bool:

@@ -27,9 +27,11 @@ from taskmq.dedup import Dedup
 from taskmq.events import Event, JobStarted
 from taskmq.executor import Executor
 from taskmq.pools.base import run_one
+from taskmq.pools.forking import reset_signals_in_forks
 from taskmq.transport import Delivery
 
-from .limits import Alarm, resident_bytes
+from .control import CONTROL, Command
+from .limits import SoftLimit, resident_bytes
 from .nursery import Fds, ignore_terminal_and_terminate
 from .site import Site
 from .wire import (
@@ -47,13 +49,11 @@ from .wire import (
     verdict_of,
 )
 
-__all__ = ["CONTROL", "TOKEN", "Child", "read_frame"]
+__all__ = ["TOKEN", "Child", "read_frame"]
 
 logger = logging.getLogger("taskmq.pools")
 
 TOKEN = struct.Struct("=I")
-CONTROL = struct.Struct("=I?")
-"""Number of the delivery, and whether its lease is lost; else its job was revoked."""
 
 
 class Child:
@@ -68,7 +68,8 @@ class Child:
         self._reports: list[Report] = []
         self._running: Work | None = None
         self._leaving = ""
-        self._alarm = Alarm(site.app.soft_limit_error)
+        self._terminated = False
+        self._soft_limit = SoftLimit(site.app.soft_limit_error)
         self._executor: Executor
 
     def live(self) -> NoReturn:
@@ -93,10 +94,9 @@ class Child:
     # -- arriving ----------------------------------------------------------------------------
 
     def _listen(self) -> None:
-        """Hear signals: of the service manager, of the timer, and of the control pipe."""
+        """Hear signals: of the service manager and of the control pipe."""
         ignore_terminal_and_terminate()
         signal.signal(signal.SIGTERM, self._on_terminate)
-        self._alarm.install()
         signal.signal(signal.SIGIO, self._on_control)
         os.set_blocking(self._control, False)
         fcntl.fcntl(self._control, fcntl.F_SETOWN, os.getpid())
@@ -106,6 +106,7 @@ class Child:
         os.set_blocking(self._wake, False)
         os.set_blocking(wake_write, False)
         signal.set_wakeup_fd(wake_write, warn_on_full_buffer=False)
+        reset_signals_in_forks(tasks_only=False)
         self._on_control(0, None)  # what came before
 
     def _move_in(self) -> None:
@@ -120,7 +121,7 @@ class Child:
             app,
             worker=site.worker,
             extend=self._still_held,
-            interrupt=self._alarm,
+            interrupt=self._soft_limit,
             dedup=Dedup(app, lease=site.config.lease, closes=False),
         )
         self._call("on_child_start")
@@ -138,9 +139,9 @@ class Child:
         execute, config = self._executor.execute, self._site.config
         most, heaviest, done = config.max_jobs_per_child, config.max_memory_per_child, 0
         while not self._leaving and (work := self._next()) is not None:
+            self._soft_limit.is_due, self._running = False, work
             self._reports.append(Started(work.seq, time.monotonic()))
             self._flush()
-            self._running = work
             outcome = run_one(execute, work.delivery)
             self._running = None
             self._reports.append(Ended(work.seq, verdict_of(outcome.settlement), outcome.runtime))
@@ -203,7 +204,9 @@ class Child:
     # -- listening ---------------------------------------------------------------------------
 
     def _on_terminate(self, number: int, frame: FrameType | None) -> None:
-        """Finish what runs and go."""
+        """Exit after the running job, or at once if that job is being terminated."""
+        if self._terminated:
+            sys.exit(128 + number)
         self._leaving = "was told to end (SIGTERM)"
 
     def _on_control(self, number: int, frame: FrameType | None) -> None:
@@ -214,10 +217,23 @@ class Child:
                 return
             if not data:
                 os._exit(1)  # the worker is gone: nobody is there to tell what a task has done
-            seq, lost = CONTROL.unpack(data)
-            work = self._running
-            if work is not None and work.seq == seq:
-                self._cancel(work.delivery, lost)
+            self._obey(*CONTROL.unpack(data))
+
+    def _obey(self, command: int, seq: int, value: int) -> None:
+        work = self._running
+        if command == Command.SET_INDEX:
+            self._site.app.child_index = value
+        elif work is None or work.seq != seq:
+            return
+        elif command == Command.CANCEL:
+            self._cancel(work.delivery, bool(value))
+        elif command == Command.SOFT_LIMIT:
+            self._soft_limit.expire()
+        else:
+            self._terminated = True
+            self._cancel(work.delivery, lost=False)
+            is_group = command == Command.SIGNAL_GROUP and os.getpgrp() == os.getpid()
+            (os.killpg if is_group else os.kill)(os.getpid(), value)
 
     def _cancel(self, delivery: Delivery, lost: bool) -> None:
         context = self._executor.running.get(delivery.job_id)

@@ -25,13 +25,14 @@ from taskmq.errors import ConfigError, HardTimeLimit, JobCancelled, WorkerLost
 from taskmq.events import Event
 from taskmq.executor import Outcome
 from taskmq.pools.base import Done
-from taskmq.transport import Defer, Delivery, Nack
+from taskmq.transport import Ack, Defer, Delivery, Nack
 
 from .aftermath import Aftermath
 from .births import Birth, Births, Death, NurseryLost, manner_of_death
 from .brake import Brake
 from .channel import Channel
 from .charge import Charge, RemoteJob, is_given_up_when_lost
+from .control import Command
 from .measure import Measure
 from .wire import Broken, Ended, Happened, Leaving, Ready, Started, Work, settlement_of
 
@@ -42,6 +43,8 @@ logger = logging.getLogger("taskmq.pools")
 LATE = 0.005
 """Seconds after which a running job counts as long: a child without work may have what waits
 behind it."""
+GRACE = 10.0
+"""Seconds that a terminated task has to clean up."""
 ABORTED = 0
 """Condemned on account of no delivery."""
 MOST_BYTES = 256 * 1024
@@ -64,7 +67,10 @@ class Feeder:
         clock: Clock,
         emit: Callable[..., None],
         again: Callable[[], Births],
+        overlap: bool,
+        hard_limit_grace: float,
     ) -> None:
+        self._overlap, self._hard_limit_grace = overlap, hard_limit_grace
         self.slots = slots
         self.running = running
         self.pending: deque[Delivery] = deque()
@@ -146,13 +152,26 @@ class Feeder:
             self.slots = slots
         self.rouse()
 
-    def terminate(self, job_id: str) -> None:
-        """Kill the child that runs this job, if one does; it ends as revoked."""
+    def terminate(self, job_id: str, signum: int) -> None:
+        """Signal the child that runs this job, and kill it after `GRACE`. The job is revoked."""
+        cause = JobCancelled(f"job {job_id} was revoked")
         with self.lock:
             for charge in self._charges.values():
-                job = charge.running
-                if job is not None and job.delivery.job_id == job_id:
-                    self._condemn(charge, charge.current, JobCancelled(f"job {job_id} was revoked"))
+                if charge.running is None or charge.running.delivery.job_id != job_id:
+                    continue
+                if signum == signal.SIGKILL:
+                    self._condemn(charge, charge.current, cause)
+                elif charge.condemned is None:
+                    self._condemn_later(charge, cause, GRACE)
+                    charge.channel.tell(Command.SIGNAL, charge.current, signum)
+        self.rouse()
+
+    def restart(self) -> None:
+        """Replace every child once it has finished its running job."""
+        with self.lock:
+            for charge in self._charges.values():
+                self._retire(charge)
+        self.rouse()
 
     def abort(self, timeout: float) -> list[Delivery]:
         """Kill every child that has something to do; what they ran."""
@@ -229,7 +248,7 @@ class Feeder:
 
     def _timeout(self) -> float | None:
         now = time.monotonic()
-        until = [at for c in self._charges.values() if (at := c.kill_at()) is not None]
+        until = [at for c in self._charges.values() for at in (c.kill_at(), c.interrupt_at()) if at]
         if not self._stopping:
             if self._next_birth() > now and self._live() < self.slots:
                 until.append(self._next_birth())
@@ -273,9 +292,12 @@ class Feeder:
                 charge.current = 0
                 charge.finished += 1
                 self._measure.add(report.runtime)
-                self._outcomes.append(
-                    Outcome(settlement_of(report.verdict, delivery), report.runtime)
-                )
+                settlement = settlement_of(report.verdict, delivery)
+                was_signalled = charge.was_signalled and charge.condemned == report.seq
+                if was_signalled and charge.cause is not None and type(settlement) is not Ack:
+                    self._aftermath.settle(delivery, charge.cause, report.runtime)
+                else:
+                    self._outcomes.append(Outcome(settlement, report.runtime))
             elif isinstance(report, Happened):
                 self._events += report.events
             else:
@@ -303,7 +325,7 @@ class Feeder:
             number = charge.current
 
             def tell(job: RemoteJob) -> None:
-                charge.channel.tell(number, lease_lost=job.lease_lost)
+                charge.channel.tell(Command.CANCEL, number, job.lease_lost)
 
             charge.running = RemoteJob(delivery, started_at, tell, charge.pid)
             self.running[delivery.job_id] = charge.running
@@ -396,26 +418,31 @@ class Feeder:
         """As many children as slots."""
         if self._stopping:
             for charge in self._charges.values():
-                charge.spent = True
-                self._put_back(self._recover(charge))
-                charge.channel.retire()
+                self._retire(charge)
             return
         missing = self.slots - self._live()
         if missing > 0 and time.monotonic() >= self._next_birth():
-            for _ in range(missing):
-                if not self._bear():
+            for index in self._free_indexes()[:missing]:
+                if not self._bear(index):
                     break
         elif missing < 0:
             live = [charge for charge in self._charges.values() if not charge.spent]
             for charge in sorted(live, key=lambda c: len(c.outstanding))[:-missing]:
-                charge.spent = True
-                self._put_back(self._recover(charge))
-                charge.channel.retire()
+                self._retire(charge)
+
+    def _retire(self, charge: Charge) -> None:
+        charge.spent = True
+        self._put_back(self._recover(charge))
+        charge.channel.retire()
+
+    def _free_indexes(self) -> list[int]:
+        taken = {c.index for c in self._charges.values() if not (c.spent and self._overlap)}
+        return [index for index in range(self.slots) if index not in taken]
 
     def _next_birth(self) -> float:
         return max(self._brake.until, self._scarcity.until)
 
-    def _bear(self) -> bool:
+    def _bear(self, index: int) -> bool:
         try:
             channel = Channel(self._births.hello)
         except OSError as error:  # no file handles are left
@@ -423,7 +450,8 @@ class Feeder:
             logger.error("cannot make a child: %s; the next try in %.2f s", error, wait)
             return False
         self._scarcity.release()
-        charge = Charge(next(self._numbers), channel)
+        charge = Charge(next(self._numbers), channel, index)
+        channel.tell(Command.SET_INDEX, 0, index)
         try:
             self._births.bear(charge.number, channel.far)
         except NurseryLost:
@@ -437,19 +465,39 @@ class Feeder:
     def _see_to_limits(self) -> None:
         now = time.monotonic()
         for charge in self._charges.values():
-            at = charge.kill_at()
+            at = charge.interrupt_at()
             if at is not None and now >= at:
+                del charge.soft_limits[charge.current]
+                charge.channel.tell(Command.SOFT_LIMIT, charge.current)
+            at = charge.kill_at()
+            if at is None or now < at:
+                continue
+            if charge.condemned is not None:
+                self._condemn(charge, charge.condemned, charge.cause)
+            else:
                 limit = charge.limits[charge.current]
                 cause = HardTimeLimit(f"hard_timeout of {limit:g} s is over", limit)
-                self._condemn(charge, charge.current, cause)
+                if self._hard_limit_grace:
+                    self._condemn_later(charge, cause, self._hard_limit_grace)
+                    charge.channel.tell(Command.SIGNAL_GROUP, charge.current, signal.SIGTERM)
+                else:
+                    self._condemn(charge, charge.current, cause)
+
+    def _condemn_later(
+        self, charge: Charge, cause: HardTimeLimit | JobCancelled, grace: float
+    ) -> None:
+        charge.condemned, charge.cause = charge.current, cause
+        charge.was_signalled, charge.grace_until = True, time.monotonic() + grace
+        self._retire(charge)
 
     def _condemn(
         self, charge: Charge, number: int, cause: HardTimeLimit | JobCancelled | None
     ) -> None:
         if charge.condemned is None:
             charge.condemned, charge.cause, charge.spent = number, cause, True
-            with contextlib.suppress(NurseryLost):  # it ends with it
-                self._births.kill(charge.number)
+        charge.grace_until = None
+        with contextlib.suppress(NurseryLost):  # it ends with it
+            self._births.kill(charge.number)
 
     def _bury(self, charge: Charge, death: Death) -> None:
         """Everything that it had gets a fate: what it reported, what it ran, what waited."""

@@ -1,47 +1,43 @@
-"""Limits that a child keeps itself: time, by a timer that interrupts, and memory."""
+"""The child's side of the soft time limit and of the memory limit."""
 
 from __future__ import annotations
 
 import os
 import resource
-import signal
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from types import FrameType
 
-__all__ = ["Alarm", "resident_bytes"]
+__all__ = ["SoftLimit", "resident_bytes"]
 
 PAGE = resource.getpagesize()
 
 
-class Alarm:
-    """Raises ``error`` in the main thread, which is where a child runs its tasks.
+class SoftLimit:
+    """Raises ``error`` in a task when the worker says that its time is up.
 
-    The timer is the process's own real-time timer, with SIGALRM: a task that has a ``timeout``
-    cannot use them for itself.
+    The timer is the worker's, so tasks are free to use ``signal.alarm``.
     """
 
     def __init__(self, error: Callable[[str], Exception]) -> None:
+        self.is_due = False
         self._error = error
         self._seconds: float | None = None
 
-    def install(self) -> None:
-        """Take the signal over."""
-        signal.signal(signal.SIGALRM, self._ring)
-
     @contextmanager
     def __call__(self, seconds: float) -> Iterator[None]:
-        """The block has so many seconds."""
+        """Let `expire` interrupt the block, whose limit is ``seconds``."""
         self._seconds = seconds
-        signal.setitimer(signal.ITIMER_REAL, seconds)
         try:
+            if self.is_due:
+                self.expire()
             yield
         finally:
-            self._seconds = None  # first: what rings from here on came too late
-            signal.setitimer(signal.ITIMER_REAL, 0)
+            self._seconds = None
 
-    def _ring(self, number: int, frame: FrameType | None) -> None:
+    def expire(self) -> None:
+        """Raise the error now, or when the block starts."""
+        self.is_due = True
         if self._seconds is not None:
             seconds, self._seconds = self._seconds, None
             raise self._error(f"timeout of {seconds:g} s is over")

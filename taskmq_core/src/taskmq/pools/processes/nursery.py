@@ -14,6 +14,7 @@ Requests are one operation and a child's number, and with a birth its descriptor
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import os
 import select
@@ -118,6 +119,8 @@ class Nursery:
         for pid, known in self._numbers.items():
             if known == number:
                 os.kill(pid, signal.SIGKILL)  # not waited for yet, so it cannot be another's
+                with contextlib.suppress(OSError):  # the group exists if its task created it
+                    os.killpg(pid, signal.SIGKILL)
 
     def _reap(self) -> None:
         while self._numbers:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import signal
 from collections.abc import Sequence
 
 from taskmq.executor import Executor
@@ -77,6 +78,8 @@ class ProcessPool:
             most_jobs=config.max_jobs_per_child,
             clock=app.clock,
             emit=app.emitter.emit,
+            overlap=app.overlaps_children,
+            hard_limit_grace=app.hard_limit_grace,
             again=lambda: Births(site, "spawn" if config.start_method == "spawn" else "forkserver"),
         )
 
@@ -120,7 +123,13 @@ class ProcessPool:
 
     def terminate(self, job_id: str) -> None:
         """Kill the child that runs this job, whose outcome is then `taskmq.transport.Revoke`."""
-        self._started.terminate(job_id)
+        if job_id in self.remote:
+            signum = self._setting.app.termination_signal(self.remote[job_id].delivery)
+            self._started.terminate(job_id, signum or signal.SIGKILL)
+
+    def restart(self) -> None:
+        """Replace every child once it has finished its running job."""
+        self._started.restart()
 
     def resize(self, slots: int) -> None:
         """From now on so many children; those too many end after the job that they run."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib
 import logging
 import sys
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -34,7 +34,7 @@ class Site:
     """Whether a child may open the store."""
 
 
-def spec_of(app: App) -> str:
+def spec_of(app: object, skip: Collection[str] = ()) -> str:
     """Where another process finds the app: ``module:attribute``.
 
     The app itself does not know, but a module that was imported does. Raises `ConfigError` if no
@@ -43,7 +43,7 @@ def spec_of(app: App) -> str:
     main = sys.modules["__main__"]  # multiprocessing lists it a second time, as __mp_main__
     for name, module in sorted(sys.modules.items(), key=lambda item: item[1] is main):
         for attribute, value in list(getattr(module, "__dict__", {}).items()):
-            if value is app:
+            if value is app and name not in skip:
                 return f"{_importable(name)}:{attribute}"
     raise ConfigError(
         "the processes pool cannot find the app again in a new process: assign it to a variable "
@@ -61,8 +61,11 @@ def _importable(name: str) -> str:
 
 def introduce(site: Site) -> Hello:
     """What a new process is told. Raises `ConfigError`."""
+    factory = site.app.child_factory
+    spec, argument = factory() if factory else (spec_of(site.app), None)
     return Hello(
-        spec=spec_of(site.app),
+        spec=spec,
+        factory_argument=argument,
         path=list(sys.path),
         config=site.config,
         worker=site.worker,
@@ -77,10 +80,13 @@ def settle(hello: Hello) -> Site:
     sys.path[:] = hello.path
     module, _, attribute = hello.spec.partition(":")
     app = getattr(importlib.import_module(module), attribute)
+    if hello.factory_argument is not None:
+        app = app(hello.factory_argument)
     app.load_plugins(*hello.config.plugins)
     app.load()
-    level = logging.getLevelName(hello.log_level)
-    logs.configure(level, format=hello.config.log_format, stream=sys.stderr)
+    if hello.factory_argument is None:  # a factory sets up logging itself
+        level = logging.getLevelName(hello.log_level)
+        logs.configure(level, format=hello.config.log_format, stream=sys.stderr)
     return Site(
         app=app,
         config=hello.config,

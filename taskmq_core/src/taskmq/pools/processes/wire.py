@@ -79,6 +79,8 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     """Whether anybody in the parent wants events."""
     shared: bool
     """Whether the store can be opened by a child."""
+    factory_argument: bytes | None = None
+    """If set, ``spec`` names a function that builds the app from this."""
 
 
 # -- from a child: verdicts ------------------------------------------------------------------------

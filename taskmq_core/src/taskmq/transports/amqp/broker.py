@@ -20,6 +20,7 @@ from kombu.connection import Connection
 
 from taskmq.errors import ConfigError
 from taskmq.patience import left
+from taskmq.transports._poll import new_poll
 
 from .options import GENERIC, Options
 
@@ -247,12 +248,12 @@ class Link:
                 for _ in range(MOST_AT_ONCE):
                     self.drain(0.001)
             return
-        waiter = select.poll()
+        waiter = new_poll()
         waiter.register(bell, select.POLLIN)
         waiter.register(self._socket, select.POLLIN)
         if not self._has_pending() and not waiter.poll(timeout * 1000):
             return
-        reader = select.poll()
+        reader = new_poll()
         reader.register(self._socket, select.POLLIN)
         for _ in range(MOST_AT_ONCE):
             if not self._has_pending() and not reader.poll(0):

@@ -21,6 +21,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from taskmq.errors import SchemaMismatch, TransportError
+from taskmq.transports._poll import read_nowait
 
 from .broker import Broker, Link
 from .errors import translate
@@ -334,4 +335,4 @@ class Consumer:
 
     def _hear_bell(self) -> None:
         with contextlib.suppress(OSError):
-            os.read(self._bell[0], 65536)
+            read_nowait(self._bell[0], 65536)

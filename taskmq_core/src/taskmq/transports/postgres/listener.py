@@ -20,6 +20,7 @@ import msgspec
 import psycopg
 
 from taskmq.errors import TransportError
+from taskmq.transports._poll import new_poll, read_nowait
 from taskmq.transports._tokens import TokenListener
 
 from . import fork
@@ -193,7 +194,7 @@ class Hub:
 
     def _serve(self, connection: Connection, reader: int) -> None:
         heard: set[str] = set()
-        poll = select.poll()
+        poll = new_poll()
         poll.register(connection.fileno(), select.POLLIN)
         poll.register(reader, select.POLLIN)
         while not self._closed:
@@ -257,4 +258,4 @@ class Hub:
 
 def _drain(reader: int) -> None:
     with contextlib.suppress(OSError):
-        os.read(reader, 4096)
+        read_nowait(reader, 4096)

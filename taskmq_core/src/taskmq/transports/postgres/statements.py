@@ -20,6 +20,8 @@ from psycopg.errors import error_from_result
 from psycopg.pq import ConnStatus, ExecStatus, Format
 from psycopg.pq.abc import PGconn, PGresult
 
+from taskmq.transports._poll import new_poll
+
 __all__ = ["Rows", "Statements", "Values"]
 
 Rows = list[tuple[Any, ...]]
@@ -46,7 +48,7 @@ class Statements:
         self._uses: dict[str, int] = {}
         self._names: dict[str, bytes] = {}
         self._patience = self._deadline = 0.0
-        self._poll = select.poll()
+        self._poll = new_poll()
         self._poll.register(connection.fileno(), INPUT)
 
     def is_quiet(self) -> bool:

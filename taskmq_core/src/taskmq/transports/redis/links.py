@@ -30,6 +30,7 @@ from redis.sentinel import (
 )
 
 from taskmq.patience import left, within
+from taskmq.transports._poll import new_poll
 
 from .failover import FailoverLink
 from .options import Address, Options
@@ -216,7 +217,7 @@ class Line:
     def __init__(self, connection: AbstractConnection) -> None:
         self._connection = connection
         self._socket = cast("socket.socket", connection._sock)
-        self._poll = select.poll()
+        self._poll = new_poll()
         self._poll.register(self._socket, select.POLLIN)
         self._granted: float | None = None
 

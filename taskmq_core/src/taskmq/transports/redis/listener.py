@@ -29,6 +29,7 @@ from redis.connection import AbstractConnection
 
 from taskmq.errors import TransportError, TransportUnavailable
 from taskmq.records import JobRecord
+from taskmq.transports._poll import has_system_poll, new_poll, read_nowait
 from taskmq.transports._tokens import TokenListener
 
 from .errors import FAILURES
@@ -196,7 +197,7 @@ class Hub:
         if self._eager != {listener} or self._attender is not None:
             return False
         source = self._source
-        if source is None or isinstance(source, ssl.SSLSocket):
+        if source is None or isinstance(source, ssl.SSLSocket) or not has_system_poll():
             return False
         return self._pid == os.getpid()
 
@@ -214,7 +215,7 @@ class Hub:
             if not self._lent:
                 self._lent = True
                 self._ring()
-        poll, bell_rings = select.poll(), bell.fileno()
+        poll, bell_rings = new_poll(), bell.fileno()
         poll.register(source, select.POLLIN)
         poll.register(bell_rings, select.POLLIN)
         try:
@@ -375,7 +376,7 @@ class Hub:
             listener.wake()
 
     def _rest(self, bell: Bell, seconds: float) -> None:
-        poll = select.poll()
+        poll = new_poll()
         poll.register(bell, select.POLLIN)
         poll.poll(seconds * 1000)
         bell.drain()
@@ -384,7 +385,7 @@ class Hub:
         """Pass on what arrives, until the connection breaks or the hub is closed. Nothing is done
         for a message that need not be: a thread that has slept takes fifty times as long for it."""
         source = _socket_of(connection)
-        poll, bell_rings = select.poll(), bell.fileno()
+        poll, bell_rings = new_poll(), bell.fileno()
         poll.register(source, select.POLLIN)
         poll.register(bell_rings, select.POLLIN)
         self._heard, asked_at = time.monotonic(), FOREVER
@@ -483,7 +484,7 @@ def _received(source: socket.socket) -> bytes:
             while source.pending():  # poll does not see that
                 data += source.recv(READ_AT_ONCE)
         else:  # at once: a socket with a time limit waits for its whole length
-            data = os.read(source.fileno(), READ_AT_ONCE)
+            data = read_nowait(source.fileno(), READ_AT_ONCE)
     except BlockingIOError:
         return b""
     if not data:

@@ -202,7 +202,7 @@ class RedisTransport:
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
     ) -> list[bool]:
         arguments: Arguments = {"now": self._now(), "ids": list(job_ids), "by": by}
-        arguments["terminate"] = terminate
+        arguments["terminate"] = bool(terminate)
         return [bool(each) for each in self._server.run("revoke", arguments)]
 
     def forget(self, job_ids: Sequence[str]) -> int:

@@ -19,6 +19,7 @@ import time
 from collections.abc import Callable
 
 from taskmq.errors import TransportError
+from taskmq.transports._poll import new_poll, read_nowait
 
 from . import fork
 from .database import Database
@@ -203,7 +204,7 @@ class SqliteListener:
 
     def _poll(self, seconds: float) -> bool:
         """Wait for a hint or a nudge; whether there was one."""
-        poll = select.poll()
+        poll = new_poll()
         poll.register(self._reader, select.POLLIN)
         hints = self._hub.descriptor
         if hints is not None:
@@ -217,7 +218,7 @@ class SqliteListener:
 
     def _drain(self) -> None:
         with contextlib.suppress(OSError):  # empty, or closed meanwhile
-            os.read(self._reader, 4096)
+            read_nowait(self._reader, 4096)
 
 
 def _signal() -> tuple[int, int]:

@@ -14,6 +14,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Protocol
 
+from taskmq.transports._poll import read_nowait
+
 __all__ = ["OpenSource", "Source", "open_source"]
 
 
@@ -73,7 +75,7 @@ class InotifySource:
 
     def drain(self) -> bool:
         try:
-            return bool(os.read(self._fd, 65536))
+            return bool(read_nowait(self._fd, 65536))
         except BlockingIOError:
             return False
 

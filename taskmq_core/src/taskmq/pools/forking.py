@@ -1,0 +1,60 @@
+"""Give default signal handlers to the processes that tasks fork.
+
+A fork inherits the worker's handlers, and would ignore ``Process.terminate()``.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import threading
+from typing import Any
+
+from taskmq.context import active_context
+
+__all__ = ["reset_signals_in_forks"]
+
+NAMES = ("SIGHUP", "SIGINT", "SIGIO", "SIGQUIT", "SIGTERM")
+
+
+class _ForkHandlers:
+    def __init__(self) -> None:
+        self.handlers: dict[int, Any] = {}
+        self.tasks_only = True
+        self._masks: dict[int, Any] = {}
+
+    def before(self) -> None:
+        """Block the signals: one that reaches the fork before the reset would be lost."""
+        if self.handlers and not (self.tasks_only and active_context.get() is None):
+            mask = signal.pthread_sigmask(signal.SIG_BLOCK, self.handlers)
+            self._masks[threading.get_ident()] = mask
+
+    def unblock(self) -> None:
+        mask = self._masks.pop(threading.get_ident(), None)
+        if mask is not None:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+    def in_fork(self) -> None:
+        if threading.get_ident() not in self._masks:
+            return
+        signal.set_wakeup_fd(-1)
+        for number, handler in self.handlers.items():
+            if callable(handler) and signal.getsignal(number) == handler:  # not the task's own
+                default = signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL
+                signal.signal(number, default)
+        self.handlers = {}
+        self.unblock()
+
+
+_forks = _ForkHandlers()
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(
+        before=_forks.before, after_in_parent=_forks.unblock, after_in_child=_forks.in_fork
+    )
+
+
+def reset_signals_in_forks(*, tasks_only: bool) -> None:
+    """Remove the current handlers in later forks: all of them, or only those made by a task."""
+    numbers = [getattr(signal, name) for name in NAMES if hasattr(signal, name)]
+    _forks.handlers = {number: signal.getsignal(number) for number in numbers}
+    _forks.tasks_only = tasks_only

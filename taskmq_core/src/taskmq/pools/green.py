@@ -1,0 +1,125 @@
+"""The gevent and eventlet pools: one greenlet for each job.
+
+The process must be monkey-patched, so the worker's own threads are greenlets too and nothing here
+needs a lock. A job can be interrupted only while it waits.
+"""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections import deque
+from collections.abc import Sequence
+from importlib import import_module
+from typing import Any
+
+from taskmq.envelope import limits_of
+from taskmq.errors import ConfigError, HardTimeLimit, JobCancelled
+from taskmq.transport import Delivery
+from taskmq.verdicts import Killed
+
+from .base import Done, Execute, InProcess, Setting, came_to_nothing, run_one
+
+__all__ = ["LIBRARIES", "GreenPool", "is_patched"]
+
+LIBRARIES = ("eventlet", "gevent")
+
+
+def is_patched(library: str) -> bool:
+    """Whether ``library`` has patched this process's threads."""
+    if library == "gevent":
+        monkey = sys.modules.get("gevent.monkey")
+        return monkey is not None and bool(monkey.is_module_patched("threading"))
+    patcher = sys.modules.get("eventlet.patcher")
+    return patcher is not None and bool(patcher.is_monkey_patched("thread"))
+
+
+class GreenPool(InProcess):
+    """At most ``slots`` greenlets. Raises `ConfigError` in a process that is not patched."""
+
+    runs_coroutines = False
+    inline = False
+
+    def __init__(self, library: str, slots: int, setting: Setting) -> None:
+        if not is_patched(library):
+            raise ConfigError(
+                f"pool {library!r} needs a monkey-patched process: apply {library}'s patches "
+                "before anything imports taskmq"
+            )
+        module = import_module(library)
+        self._spawn = module.spawn
+        self._later = module.spawn_later if library == "gevent" else module.spawn_after
+        self.slots = slots
+        self._setting = setting
+        self._pending: deque[Delivery] = deque()
+        self._greenlets: dict[int, Any] = {}
+        self._terminated: set[str] = set()
+        self._running = setting.executor.running if setting.executor else {}
+        self._idle = threading.Event()
+        self._idle.set()
+
+    def start(self, execute: Execute, done: Done) -> None:
+        self._execute, self._done = execute, done
+
+    def submit(self, deliveries: Sequence[Delivery]) -> None:
+        self._pending.extend(deliveries)
+        self._fill()
+
+    def unstarted(self) -> int:
+        return len(self._pending)
+
+    def withdraw(self) -> list[Delivery]:
+        withdrawn, self._pending = list(self._pending), deque()
+        return withdrawn
+
+    def turn(self) -> None:
+        """Nothing: greenlets run whenever the worker's loop waits."""
+
+    def resize(self, slots: int) -> None:
+        self.slots = slots
+        self._fill()
+
+    def terminate(self, job_id: str) -> None:
+        context = self._running.get(job_id)
+        if context is not None and job_id not in self._terminated:
+            self._terminated.add(job_id)  # a second exception would interrupt its clean-up
+            cause = JobCancelled(f"job {job_id} was revoked")
+            self._spawn(self._interrupt, context.delivery, Killed(cause))
+
+    def stop(self, timeout: float) -> bool:
+        return self._idle.wait(timeout)
+
+    def _fill(self) -> None:
+        while self._pending and len(self._greenlets) < self.slots:
+            delivery = self._pending.popleft()
+            self._greenlets[id(delivery)] = self._spawn(self._run, delivery)
+        if self._greenlets:
+            self._idle.clear()
+        else:
+            self._idle.set()
+
+    def _run(self, delivery: Delivery) -> None:
+        timers = self._start_timers(delivery)
+        try:
+            outcome = run_one(self._execute, delivery)
+        except BaseException as error:
+            outcome = came_to_nothing(delivery, error)
+        for timer in timers:
+            timer.kill()
+        del self._greenlets[id(delivery)]
+        self._terminated.discard(delivery.job_id)
+        self._done(outcome)
+        self._fill()
+
+    def _start_timers(self, delivery: Delivery) -> list[Any]:
+        soft, hard = limits_of(delivery.envelope)[1]
+        errors: dict[float, BaseException] = {}
+        if soft:
+            errors[soft] = self._setting.app.soft_limit_error(f"timeout of {soft:g} s is over")
+        if hard:
+            errors[hard] = Killed(HardTimeLimit(f"hard_timeout of {hard:g} s is over", hard))
+        return [self._later(at, self._interrupt, delivery, error) for at, error in errors.items()]
+
+    def _interrupt(self, delivery: Delivery, error: BaseException) -> None:
+        if delivery.job_id in self._running and id(delivery) in self._greenlets:
+            self._greenlets[id(delivery)].kill(error)
