@@ -112,6 +112,7 @@ def test_the_engine_imports_only_msgspec_outside_its_adapters_and_edges() -> Non
 WITH_EXTRAS = (
     "celery.backends.database",
     "celery.backends.redis",
+    "celery.concurrency.gevent",
     "celery.contrib.django",
     "celery.contrib.pytest",
     "celery.contrib.sphinx",

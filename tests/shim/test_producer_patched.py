@@ -112,7 +112,7 @@ def test_nothing_of_kombus_is_used_as_long_as_nothing_is_replaced(
         raise AssertionError("a producer was made")
 
     made: Callable[..., None] = refuse
-    monkeypatch.setattr("celery.app.patched_producer._Channel", made)
+    monkeypatch.setattr("celery.app.patched_producer.LocalChannel", made)
     app.tasks["t.add"].delay(1)
 
 

@@ -156,7 +156,7 @@ def test_what_is_no_exception_passes_through(
             ["on_retry KeyError('k')", "task_retry", "task_postrun RETRY"],
         ),
         (Ignore(), ["task_postrun IGNORED"]),
-        (Reject("why"), ["task_postrun REJECTED"]),
+        (Reject("why"), ["task_failure", "task_postrun REJECTED"]),
     ],
 )
 def test_hooks_and_signals_in_order(

@@ -159,11 +159,10 @@ def test_purge_deletes_what_waits(program: Any) -> None:
     assert "received" not in worker.output
 
 
-def test_pools_that_are_not_there_yet_are_said_to_be_threads(program: Any) -> None:
-    worker = program.ready_worker("-P", "gevent", "-c", "2")
-    assert worker.stop() == 0
-    assert ".> concurrency: 2 (gevent, as threads)" in worker.output
-    assert re.search(r"INFO/MainProcess\] Pool gevent: .*; tasks run in 2 threads", worker.output)
+def test_a_green_pool_without_patches_warns_and_uses_threads(program):
+    program.add_to_tasks("app.conf.worker_pool = 'gevent'")
+    worker = program.ready_worker("-c", "2")
+    assert "not monkey-patched, so tasks run in 2 threads" in worker.output
 
 
 def test_options_without_meaning_are_named(program: Any) -> None:
@@ -172,7 +171,8 @@ def test_options_without_meaning_are_named(program: Any) -> None:
     worker = program.ready_worker("-P", "threads", "-E", *ignored, *quiet)
     assert worker.stop() == 0
     named = set(re.findall(r"Option --(\S+):", worker.output))
-    assert named == {"max-tasks-per-child", "time-limit", "autoscale"}
+    assert named == {"max-tasks-per-child", "autoscale"}
+    assert worker.output.count("cannot enforce the time limits of these tasks: proj.add.") == 1
     assert ".> task events: ON" in worker.output
 
 

@@ -26,14 +26,11 @@ REASONS = {
     "cassandra_bundle_path": "cassandra_secure_bundle_path is the setting",
     "task_reject_on_worker_lost": "a job whose worker was lost is always run again",
     "task_retry_on_worker_lost": "a job whose worker was lost is always run again",
-    "task_soft_time_limit": CHILD,
-    "task_time_limit": CHILD,
     "worker_lost_wait": POOL,
     "worker_max_memory_per_child": CHILD,
     "worker_max_tasks_per_child": CHILD,
     "worker_pool_putlocks": POOL,
-    "worker_pool_restarts": POOL,
-    "worker_pool_start_method": POOL,
+    "worker_pool_start_method": CHILD,
     "worker_proc_alive_timeout": POOL,
 }
 

@@ -9,6 +9,7 @@ Everything is loaded when it is first asked for: importing this package costs ne
 from __future__ import annotations
 
 import importlib
+import sys
 
 TYPE_CHECKING = False  # typing has it, and is half of what an import of this package would cost
 if TYPE_CHECKING:
@@ -166,8 +167,36 @@ def _find_option_with_arg(
             return value
         if argument in short | long and place + 1 < len(argv):
             return argv[place + 1]
+        if argument[:2] in short and argument[2:]:
+            return argument[2:]
     raise KeyError("|".join(sorted(short | long)))
 
 
-def maybe_patch_concurrency(*args: Any, **kwargs: Any) -> None:
-    """Accepted for Celery's sake: green threads are patched in by their own tools."""
+def _patch_gevent() -> None:
+    __import__("gevent.monkey").monkey.patch_all()
+
+
+def _patch_eventlet() -> None:
+    importlib.import_module("eventlet").monkey_patch()
+
+
+def maybe_patch_concurrency(
+    argv: list[str] | None = None,
+    short_opts: Iterable[str] | None = None,
+    long_opts: Iterable[str] | None = None,
+    patches: dict[str, Any] | None = None,
+) -> None:
+    """Monkey-patch the process if the command line selects the gevent or eventlet pool."""
+    try:
+        pool = _find_option_with_arg(
+            argv or sys.argv, short_opts or ["-P"], long_opts or ["--pool"]
+        )
+    except KeyError:
+        return
+    patch = (patches or {"gevent": _patch_gevent, "eventlet": _patch_eventlet}).get(pool)
+    try:
+        if patch is not None:
+            patch()
+    except ModuleNotFoundError as error:
+        if error.name != pool:  # without the library, the worker warns and uses threads
+            raise

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import sys
 
-from celery.bin.celery import main as _main
+from celery import maybe_patch_concurrency
 
 __all__ = ("main",)
 
 
 def main() -> None:
     """Run the command line; exits."""
+    if "multi" not in sys.argv:
+        maybe_patch_concurrency()
+    from celery.bin.celery import main as _main  # after the patches
+
     sys.exit(_main())
 
 

@@ -139,7 +139,7 @@ def task_join_will_block() -> bool:
     if decided is not None:
         return decided
     task = get_current_worker_task() if _task_stack.stack else None
-    return task is not None and not task.request.is_eager
+    return task is not None and not (task.request.is_eager or task.app._is_green_worker)
 
 
 def enable_trace() -> None:

@@ -320,7 +320,23 @@ class crontab(BaseSchedule):  # noqa: N801  # Celery's name
         self, last_run_at: datetime.datetime, ffwd: type = ffwd
     ) -> datetime.timedelta:
         last, delta, now = self.remaining_delta(last_run_at, ffwd=ffwd)
-        return to_utc(last + delta) - to_utc(now)
+        return self._due_at(last, last + delta) - to_utc(now)
+
+    def _due_at(self, last: datetime.datetime, wall: datetime.datetime) -> datetime.datetime:
+        """The next run in UTC, given its wall-clock time. When the clock is set back, an entry for
+        every hour runs in both passes of the repeated hour; any other runs once."""
+        due = to_utc(wall)
+        if due <= to_utc(last):
+            due = to_utc(wall.replace(fold=1))
+        if len(self.hour) < 24 or last.replace(fold=1).utcoffset() == last.utcoffset():
+            return due
+        start = to_utc(last).replace(second=0, microsecond=0)
+        for minutes in range(1, 121):
+            moment = start + datetime.timedelta(minutes=minutes)
+            local = moment.astimezone(last.tzinfo).replace(tzinfo=None)
+            if self._next_after(local - datetime.timedelta(minutes=1)) == local:
+                return moment
+        return due
 
     def remaining_delta(
         self,
@@ -369,7 +385,7 @@ class crontab(BaseSchedule):  # noqa: N801  # Celery's name
         # The first minute after another one: what is exactly on the deadline is in time.
         before = add_seconds_to_datetime(oldest, -1e-6)
         since = max(to_utc(last), to_utc(before)).astimezone(now.tzinfo)
-        due = self._next_after(since).replace(tzinfo=now.tzinfo)
+        due = self._due_at(since, self._next_after(since).replace(tzinfo=now.tzinfo))
         return to_utc(oldest) <= to_utc(due) <= to_utc(now)
 
     # -- as a value --------------------------------------------------------------------------

@@ -6,19 +6,23 @@ import ssl
 from collections.abc import Mapping, Sequence
 from typing import Any
 from urllib.parse import parse_qsl, quote, unquote, urlencode
+from weakref import WeakValueDictionary
 
 from taskmq import ConfigError
 from taskmq.urls import without_passwords
 
 from .local_store import local_store
+from .wire.mode import DATABASE_SCHEMES, first_url
 
 __all__ = [
     "BROKERS",
+    "CONNECTED_APPS",
     "STORES",
     "UnsupportedBroker",
     "broker_url",
     "carries_control",
     "connection_url",
+    "store_connection",
     "store_of_results",
     "tls_from_url",
 ]
@@ -212,8 +216,25 @@ def tls_from_url(url: Any) -> dict[str, Any] | None:
     return {"cert_reqs": ssl.CERT_REQUIRED, "server_hostname": None, **files} if files else None
 
 
+CONNECTED_APPS: WeakValueDictionary[int, Any] = WeakValueDictionary()
+"""Lets `taskmq_celery.wire.store_channel` find its app: transport options must be plain data."""
+
+
+def store_connection(app: Any, url: Any) -> dict[str, Any] | None:
+    """The arguments of a kombu connection, if ``url`` is a store that kombu does not know."""
+    url = first_url(url)
+    if url.partition(":")[0] not in DATABASE_SCHEMES:
+        return None
+    CONNECTED_APPS[id(app)] = app
+    return {
+        "hostname": without_passwords(url.partition("?")[0]),
+        "transport": "taskmq_celery.wire.store_channel:Transport",
+        "transport_options": {"app_id": id(app)},
+    }
+
+
 CONTROLLED = frozenset(
-    {*BROKERS, "memory", "redis", "rediss", "redis+socket", "sentinel"},
+    {*BROKERS, "memory", "redis", "rediss", "redis+socket", "sentinel", *DATABASE_SCHEMES},
 )
 """Schemes of brokers through which kombu can talk with workers, too."""
 

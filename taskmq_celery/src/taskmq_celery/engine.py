@@ -15,7 +15,7 @@ from importlib import import_module
 from typing import Any, NamedTuple
 from weakref import WeakSet, WeakValueDictionary
 
-from billiard.exceptions import SoftTimeLimitExceeded, TimeLimitExceeded, WorkerLostError
+from billiard.exceptions import SoftTimeLimitExceeded, WorkerLostError
 from kombu.exceptions import EncodeError, OperationalError
 from kombu.serialization import registry
 
@@ -23,11 +23,12 @@ import taskmq
 from taskmq import JobState, current_task, errors
 from taskmq.builtin import COLLECT, MAP
 from taskmq.codec import Payload
+from taskmq.transport import Delivery
 
 from .codec import JsonCodec, Kept, KombuCodec, codec_name
 from .config import native_config
-from .lifecycle import ENDS, EXCEPTIONS, MEMBER_TASK, call_unreached, run_job, run_member
-from .message import MESSAGE, task_id_of, waits_longer
+from .lifecycle import ENDS, MEMBER_TASK, call_unreached, run_job, run_member
+from .message import waits_longer
 from .premature import premature
 from .rates import rate_of_task
 from .received import Received
@@ -66,6 +67,7 @@ class CeleryJob(taskmq.Task[..., Any]):
         super().__init__()
         self._celery_app = app
         self._late: set[str] = set()
+        self._losses: dict[str, Exception] = {}
 
     def run(self, /, *args: Any, **kwargs: Any) -> Any:
         ctx = current_task()
@@ -79,67 +81,36 @@ class CeleryJob(taskmq.Task[..., Any]):
         try:
             return run_job(self._celery_app._tasks[self.name], ctx, args, kwargs)
         except SystemExit as error:
-            if ctx.app.config.pool != "processes":
-                raise
-            # In Celery the process ends with such a task. Here it ends next, having told of it.
-            os.kill(os.getpid(), signal.SIGTERM)
+            if ctx.app.child_index is not None:
+                if ctx.cancelled:  # terminated: the worker reports it
+                    raise
+                os.kill(os.getpid(), signal.SIGTERM)  # the child exits after this job
             lost = lost_error(f"exit code {error.code if isinstance(error.code, int) else 1}", ctx)
-            logger.error(RAISED, lost)
+            import_module(ENDS).tell_lost(*self._subject(ctx), lost)
             raise lost from None
 
     def on_failure(self, ctx: taskmq.TaskContext, error: BaseException) -> None:
-        # The tracer has told of every other failure, in the process where the task ran.
+        # The tracer has reported every other failure, in the process where the task ran.
         if isinstance(error, errors.HardTimeLimit):
-            self._tell_request(ctx, error.seconds)
-            over: Exception = TimeLimitExceeded(error.seconds)
-        elif isinstance(error, (errors.WorkerLost, WorkerLostError)):
-            over = error if isinstance(error, WorkerLostError) else lost_error(error, ctx)
-            self._tell_backend(ctx, over)
-        else:
-            return
-        eventer = self._eventer(ctx)
-        if eventer is not None:
-            eventer.failed(task_id_of(ctx.envelope), over)
+            import_module(ENDS).tell_hard_limit(*self._subject(ctx), error.seconds)
+        elif isinstance(error, errors.WorkerLost):
+            import_module(ENDS).tell_lost(*self._subject(ctx), lost_error(error, ctx))
 
     def on_lost(self, ctx: taskmq.TaskContext, error: BaseException) -> None:
-        logger.error(RAISED, lost_error(error, ctx))
+        self._losses[ctx.id] = lost_error(error, ctx)
 
     def after_return(self, ctx: taskmq.TaskContext, state: JobState) -> None:
-        if state is JobState.REVOKED:  # it was ended from outside, or came too late
-            eventer = self._eventer(ctx)
-            if eventer is not None:
-                late = ctx.id in self._late
-                eventer.revoked(task_id_of(ctx.envelope), terminated=not late, expired=late)
+        lost = self._losses.pop(ctx.id, None)
+        if lost is not None and state is JobState.QUEUED:  # `tell_lost` logs the last one
+            logger.error(RAISED, lost)
+        if state is JobState.REVOKED:
+            signum = None if ctx.id in self._late else ctx.app.termination_signal(ctx.delivery)
             self._late.discard(ctx.id)
-            if MESSAGE in ctx.envelope.headers:
-                error = import_module(EXCEPTIONS).TaskRevokedError("terminated")
-                self._tell_unfinished(ctx, "REVOKED", error)
+            import_module(ENDS).tell_revoked(*self._subject(ctx), signum)
 
-    def _eventer(self, ctx: taskmq.TaskContext) -> Any:
-        """What tells of this task's runs, if anybody wants to hear of them."""
-        eventer = self._celery_app._eventers.get(ctx.worker)
-        wanted = eventer is not None and eventer.tells_of(self._celery_app._tasks.get(self.name))
-        return eventer if wanted else None
-
-    def _tell_unfinished(self, ctx: taskmq.TaskContext, state: str, error: Exception) -> None:
-        request = Received(ctx.app, ctx.delivery, ctx.envelope, ctx.worker).full_request
-        import_module(ENDS).tell_unfinished(self._celery_app, request, state, error)
-
-    def _tell_backend(self, ctx: taskmq.TaskContext, error: Exception) -> None:
-        backend, task_id = self._celery_app.backend, task_id_of(ctx.envelope)
-        if MESSAGE in ctx.envelope.headers:
-            self._tell_unfinished(ctx, "FAILURE", error)
-        elif getattr(backend, "written_by_worker", False):
-            try:
-                backend.mark_as_failure(task_id, error)
-            except Exception:
-                logger.exception("The result backend was not told of the end of task %s", task_id)
-
-    def _tell_request(self, ctx: taskmq.TaskContext, seconds: float) -> None:
-        task = self._celery_app._tasks.get(self.name)
-        if task is not None:
-            job = Received(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
-            import_module(ENDS).tell_hard_limit(task, job, ctx.worker, seconds)
+    def _subject(self, ctx: taskmq.TaskContext) -> tuple[Any, Received, str]:
+        job = Received(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
+        return self._celery_app._tasks[self.name], job, ctx.worker
 
 
 def lost_error(told: object, ctx: taskmq.TaskContext) -> Exception:
@@ -185,6 +156,13 @@ class MemberJob(taskmq.Task[..., Any]):
 
 class CeleryEngine(taskmq.App):
     """The engine's side of one Celery app."""
+
+    overlaps_children = False
+    hard_limit_grace = 0.5
+
+    def termination_signal(self, delivery: Delivery) -> int:
+        revoking = import_module("taskmq_celery.revoking")
+        return int(revoking.requested_signal(self._celery_app, delivery.job_id))
 
     @staticmethod
     def soft_limit_error(text: str) -> Exception:

@@ -24,6 +24,7 @@ from importlib import import_module
 from typing import Any
 
 from billiard.einfo import ExceptionWithTraceback
+from billiard.exceptions import SoftTimeLimitExceeded
 from kombu.exceptions import EncodeError
 
 from taskmq import TaskContext, errors
@@ -33,19 +34,33 @@ from taskmq.ids import new_id
 from taskmq.states import JobState
 
 from .codec import codec_name
-from .message import BODY, MESSAGE, NOBODY, Growth, Member, requeued_envelope, retry_envelope
+from .message import (
+    BODY,
+    LINKS,
+    MESSAGE,
+    NEXT,
+    NOBODY,
+    Growth,
+    Member,
+    requeued_envelope,
+    retry_envelope,
+)
 from .received import Received
 from .requests import request_dict
 from .result_encoding import ResultEncoder
-from .running import CHECK_RESULT, DONE_BEFORE, GROWTH, PENDING_RETRY, TRAIL
+from .running import CHECK_RESULT, DONE_BEFORE, GROWTH, PENDING_RETRY, SUCCESSORS, TRAIL
+from .successors import Successors
 from .wire.mode import wire_of
 
 __all__ = ["MEMBER_TASK", "call_unreached", "run_job", "run_member"]
 
 logger = logging.getLogger("celery.worker.request")
 
+TIMER_SLACK = 0.01
+"""The pool starts a time limit slightly before the job's context does."""
 REPUBLISH_DELAY = 5.0
 PUBLISHING = "celery.app.publishing"
+STORED = "taskmq_celery.wire.stored_messages"
 MEMBER_TASK = "taskmq_celery.member"
 
 TRACE, CALLBACKS, REPLACING = (
@@ -68,6 +83,9 @@ def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dic
     request = request_dict(celery_task.app.conf, ctx.envelope, ctx.delivery, ctx.worker)
     if BODY in ctx.envelope.headers:
         args, kwargs = request["args"], request["kwargs"]
+    if NEXT in ctx.envelope.headers or LINKS in ctx.envelope.headers:
+        request[SUCCESSORS] = Successors(celery_task.app, ctx)
+        del request["chain"], request["callbacks"]  # loaded on first use
     done: list[Any] = []
     if request["delivery_info"]["redelivered"]:
         request[DONE_BEFORE] = done
@@ -89,20 +107,23 @@ def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dic
         answer = trace(request["id"], list(args), kwargs, request)
     except import_module(EXCEPTIONS).Reject as reject:  # by a hook, or a duplicate
         raise _rejection(ctx, reject) from reject
+    if ctx.envelope.timeout and _reached_soft_limit(ctx, answer):
+        job = Received(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
+        import_module(ENDS).tell_soft_limit(celery_task, job, ctx.worker, ctx.envelope.timeout)
     if told:
-        eventer.ended(request["id"], answer)
+        eventer.ended(request["id"], answer, acked=celery_task.acks_late is False)
     if own is not None:
         import_module(ENDS).tell_end(own, answer)
     growth.is_over = True
     outcome = answer.info
+    if outcome is not None and outcome.state == "RETRY":
+        return _retry(ctx, celery_task, outcome.retval)
+    if request[PENDING_RETRY]:  # retry(throw=False), or the body caught the exception
+        return _retry(ctx, celery_task, request[PENDING_RETRY][-1])
     if outcome is None:
         if answer.runtime is None:  # something around the body failed
             raise _exception_in(answer.retval)
-        if request[PENDING_RETRY]:  # retry(throw=False): it returned, and wants to run again
-            return _retry(ctx, celery_task, request[PENDING_RETRY][-1])
         return _extended(ctx, growth, encoder, done[0] if done else answer.retval)
-    if outcome.state == "RETRY":
-        return _retry(ctx, celery_task, outcome.retval)
     if outcome.state == "REJECTED":
         raise _rejection(ctx, outcome.retval)
     if outcome.state == "IGNORED":
@@ -111,6 +132,13 @@ def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dic
             return Replacement((), NOBODY)
         return _replacement(ctx, celery_task, graph)
     raise outcome.retval
+
+
+def _reached_soft_limit(ctx: TaskContext, answer: Any) -> bool:
+    if ctx.app.config.pool in ("solo", "threads"):
+        return False
+    error = getattr(answer.info, "retval", None)
+    return isinstance(error, SoftTimeLimitExceeded) or (ctx.remaining() or 0.0) <= TIMER_SLACK
 
 
 def _replacement(ctx: TaskContext, celery_task: Any, graph: Any) -> Replacement:
@@ -205,15 +233,20 @@ def _retry(ctx: TaskContext, celery_task: Any, retry: Any) -> Replacement:
 
     Celery has counted the retries already, so the engine's own limit is off.
     """
-    if MESSAGE in ctx.envelope.headers and retry.sig is not None:
-        is_changed = getattr(retry.sig, "retry_changes", None)
-        if is_changed or wire_of(celery_task.app).canvases:
-            return _publish_retry(ctx, retry.sig)
+    if getattr(retry, "is_published", False):
+        return Replacement((), NOBODY)
+    app, is_message = celery_task.app, MESSAGE in ctx.envelope.headers and retry.sig is not None
+    if getattr(retry, "next_attempt", None):
+        envelope = import_module(STORED).next_attempt(app, ctx, *retry.next_attempt)
+    elif is_message and (getattr(retry.sig, "retry_changes", None) or wire_of(app).canvases):
+        return _publish_retry(ctx, retry.sig)
+    else:
+        envelope = retry_envelope(ctx, celery_task, retry)
     raise RetryJob(
         str(retry),
         delay=_seconds_until(retry.when, ctx.clock.now()),
         error=retry.exc,
-        envelope=retry_envelope(ctx, celery_task, retry),
+        envelope=envelope,
         unlimited=True,
     )
 
@@ -232,7 +265,8 @@ def _publish_retry(ctx: TaskContext, signature: Any) -> Replacement:
 
 def _seconds_until(when: float | datetime.datetime | None, now: float) -> float:
     if isinstance(when, datetime.datetime):
-        return max(0.0, when.timestamp() - now)  # a naive one is in local time, as in Celery
+        aware = when if when.tzinfo else when.replace(tzinfo=datetime.timezone.utc)
+        return max(0.0, aware.timestamp() - now)
     return max(0.0, float(when or 0))
 
 

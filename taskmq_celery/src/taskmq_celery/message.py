@@ -26,6 +26,7 @@ __all__ = [
     "Message",
     "are_listed",
     "call_of",
+    "job_priority",
     "renamed",
     "requeued_envelope",
     "retry_envelope",
@@ -86,6 +87,14 @@ MESSAGE, BODY = "taskmq_message", "taskmq_body"
 """Headers of a job that came in a Celery message: see `taskmq_celery.wire.messages`."""
 PRIORITY = "taskmq_priority"
 """The priority that the caller gave, where the engine's differs (Redis runs 0 first)."""
+NEXT, LINKS = "taskmq_next", "taskmq_links"
+"""A native job's successors as signatures: see `taskmq_celery.successors`."""
+EDITED = "an edit of request.chain or request.callbacks"
+"""``revoked_by`` of the jobs that such an edit has removed."""
+TYPED = "taskmq_typed"
+"""The headers whose types JSON lacks, in kombu's tagged JSON."""
+TOMBSTONE = "taskmq_celery.revoked"
+"""The task and queue of a job that stands for a revoked message which is still in Redis."""
 NOBODY = "taskmq_celery.nobody"
 """No job has this id. A task that raises `Ignore` leaves its result to that one."""
 JOINED, SPREAD, WITHIN = 1, 2, 3
@@ -93,7 +102,7 @@ JOINED, SPREAD, WITHIN = 1, 2, 3
 that is itself one of several."""
 OF_OURS = frozenset(
     {PROPERTIES, ERRBACKS, RELATIVE, CHILDREN, JOINS, ABOVE, CHORD, REPRS, LISTED, REQUEUED}
-    | {PRIORITY}
+    | {PRIORITY, NEXT, LINKS, TYPED}
 )
 
 
@@ -107,7 +116,8 @@ class Member(NamedTuple):
 class Growth:
     """What one run of a task adds to its workflow."""
 
-    def __init__(self) -> None:
+    def __init__(self, is_in_workflow: bool = False) -> None:
+        self.is_in_workflow = is_in_workflow
         self.trail: list[Any] = []
         """Results of what its body has called, and of what its success starts."""
         self.members: list[Member] = []
@@ -201,7 +211,7 @@ def call_of(
             expires=expires,
             timeout=soft,
             hard_timeout=hard,
-            priority=_priority(message.priority),
+            priority=job_priority(message.priority),
             headers=headers,
             store_result=message.store_result,
             result_ttl=result_ttl,
@@ -225,6 +235,9 @@ def _packed(message: Message) -> dict[str, Any]:
         headers.pop(RETRIES, None)
     if message.headers.get(ID, message.id) != message.id:
         headers[ID] = message.headers[ID]
+    typed = {k: v for k, v in headers.items() if k not in OF_OURS and _is_typed(v)}
+    if typed:
+        headers[TYPED] = dumps(typed)
     extra = {
         name: value
         for name, value in message.properties.items()
@@ -239,6 +252,15 @@ def _packed(message: Message) -> dict[str, Any]:
     return headers
 
 
+def _is_typed(value: Any) -> bool:
+    if value is None or isinstance(value, (str, int, float)):
+        return False
+    try:
+        return '"__type__"' in dumps(value)
+    except (TypeError, ValueError):  # not for kombu; the envelope's encoder decides
+        return False
+
+
 def are_listed(args: Any) -> bool:
     """Whether arguments were given as a list, and it makes a difference."""
     return isinstance(args, list) and bool(args)
@@ -250,7 +272,7 @@ def limits(pair: Any) -> tuple[float | None, float | None]:
     return hard, None if hard and soft and soft >= hard else soft
 
 
-def _priority(priority: Any) -> int | None:
+def job_priority(priority: Any) -> int | None:
     """Celery's 0 to 9, higher first; brokers that count further are cut off at the best."""
     return None if priority is None else min(BEST, max(WORST, int(priority)))
 
@@ -298,11 +320,13 @@ def retry_envelope(ctx: TaskContext, celery_task: Any, retry: Any) -> Sealed | N
     if changes.get("queue"):
         fields["queue"] = str(getattr(changes["queue"], "name", changes["queue"]))
     if changes.get("priority") is not None:
-        fields["priority"] = _priority(engine_priority(app, changes["priority"]))
+        fields["priority"] = job_priority(engine_priority(app, changes["priority"]))
         headers[PRIORITY] = changes["priority"]
     if "expires" in changes:
         fields["expires_at"] = app.amqp.instant(changes["expires"], ctx.clock.now())
-    headers.update(changes.get("headers") or {})
+    if changes.get("headers"):
+        custom = {**loads(headers.get(TYPED, "{}")), **changes["headers"]}
+        headers |= {**custom, TYPED: dumps({k: v for k, v in custom.items() if _is_typed(v)})}
     for name in ("shadow", "timelimit"):
         if name in changes:
             headers[name] = changes[name]

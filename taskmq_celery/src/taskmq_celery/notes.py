@@ -8,25 +8,44 @@ from __future__ import annotations
 
 import itertools
 import time
-from typing import Any
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, TypeVar
 
 import msgspec
+from kombu.utils.encoding import str_to_bytes
 
-from taskmq.documents import DocumentChange
+from taskmq.documents import Document, DocumentChange
 from taskmq.ids import new_id
+from taskmq.transport import Documents
 
 from .config import result_ttl
 from .engine import engine_for, translated
 
-__all__ = ["SAVED_GROUP", "delete", "read", "read_many", "sweep", "write"]
+__all__ = [
+    "CANVAS",
+    "PROGRESS",
+    "SAVED_GROUP",
+    "change",
+    "delete",
+    "read",
+    "read_many",
+    "remove",
+    "sweep",
+    "update",
+    "write",
+]
 
 SAVED_GROUP = "celery.group"
+CANVAS, PROGRESS = "celery.canvas", "celery.progress"
+LIFETIMES = {CANVAS: 30 * 86_400.0, PROGRESS: 60.0}
+"""Seconds, for the kinds that do not follow ``result_expires``."""
 SWEEP_EVERY = 500
 """Writes between two looks for old notes, in one process."""
 
-TRIES = 10
+Payload = TypeVar("Payload", bound=str | bytes)
 
-_writes = itertools.count(1)
+_writes: dict[str, Iterator[int]] = defaultdict(lambda: itertools.count(1))
 
 
 class Note(msgspec.Struct, array_like=True):
@@ -38,6 +57,10 @@ class Note(msgspec.Struct, array_like=True):
 _pack, _unpack = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(Note).decode
 
 
+def _oldest(app: Any, kind: str) -> float:
+    return time.time() - (LIFETIMES.get(kind) or result_ttl(app.conf.result_expires))
+
+
 def read(app: Any, kind: str, name: str) -> str | bytes | None:
     """What was written last under a name; ``None`` for nothing, or something too old."""
     return read_many(app, kind, [name]).get(name)
@@ -47,7 +70,7 @@ def read_many(app: Any, kind: str, names: list[str]) -> dict[str, str | bytes]:
     """`read` for several names in one round trip. Missing ones are left out."""
     with translated():
         found = engine_for(app).transport.documents(kind, names) if names else []
-    oldest = time.time() - result_ttl(app.conf.result_expires)
+    oldest = _oldest(app, kind)
     notes = {each.name: _unpack(each.data) for each in found}
     return {
         name: note.payload.decode() if note.text else note.payload
@@ -57,47 +80,47 @@ def read_many(app: Any, kind: str, names: list[str]) -> dict[str, str | bytes]:
 
 
 def write(app: Any, kind: str, name: str, payload: str | bytes) -> None:
-    """Write a payload under a name, in place of what is there: the last writer wins."""
-    text = isinstance(payload, str)
-    note = Note(time.time(), text, payload.encode() if isinstance(payload, str) else bytes(payload))
-    _put(app, kind, name, _pack(note))
-    if next(_writes) % SWEEP_EVERY == 0:
+    """Write a payload under a name. The last writer wins."""
+    update(app, kind, name, lambda _: payload)
+
+
+def delete(app: Any, kind: str, *names: str) -> list[str]:
+    """Delete notes. Returns the names that this call, and no other, has deleted."""
+    with translated():
+        transport = engine_for(app).transport
+        return [each.name for each in remove(transport, transport.documents(kind, names))]
+
+
+def remove(store: Documents, found: Sequence[Document]) -> list[Document]:
+    """Delete documents unless they have changed since they were read; returns the deleted ones."""
+    changes = [change(each.kind, each.name, None, each) for each in found]
+    return list(itertools.compress(found, store.write(changes))) if changes else []
+
+
+def change(kind: str, name: str, data: bytes | None, old: Document | None = None) -> DocumentChange:
+    """A write that succeeds only if ``old`` is what is stored."""
+    expected = None if old is None else old.revision
+    return DocumentChange(kind=kind, name=name, data=data, revision=new_id(), expected=expected)
+
+
+def update(app: Any, kind: str, name: str, edit: Callable[[bytes | None], Payload]) -> Payload:
+    """Atomically replace a payload by ``edit(old)``, which may be called more than once."""
+    if next(_writes[kind]) % SWEEP_EVERY == 0:
         sweep(app, kind)
-
-
-def delete(app: Any, kind: str, name: str) -> None:
-    """Delete what is written under a name."""
-    _put(app, kind, name, None)
+    with translated():
+        transport = engine_for(app).transport
+        while True:
+            old = next(iter(transport.documents(kind, [name])), None)
+            new = edit(None if old is None else _unpack(old.data).payload)
+            data = _pack(Note(time.time(), isinstance(new, str), bytes(str_to_bytes(new))))
+            if transport.write([change(kind, name, data, old)])[0]:
+                return new
 
 
 def sweep(app: Any, kind: str) -> int:
     """Delete what is too old; how much that was."""
-    oldest = time.time() - result_ttl(app.conf.result_expires)
+    oldest = _oldest(app, kind)
     with translated():
         transport = engine_for(app).transport
-        changes = [
-            DocumentChange(
-                kind=kind, name=one.name, data=None, revision=new_id(), expected=one.revision
-            )
-            for one in transport.documents(kind)
-            if _unpack(one.data).at < oldest
-        ]
-        return sum(transport.write(changes)) if changes else 0
-
-
-def _put(app: Any, kind: str, name: str, data: bytes | None) -> None:
-    with translated():
-        transport = engine_for(app).transport
-        for _ in range(TRIES):
-            found = transport.documents(kind, [name])
-            if data is None and not found:
-                return
-            change = DocumentChange(
-                kind=kind,
-                name=name,
-                data=data,
-                revision=new_id(),
-                expected=found[0].revision if found else None,
-            )
-            if transport.write([change])[0]:
-                return
+        old = [one for one in transport.documents(kind) if _unpack(one.data).at < oldest]
+        return len(remove(transport, old))

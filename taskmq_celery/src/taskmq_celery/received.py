@@ -103,6 +103,14 @@ class Received:
         return {**self.request, "args": args, "kwargs": kwargs}
 
     @property
+    def reported_request(self) -> dict[str, Any]:
+        """`full_request` for a job that may lack the results of its predecessors."""
+        if self._envelope.after and not self.delivery.inputs:
+            args, kwargs = self._app.arguments_of(self._envelope)
+            return {**self.request, "args": args, "kwargs": kwargs}
+        return self.full_request
+
+    @property
     def arguments(self) -> tuple[list[Any], dict[str, Any]]:
         """With what the jobs before it have handed over. Raises `taskmq.errors.DecodeError`."""
         app, envelope = self._app, self._envelope

@@ -26,6 +26,7 @@ from .message import (
     REPRS,
     REQUEUED,
     RETRIES,
+    TYPED,
     Growth,
     task_id_of,
 )
@@ -116,12 +117,17 @@ def _message_fields(envelope: Envelope) -> dict[str, Any]:
 
 def _native_fields(envelope: Envelope, delivery: Delivery) -> dict[str, Any]:
     """Links and the rest of a chain are absent: the job's settlement starts them."""
-    stored, task_id, growth = envelope.headers, task_id_of(envelope), Growth()
+    stored, task_id, growth = (
+        envelope.headers,
+        task_id_of(envelope),
+        Growth(bool(envelope.workflow)),
+    )
     properties, errbacks = stored.get(PROPERTIES, {}), stored.get(ERRBACKS)
     priority = stored.get(PRIORITY, delivery.priority)
     return {
         **DEFAULTS,
         **{name: value for name, value in stored.items() if name not in OF_OURS},
+        **(loads(stored[TYPED]) if TYPED in stored else {}),
         **stored.get(REPRS, {}),
         "id": task_id,
         "task": envelope.task,

@@ -14,7 +14,6 @@ import math
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from importlib import import_module
 from typing import Any
 
 from billiard.exceptions import TimeLimitExceeded, WorkerLostError
@@ -29,26 +28,24 @@ from taskmq.states import TERMINAL
 
 from .codec import Kept
 from .engine import CeleryEngine, engine_for, translated
-from .lifecycle import ENDS
-from .message import ABOVE, JOINED, JOINS, MESSAGE, NOBODY, SPREAD, WITHIN
+from .message import ABOVE, EDITED, JOINED, JOINS, MESSAGE, NOBODY, SPREAD, WITHIN
 from .premature import premature
-from .received import Received
-from .requests import delivery_of
 from .result_encoding import IGNORED
 
 __all__ = [
+    "LOST",
     "are_held",
     "are_known",
     "ended",
     "ended_among",
+    "envelope_of",
     "error_behind",
     "forget",
     "is_known",
     "meta",
+    "meta_of",
     "rebuilt",
-    "revoke",
-    "tell_backend",
-    "tell_of_unknown",
+    "records_of",
     "wait",
     "wait_many",
 ]
@@ -71,7 +68,7 @@ def meta(app: Any, task_id: str) -> dict[str, Any]:
     """The result record of a task, as it is now."""
     with translated():
         engine = engine_for(app)
-        return _meta(app, engine, task_id, engine.transport.get([task_id])[0])
+        return meta_of(app, engine, task_id, engine.transport.get([task_id])[0])
 
 
 def ended(app: Any, task_id: str) -> dict[str, Any] | None:
@@ -82,8 +79,8 @@ def ended(app: Any, task_id: str) -> dict[str, Any] | None:
 def ended_among(app: Any, task_ids: Sequence[str]) -> dict[str, dict[str, Any]]:
     """The records of those tasks that have ended."""
     metas = {
-        task_id: _meta(app, engine_for(app), task_id, record)
-        for task_id, record in zip(task_ids, _records(app, task_ids), strict=True)
+        task_id: meta_of(app, engine_for(app), task_id, record)
+        for task_id, record in zip(task_ids, records_of(app, task_ids), strict=True)
         if record is not None and record.state in TERMINAL
     }
     return {task_id: meta for task_id, meta in metas.items() if meta["status"] != PENDING}
@@ -96,7 +93,7 @@ def is_known(app: Any, task_id: str) -> bool:
 
 def are_known(app: Any, task_ids: Sequence[Any]) -> bool:
     """Whether the engine has a record of each of these tasks."""
-    return None not in _records(app, task_ids)
+    return None not in records_of(app, task_ids)
 
 
 def are_held(app: Any, task_ids: Sequence[Any]) -> bool:
@@ -106,20 +103,20 @@ def are_held(app: Any, task_ids: Sequence[Any]) -> bool:
     """
     return all(
         record is not None and (record.state in TERMINAL or not _is_message(record))
-        for record in _records(app, task_ids)
+        for record in records_of(app, task_ids)
     )
 
 
 def _is_message(record: JobRecord) -> bool:
-    envelope = _envelope(record)
+    envelope = envelope_of(record)
     return envelope is not None and MESSAGE in envelope.headers
 
 
 def _found(app: Any, task_id: Any) -> JobRecord | None:
-    return _records(app, [task_id])[0]
+    return records_of(app, [task_id])[0]
 
 
-def _records(app: Any, task_ids: Sequence[Any]) -> Sequence[JobRecord | None]:
+def records_of(app: Any, task_ids: Sequence[Any]) -> Sequence[JobRecord | None]:
     """The engine's records, for whoever can do without: programs read results of brokers that are
     away, or that the engine does not have."""
     nothing = [None] * len(task_ids)
@@ -146,24 +143,24 @@ def wait(
     """Block until a task is finished and give its record; ``None`` after ``timeout`` seconds.
 
     It wakes when the job ends; ``on_interval`` is called every ``interval`` seconds meanwhile. The
-    record of a task that is ignored, or behind one, is ``PENDING``: the engine has no more to tell.
+    record of a task that is unknown, ignored or behind an ignored one is ``PENDING``.
     """
     with translated():
         engine = engine_for(app)
         deadline = None if timeout is None else time.monotonic() + timeout
         record = engine.transport.get([task_id])[0]
-        if record is None or record.state not in TERMINAL:
+        if record is not None and record.state not in TERMINAL:
             listener = engine.transport.listen(jobs=[task_id])
             try:
                 while True:
                     listener.clear()
                     record = engine.transport.get([task_id])[0]
-                    if record is not None and record.state in TERMINAL:
+                    if record is None or record.state in TERMINAL:
                         break
                     left = None if deadline is None else deadline - time.monotonic()
                     if left is not None and left <= 0:
                         return None
-                    pause = interval if on_interval else None if record else LOOK_AGAIN
+                    pause = interval if on_interval else None
                     listener.wait(
                         min((each for each in (pause, left) if each is not None), default=None)
                     )
@@ -171,7 +168,7 @@ def wait(
                         on_interval()
             finally:
                 listener.close()
-        return _meta(app, engine, task_id, record)
+        return meta_of(app, engine, task_id, record)
 
 
 def wait_many(
@@ -200,8 +197,8 @@ def wait_many(
                 records = engine.transport.get(left)
             pairs, ignored = list(zip(left, records, strict=True)), False
             for task_id, record in pairs:
-                if record is not None and record.state in TERMINAL:
-                    meta = _meta(app, engine, task_id, record)
+                if record is None or record.state in TERMINAL:
+                    meta = meta_of(app, engine, task_id, record)
                     if meta["status"] == PENDING:
                         meta = told(task_id)
                     if meta["status"] not in (SUCCESS, FAILURE, REVOKED):
@@ -216,8 +213,7 @@ def wait_many(
             remaining = None if deadline is None else deadline - time.monotonic()
             if remaining is not None and remaining <= 0:
                 raise _class_named("celery.exceptions.TimeoutError")("The operation timed out.")
-            known = all(record is not None for _, record in pairs)
-            pause = interval if on_interval else None if known and not ignored else LOOK_AGAIN
+            pause = interval if on_interval else LOOK_AGAIN if ignored else None
             listener.wait(min((e for e in (pause, remaining) if e is not None), default=None))
     finally:
         listener.close()
@@ -231,63 +227,12 @@ def forget(app: Any, task_id: str) -> None:
             transport.bury([task_id])
 
 
-def revoke(app: Any, task_ids: list[str], *, terminate: bool = False) -> list[bool]:
-    """Take tasks out; see `taskmq.Result.revoke`."""
-    with translated():
-        revoked = engine_for(app).transport.revoke(task_ids, terminate=terminate)
-    tell_backend(app, [each for each, done in zip(task_ids, revoked, strict=True) if done])
-    return revoked
-
-
-def tell_backend(app: Any, task_ids: Sequence[str]) -> None:
-    """Write the ends of tasks that no run of theirs could tell of (revoked, expired, lost) to the
-    result backend, for those who read there alone. A backend that fails is logged."""
-    for record in _records(app, task_ids):
-        if record is not None and record.state in LOST:
-            try:
-                _tell_end(app, record)
-            except Exception:
-                logger.exception("The result backend was not told of the end of task %s", record.id)
-
-
-def _tell_end(app: Any, record: JobRecord) -> None:
-    engine, envelope = engine_for(app), _envelope(record)
-    meta = _meta(app, engine, record.id, record)
-    state, error = meta["status"], meta["result"]
-    if state == PENDING:
-        return
-    if envelope is not None and MESSAGE in envelope.headers:
-        job = Received(engine, delivery_of(record), envelope, record.worker or "")
-        import_module(ENDS).tell_unfinished(app, job.full_request, state, error)
-    elif getattr(app.backend, "written_by_worker", False):
-        if state == REVOKED:
-            stored = app.backend.get_state(record.id)
-            is_started = not record.deliveries and stored not in (PENDING, RETRY)
-            if is_started or stored in (SUCCESS, FAILURE):
-                return  # a Celery worker runs it, or has finished it
-        app.backend.store_result(record.id, error, state, traceback=meta["traceback"])
-
-
-def tell_of_unknown(app: Any, task_ids: Sequence[str]) -> None:
-    """Write to the result backend that tasks are revoked which the store does not know: they may
-    come yet. What others have written of one that has started stays."""
-    backend = app.backend
-    if not getattr(backend, "written_by_worker", False):
-        return
-    for task_id, record in zip(task_ids, _records(app, task_ids), strict=True):
-        if record is not None:
-            continue
-        try:
-            if backend.get_state(task_id) == PENDING:
-                backend.mark_as_revoked(task_id, "revoked")
-        except Exception:
-            logger.exception("The result backend was not told of the end of task %s", task_id)
-
-
 # -- one record ----------------------------------------------------------------------------------
 
 
-def _meta(app: Any, engine: CeleryEngine, task_id: str, record: JobRecord | None) -> dict[str, Any]:
+def meta_of(
+    app: Any, engine: CeleryEngine, task_id: str, record: JobRecord | None
+) -> dict[str, Any]:
     found: dict[str, Any] = {
         "task_id": task_id,
         "status": PENDING,
@@ -310,7 +255,7 @@ def _meta(app: Any, engine: CeleryEngine, task_id: str, record: JobRecord | None
             record.finished_at, datetime.timezone.utc
         )
     state = record.state
-    if record.result == IGNORED:
+    if record.result == IGNORED or record.revoked_by == EDITED:
         return found
     if state is JobState.SUCCEEDED:
         kept = Kept(None, []) if record.result is None else engine.kept(record.result)
@@ -363,6 +308,8 @@ def _skipped(app: Any, engine: CeleryEngine, record: JobRecord) -> dict[str, Any
             error = _error_behind(app, engine, lost, joins)
             return {"status": PENDING if error is None else FAILURE, "result": error}
         current = lost[0] if lost else None
+    if current is not None and current.revoked_by == EDITED:
+        return {"status": PENDING}
     if current is not None and current.state is JobState.FAILED:
         return {"status": FAILURE, **_failure(current)}
     if current is not None and current.state in (JobState.REVOKED, JobState.EXPIRED):
@@ -377,12 +324,12 @@ def _skipped(app: Any, engine: CeleryEngine, record: JobRecord) -> dict[str, Any
 
 def _lost_above(engine: CeleryEngine, record: JobRecord) -> JobRecord | None:
     """The job that kept the group which it waits for from starting, if one did."""
-    envelope = _envelope(record)
+    envelope = envelope_of(record)
     above = None if envelope is None else envelope.headers.get(ABOVE)
     return next(iter(_by_guilt(engine.transport.get([above]))), None) if above else None
 
 
-def _envelope(record: JobRecord) -> Envelope | None:
+def envelope_of(record: JobRecord) -> Envelope | None:
     try:
         return load(record.envelope)
     except MessageError:  # stored by something else
@@ -395,7 +342,7 @@ def _lost(engine: CeleryEngine, record: JobRecord) -> tuple[int, list[JobRecord]
     if record.delegated_to is not None:
         names = [record.delegated_to]
     else:
-        envelope = _envelope(record)
+        envelope = envelope_of(record)
         if envelope is None:
             return 0, []
         joins = envelope.headers.get(JOINS, 0)
@@ -434,7 +381,7 @@ def _error_behind(
         if first is None:
             break
         culprit = first
-    meta = _meta(app, engine, culprit.id, culprit)
+    meta = meta_of(app, engine, culprit.id, culprit)
     error: BaseException = meta["result"]
     if meta["status"] == PENDING:
         return None

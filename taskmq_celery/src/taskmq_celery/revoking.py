@@ -1,26 +1,71 @@
-"""Tasks that were taken out, and taking out those with a stamp."""
+"""Revoke tasks in the store, by id or by stamp."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
+from itertools import compress
+from signal import SIGTERM
 from typing import Any
+
+from kombu.exceptions import OperationalError
 
 from taskmq import JobState
 from taskmq.envelope import load
 from taskmq.errors import MessageError
 from taskmq.records import JobFilter, JobRecord
 
+from . import notes
+from .dropped import job_of, tell_backend
 from .engine import engine_for, translated
 from .inspection import pages
 from .message import stamp_values, stamps_of
-from .results import revoke
+from .results import records_of
 
-__all__ = ["REVOKED_HEADER", "revoke_stamped", "revoked_ids"]
+__all__ = [
+    "REVOKED_HEADER",
+    "claim_unannounced",
+    "requested_signal",
+    "revoke",
+    "revoke_stamped",
+    "revoked_ids",
+]
 
 REVOKED_HEADER = "taskmq_revoked"
 """Set by a transport on a delivery whose task was revoked while its message was in the broker."""
 UNFINISHED = (JobState.WAITING, JobState.QUEUED, JobState.RUNNING, JobState.RETRYING)
+SIGNALS, UNANNOUNCED = "celery.signal", "celery.unannounced"
 MOST_REVOKED = 50_000
+
+
+def revoke(app: Any, job_ids: list[str], *, terminate: bool = False, signum: int = SIGTERM) -> None:
+    """Revoke jobs in the store. With ``terminate``, a running one is sent ``signum``."""
+    for job_id in job_ids if terminate and signum != SIGTERM else ():
+        notes.write(app, SIGNALS, job_id, str(int(signum)))
+    with translated():
+        done = engine_for(app).transport.revoke(job_ids, terminate=terminate)
+    revoked = list(compress(job_ids, done))
+    tell_backend(app, revoked)
+    for record in records_of(app, revoked):
+        if record is not None and record.state is JobState.REVOKED and job_of(app, record):
+            notes.write(app, UNANNOUNCED, record.id, "")
+
+
+def requested_signal(app: Any, job_id: str) -> int:
+    """The signal that `revoke` was given for a job."""
+    with suppress(OperationalError):
+        return int(notes.read(app, SIGNALS, job_id) or SIGTERM)
+    return int(SIGTERM)
+
+
+def claim_unannounced(app: Any) -> list[JobRecord]:
+    """Jobs revoked while no worker held them. One worker that knows the task gets each."""
+    with translated():
+        ids = [each.name for each in engine_for(app).transport.documents(UNANNOUNCED)]
+    records = dict(zip(ids, records_of(app, ids), strict=True)) if ids else {}
+    ours = [job for job, record in records.items() if record is None or record.task in app._tasks]
+    claimed = notes.delete(app, UNANNOUNCED, *ours) if ours else []
+    return [record for job in claimed if (record := records[job]) is not None]
 
 
 def revoked_ids(app: Any) -> list[str]:
@@ -30,7 +75,9 @@ def revoked_ids(app: Any) -> list[str]:
         return [record.id for record in found]
 
 
-def revoke_stamped(app: Any, headers: Mapping[str, Any], *, terminate: bool) -> list[str]:
+def revoke_stamped(
+    app: Any, headers: Mapping[str, Any], *, terminate: bool, signum: int = SIGTERM
+) -> list[str]:
     """Take out the unfinished tasks that have one of these stamps: by name, a value or several of
     which any will do. Their ids."""
     wanted = {name: stamp_values(values) for name, values in headers.items()}
@@ -38,7 +85,7 @@ def revoke_stamped(app: Any, headers: Mapping[str, Any], *, terminate: bool) -> 
         found = list(pages(engine_for(app).transport, JobFilter(states=UNFINISHED)))
     ids = [record.id for record in found if _has_stamp(record, wanted)]
     if ids:
-        revoke(app, ids, terminate=terminate)
+        revoke(app, ids, terminate=terminate, signum=signum)
     return ids
 
 

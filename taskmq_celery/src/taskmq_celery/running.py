@@ -20,8 +20,11 @@ DONE_BEFORE = "_done_before"
 """The key of where the tracer puts the result of a task that has succeeded before."""
 FROM_MESSAGE = "_from_message"
 """The key that is true if the task came in a Celery message, which carries its canvas."""
+SUCCESSORS = "_successors"
+"""The key of a `taskmq_celery.successors.Successors`, while the body of a native job runs."""
 OF_RUN = frozenset(
     {PENDING_RETRY, GROWTH, TRAIL, FOLLOWS, GIVEN_AS_LIST, CHECK_RESULT, DONE_BEFORE, FROM_MESSAGE}
+    | {SUCCESSORS}
 )
 
 

@@ -25,15 +25,12 @@ NOT_USED: Mapping[str, str] = {
     "cassandra_bundle_path": "use `cassandra_secure_bundle_path`",
     "task_reject_on_worker_lost": _LOST,
     "task_retry_on_worker_lost": _LOST,
-    "task_soft_time_limit": _CHILD,
-    "task_time_limit": _CHILD,
     "worker_enable_prefetch_count_reduction": _PREFETCH,
     "worker_lost_wait": _POOL,
     "worker_max_memory_per_child": _CHILD,
     "worker_max_tasks_per_child": _CHILD,
     "worker_pool_putlocks": _POOL,
-    "worker_pool_restarts": _POOL,
-    "worker_pool_start_method": _POOL,
+    "worker_pool_start_method": _CHILD,
     "worker_proc_alive_timeout": _POOL,
 }
 """Settings without effect on any broker, each with the reason."""
@@ -44,11 +41,10 @@ _RABBITMQ = (
     *("broker_native_delayed_delivery_queue_type", "task_create_missing_queue_type"),
     *("task_default_queue_type", "task_queue_max_priority", "worker_detect_quorum_queues"),
 )
-_FAILURE_ACKS = ("task_acks_on_failure", "task_acks_on_failure_or_timeout", "task_acks_on_timeout")
 NOT_USED_ON_REDIS: Mapping[str, str] = {
     **NOT_USED,
     **dict.fromkeys(_RABBITMQ, "applies to RabbitMQ only"),
-    **dict.fromkeys(_FAILURE_ACKS, "a failed task is kept as a dead letter"),
+    "task_acks_on_failure": "a failed task is kept as a dead letter",
     **dict.fromkeys(("worker_disable_prefetch", "worker_prefetch_multiplier"), _PREFETCH),
     "broker_channel_error_retry": "a running worker always reconnects",
     "broker_failover_strategy": "workers try the servers in the order in which they are listed",

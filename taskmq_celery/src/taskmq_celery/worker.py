@@ -13,20 +13,32 @@ from taskmq import App, ConfigError, Rate
 from taskmq.envelope import limits_of, load
 from taskmq.errors import MessageError
 from taskmq.hooks import MOST_HELD
+from taskmq.pools.green import LIBRARIES, is_patched
+from taskmq.pools.processes.site import spec_of
 from taskmq.records import Dropped
 from taskmq.transport import Ack, DeadLetter, Delegate, Delivery, Nack, RetryLater, Settlement
 from taskmq.worker import Worker, WorkerHook, WorkerReport
 
+from .dropped import tell_backend, tell_of_skipped
 from .engine import OWN_TASKS, close_engine, engine_for
 from .inspection import Inspection
 from .message import limits
 from .received import Received
-from .results import tell_backend
 from .revoking import REVOKED_HEADER
 from .taken import TakenJob, TakenJobs
 from .wire.policy import at_most_once_tasks
 
-__all__ = ["MOST_HELD", "POOLS", "EngineWorker", "WorkerObserver", "WorkerPlan", "WorkerReport"]
+__all__ = [
+    "MOST_HELD",
+    "POOLS",
+    "EngineWorker",
+    "WorkerObserver",
+    "WorkerPlan",
+    "WorkerReport",
+    "child_engine",
+    "lacks_patches",
+    "spec_of",
+]
 
 logger = logging.getLogger("celery.worker")
 
@@ -41,14 +53,21 @@ POOLS = {
     "threads": "threads",
     "prefork": "processes",
     "processes": "processes",
-    "eventlet": "threads",
-    "gevent": "threads",
+    "eventlet": "eventlet",
+    "gevent": "gevent",
     "custom": "threads",
 }
 """The engine's pool for each of Celery's names."""
 
 
 PROCESSES = "processes"
+GREEN_LEASE = {"lease": 900.0}
+"""A greenlet renews the leases, so a task that never yields delays the renewal."""
+
+
+def lacks_patches(pool: str) -> bool:
+    """Whether ``pool`` is a green pool that this process is not patched for."""
+    return pool in LIBRARIES and not is_patched(pool)
 
 
 @contextmanager
@@ -120,7 +139,7 @@ class WorkerObserver(Protocol):
     def on_stopped(self) -> None:
         """Nothing runs any more."""
 
-    def on_child_start(self) -> None:
+    def on_child_start(self, index: int) -> None:
         """In a child process, before its first job."""
 
     def on_child_stop(self) -> None:
@@ -164,9 +183,8 @@ class EngineWorker:
             celery_app,
             concurrency=plan.concurrency,
             pool=pool,
-            start_method="fork" if pool == PROCESSES else None,
             **({} if prefetch is None else {"prefetch": prefetch}),
-            **lease_settings(celery_app.conf),
+            **(lease_settings(celery_app.conf) or (GREEN_LEASE if pool in LIBRARIES else {})),
             **plan.settings,
         )
         self._celery_app = celery_app
@@ -209,6 +227,10 @@ class EngineWorker:
         hard, soft = limits((hard, soft))
         self._worker.limit_time(task, soft, hard)
 
+    def restart_pool(self) -> None:
+        """Replace the child processes. From any thread."""
+        self._worker.restart_pool()
+
     def give_back(self) -> None:
         """Some worker is to have all jobs that the program has and has said nothing of. A stop
         waits for what it says, or for this. From any thread."""
@@ -224,14 +246,35 @@ class EngineWorker:
         self._worker.stop_now()
 
 
-class _Hook(WorkerHook):
+def child_engine(celery_app: Any, observer: Any) -> App:
+    """The engine app of a spawned child. ``observer`` has `WorkerObserver`'s child methods."""
+    engine = engine_for(celery_app, pool=PROCESSES)
+    engine.add_hook(_ChildHook(observer))
+    return engine
+
+
+class _ChildHook(WorkerHook):
+    def __init__(self, observer: WorkerObserver) -> None:
+        self._observer = observer
+
+    def on_child_start(self, app: App) -> None:
+        if app.child_index is not None:
+            self._observer.on_child_start(app.child_index)
+            app.load()  # tasks that the child has just imported
+
+    def on_child_stop(self, app: App) -> None:
+        if app.child_index is not None:
+            self._observer.on_child_stop()
+
+
+class _Hook(_ChildHook):
     def __init__(
         self, celery_app: Any, engine: App, observer: WorkerObserver, taken: TakenJobs
     ) -> None:
         self._taken = taken
         self._celery_app = celery_app
         self._engine = engine
-        self._observer = observer
+        super().__init__(observer)
 
     def on_ready(self, worker: Worker) -> None:
         self._observer.on_ready()
@@ -269,22 +312,19 @@ class _Hook(WorkerHook):
         self._observer.on_ended(
             names, [one.delivery.job_id for one in settlements if type(one) is Ack]
         )
+        failed = [one.delivery for one in ran if type(one) in (DeadLetter, Nack)]
+        if steps := [one.job_id for one in failed if b'"workflow"' in one.envelope]:
+            tell_of_skipped(self._celery_app, steps)
 
     def on_dropped(self, worker: Worker, dropped: Sequence[Dropped]) -> None:
         tell_backend(self._celery_app, [each.job_id for each in dropped])
         for each in dropped:
             self._observer.on_dropped(each.job_id, each.task, each.reason)
+        if lost := [each.job_id for each in dropped if each.reason == "worker_lost"]:
+            tell_of_skipped(self._celery_app, lost)
 
     def on_stop(self, worker: Worker, report: WorkerReport) -> None:
         self._observer.on_stopped()
-
-    def on_child_start(self, app: App) -> None:
-        if app.config.pool == PROCESSES:
-            self._observer.on_child_start()
-
-    def on_child_stop(self, app: App) -> None:
-        if app.config.pool == PROCESSES:
-            self._observer.on_child_stop()
 
     def _received(self, worker: str) -> Callable[[Delivery], Received | None]:
         def unpack(delivery: Delivery) -> Received | None:

@@ -215,7 +215,7 @@ def test_delays_of_a_later_task_count_from_the_end_of_the_one_before(
         assert ended[1] - ended[0] >= options["countdown"] - 0.01
 
 
-def test_every_task_of_a_chain_is_announced_when_it_is_sent(app: Any, add: Any) -> None:
+def test_only_the_first_task_of_a_chain_is_announced_when_it_is_sent(app: Any, add: Any) -> None:
     told = []
 
     def before(sender: Any = None, headers: Any = None, **kwargs: Any) -> None:
@@ -224,7 +224,8 @@ def test_every_task_of_a_chain_is_announced_when_it_is_sent(app: Any, add: Any) 
 
     signals.before_task_publish.connect(before)
     result = chain(add.s(1, 1), add.s(2)).apply_async()
-    assert told == [result.parent.id, result.id]
+    signals.before_task_publish.disconnect(before)
+    assert told == [result.parent.id]
 
 
 def test_tasks_that_are_only_known_by_name_can_be_chained(app: Any, stored: Any) -> None:

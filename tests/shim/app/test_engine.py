@@ -212,10 +212,10 @@ def test_settings_without_effect_are_listed_with_the_reason(make_app: MakeApp) -
     app = make_app(
         broker_pool_limit=3,
         worker_prefetch_multiplier=4,  # its default
-        task_time_limit=30,
+        worker_lost_wait=30,
         broker_transport_options={"lease": 5},
     )
-    assert set(unused_settings(app.conf)) == {"broker_pool_limit", "task_time_limit"}
+    assert set(unused_settings(app.conf)) == {"broker_pool_limit", "worker_lost_wait"}
     app.conf.broker_transport_options = {"visibility_timeout": 60}
     assert "broker_transport_options" in unused_settings(app.conf)
 

@@ -85,11 +85,11 @@ def test_options_of_a_call(app: Any, add: Any) -> None:
     [
         (datetime.datetime(2040, 1, 1, 12, tzinfo=UTC), "UTC", 12),
         (datetime.datetime(2040, 1, 1, 12), "UTC", 12),  # naive is what is tested
-        (datetime.datetime(2040, 1, 1, 12), "Europe/Berlin", 11),  # the same
+        (datetime.datetime(2040, 1, 1, 12), "Europe/Berlin", 12),  # the same
         ("2040-01-01T12:00:00Z", "UTC", 12),
     ],
 )
-def test_an_eta_is_meant_in_the_apps_time_zone(
+def test_a_naive_eta_is_utc_in_any_time_zone(
     make_app: MakeApp, eta: Any, zone: str, meant: int
 ) -> None:
     app = make_app(timezone=zone)

@@ -204,18 +204,17 @@ class TestOneStep:
                 called.append((tuple(args), options.get("priority")))
                 return super().apply_async(args, kwargs, headers={"x": 1}, **options)
 
-        task = app.task(lambda x: x, base=Counted, name="counted")
+        task = app.task(lambda x: x, base=Counted, name="counted", shared=False)
         chain(group(task.s(1), task.s(2)), task.s()).apply_async(priority=3)
         assert called == [((1,), 3), ((2,), 3)]
-        (batch,) = batches
-        assert [one.envelope.headers.get("x") for one in batch] == [1, 1, None]
+        assert len(batches) == 2  # the body is published when its turn comes
 
     def test_a_task_may_choose_another_id_for_itself(self, app: Any, value: Value) -> None:
         class Renamed(app.Task):  # type: ignore[misc]  # a class at run time
             def apply_async(self, args: Any = None, kwargs: Any = None, **options: Any) -> Any:
                 return super().apply_async(args, kwargs, **{**options, "task_id": f"own-{args[0]}"})
 
-        task = app.task(lambda x: x, base=Renamed, name="renamed")
+        task = app.task(lambda x: x, base=Renamed, name="renamed", shared=False)
         total = app.task(sum, name="sum", typing=False)
         result = chord([task.s(1), task.s(2)], total.s()).apply_async()
         assert [each.id for each in result.parent] == ["own-1", "own-2"]

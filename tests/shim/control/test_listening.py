@@ -93,15 +93,12 @@ def test_what_kombu_is_told_of_a_url(url: Any, kept: Any) -> None:
     assert connection_url(url) == kept
 
 
-def test_a_store_that_nobody_broadcasts_through(tmp_path: Path) -> None:
-    app = make_app(f"sqlite:///{tmp_path}/jobs.db")
-    with worker_of(app):
-        with pytest.raises(NotImplementedError, match=r"^remote control needs .* sqlite:// has"):
-            app.control.inspect().ping()
-        waiting = app.tasks["add"].apply_async((1, 2), countdown=3600)
-        assert app.control.revoke(waiting.id, reply=True) is None
-        assert waiting.state == "REVOKED"
-    app.close()
+def test_a_broker_that_cannot_broadcast():
+    with (
+        make_app("filesystem://") as app,
+        pytest.raises(NotImplementedError, match="filesystem://"),
+    ):
+        app.control.inspect().ping()
 
 
 def test_a_worker_that_is_not_to_listen(redis_url: str) -> None:

@@ -62,8 +62,8 @@ def test_queues_are_taken_up_and_left_while_it_runs(app: Any, order: Any, ask: A
         ("revoke", {"task_id": "x", "terminate": True, "signal": "NOPE"}, "SIGNOPE"),
         ("add_consumer", {"queue": ""}, "a queue needs a name"),
         ("autoscale", {"max": 3, "min": 1}, "--autoscale"),
-        ("pool_restart", {}, "SIGHUP"),
-        ("pool_grow", {"n": 1}, "only 'processes' can change them"),
+        ("pool_restart", {}, "worker_pool_restarts"),
+        ("pool_grow", {"n": 1}, "fixed number of slots"),
         ("election", {"id": "1", "topic": "task"}, "chooses nobody"),
     ],
 )

@@ -41,7 +41,7 @@ def test_dump_and_camera(watched: Any) -> None:
         assert watching.stop(signal.SIGINT) == os.EX_OK
 
 
-def test_there_is_no_screen(watched: Any) -> None:
+def test_the_screen_needs_a_terminal(watched: Any) -> None:
     done = watched.celery("-A", "proj", "events")
     assert done.returncode == 2
-    assert "say --dump or --camera" in done.stderr
+    assert "use --dump or --camera" in done.stderr

@@ -108,20 +108,6 @@ def test_a_queue_is_exclusive_or_durable(app: Any) -> None:
         app.events.Receiver(app.connection_for_read(), queue_durable=True, queue_exclusive=True)
 
 
-def test_stores_that_kombu_does_not_know_carry_none(
-    make_app: Callable[..., Any], tmp_path: Any
-) -> None:
-    app = make_app(f"sqlite:///{tmp_path}/jobs.db", task_send_sent_event=True)
-
-    @app.task(bind=True)
-    def work(self: Any) -> None:
-        self.send_event("task-progress")
-
-    assert not app.events.Dispatcher().enabled
-    work.delay()
-    work()
-
-
 # -- task-sent -----------------------------------------------------------------------------------
 
 

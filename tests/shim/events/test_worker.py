@@ -189,13 +189,6 @@ def test_orders_switch_them_on_and_off(app: Any, listen: Callable[..., Any]) -> 
     assert {event["uuid"] for event in heard.events if "uuid" in event} == {listened.id}
 
 
-def test_a_broker_that_carries_none(make_app: Callable[..., Any], tmp_path: Any) -> None:
-    app = add_tasks(make_app(f"sqlite:///{tmp_path}/jobs.db"))
-    with worker_of(app, task_events=True) as worker:
-        assert worker.consumer.event_dispatcher is None
-        assert app.send_task("progress").get(timeout=PATIENCE) is None
-
-
 def test_groups_are_shared_with_children() -> None:
     groups = Groups(["worker"])
     assert set(groups) == {"worker"}

@@ -31,7 +31,7 @@ class NoEffect(PythonRule):
                 "app.py",
                 before='from celery import Celery\n\napp = Celery("shop")\n'
                 "app.conf.update(worker_lost_wait=20, result_expires=60)\n"
-                "app.conf.worker_pool_restarts = True\n",
+                "app.conf.worker_pool_putlocks = True\n",
                 reports=2,
             ),
             Example(

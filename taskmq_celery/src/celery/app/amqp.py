@@ -493,11 +493,11 @@ class AMQP:
         return now + float(moment)
 
     def moment(self, when: Any) -> Any:
-        """Seconds from now as they are; anything else as an aware datetime."""
+        """Seconds from now as they are; anything else as an aware datetime. Naive is UTC."""
         if isinstance(when, str):
             when = maybe_iso8601(when)
         if isinstance(when, datetime.datetime) and when.tzinfo is None:
-            return when.replace(tzinfo=self.app.timezone)
+            return when.replace(tzinfo=datetime.timezone.utc)
         return when
 
     @property

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import wraps
+from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any
 
 from celery.exceptions import Ignore, Retry
@@ -38,14 +41,13 @@ def add_autoretry_behaviour(task: Task, **options: Any) -> None:
     jitter = option("retry_jitter", True)
     original = task.run
 
-    @wraps(original)
-    def run(*args: Any, **kwargs: Any) -> Any:
+    @contextmanager
+    def retrying(how: dict[str, Any]) -> Iterator[None]:
         try:
-            return original(*args, **kwargs)
+            yield
         except excepted:
             raise
         except retried as error:
-            how = dict(retry_kwargs)
             if factor:
                 how["countdown"] = get_exponential_backoff_interval(
                     factor=factor,
@@ -57,5 +59,16 @@ def add_autoretry_behaviour(task: Task, **options: Any) -> None:
             how.setdefault("max_retries", task.request.get("override_max_retries"))
             raise task.retry(exc=error, **how) from error
 
+    @wraps(original)
+    async def run_async(*args: Any, **kwargs: Any) -> Any:
+        with retrying(dict(retry_kwargs)):
+            return await original(*args, **kwargs)
+
+    @wraps(original)
+    def run_sync(*args: Any, **kwargs: Any) -> Any:
+        with retrying(dict(retry_kwargs)):
+            return original(*args, **kwargs)
+
+    run = run_async if iscoroutinefunction(original) else run_sync
     task._orig_run = original  # type: ignore[attr-defined]  # where Celery's users find it
     task.run = run  # type: ignore[method-assign]  # that is what it is for

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import logging
 import os
 import sys
@@ -10,7 +11,7 @@ import warnings
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime, tzinfo
-from functools import cached_property
+from functools import cached_property, lru_cache
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, ClassVar
 
@@ -51,6 +52,13 @@ __all__ = ("Celery",)
 logger = logging.getLogger(__name__)
 
 DJANGO_FIXUP = "celery.fixups.django:fixup"
+
+
+@lru_cache(maxsize=1024)
+def _reports_progress(task: Any) -> bool:
+    """Whether a task calls ``update_state``, perhaps before its caller has begun to wait."""
+    code = getattr(inspect.unwrap(task.run), "__code__", None) if task is not None else None
+    return code is not None and "update_state" in code.co_names
 
 
 class Celery(Configured, Connected, Declared, Subscriptable):
@@ -129,6 +137,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         self._timezone: tzinfo | None = None
         self._pool = None
         self._backend: Any = None
+        self._is_green_worker = False
         self._backends, self._shared_backend = threading.local(), SimpleNamespace()
         given = {"broker_url": broker, "result_backend": backend, "include": include}
         written = {name: value for name, value in given.items() if value is not None}
@@ -393,6 +402,8 @@ class Celery(Configured, Connected, Declared, Subscriptable):
             producer = self.amqp.Producer(connection, auto_declare=False)
         # Before anything is stored: it tells of a wrong setting of the backend.
         result: AsyncResult = (result_cls or self.AsyncResult)(task_id)
+        if _reports_progress(task_type) and not options["ignore_result"] and parent is None:
+            symbol_by_name("celery.app.message_publishing:subscribe")(self.backend, task_id)
         options.update(
             countdown=countdown,
             eta=eta,
@@ -480,6 +491,8 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         # One for each thread, as with Celery: what third parties write need not share.
         spec = self.backend_cls or self.conf.result_backend
         shared = self.conf.get("result_backend_thread_safe", False)
+        if self._is_green_worker and str(spec).startswith(("redis://", "rediss://")):
+            shared = True  # or each task would build a client and connect
         made: Any = self._shared_backend if shared else self._backends
         if getattr(made, "key", None) != (os.getpid(), spec):
             made.backend = symbol_by_name("celery.app.backends:backend_for")(self, spec)

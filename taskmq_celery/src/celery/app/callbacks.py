@@ -1,6 +1,7 @@
 """What a message asks to be done after its task: ``link``, the rest of a chain, ``link_error``.
 
-A native job has error callbacks only: the engine starts its successors.
+The store starts the successors of a native job, unless the task has edited them or the worker has
+publish hooks.
 """
 
 from __future__ import annotations
@@ -12,13 +13,24 @@ from kombu.utils.uuid import uuid
 
 from celery import canvas, states
 from celery.app.context import Context
+from celery.app.hooks import has_publish_hooks
+from celery.app.outages import requeue_on_outage
 from celery.app.outcomes import continue_canvas
+from celery.app.stepwise import as_steps
 from celery.backends.arity import takes_new_style
 from celery.canvas.walking import is_canvas
 from celery.result import result_from_tuple
 from celery.utils.log import get_logger
+from taskmq_celery.running import GROWTH, PENDING_RETRY, SUCCESSORS
+from taskmq_celery.wire.mode import wire_of
 
-__all__ = ("call_errbacks", "call_errbacks_of", "follow_up")
+__all__ = (
+    "call_errbacks",
+    "call_errbacks_of",
+    "follow_up",
+    "leave_successors",
+    "take_over_successors",
+)
 
 logger = get_logger(__name__)
 
@@ -26,10 +38,41 @@ logger = get_logger(__name__)
 def follow_up(app: Any, request: Any, retval: Any, task_id: str) -> None:
     """Send the callbacks of a task that succeeded, and the next task of its chain. What the
     engine will start instead is noted down as the task's children."""
-    for child in request.get("_follows") or ():
-        request.children.append(result_from_tuple(child, app))
-    if not (request.callbacks or request.chain):
+    if vars(request).get(PENDING_RETRY):  # retry(throw=False): the last attempt continues
+        leave_successors(request)
         return
+    successors = vars(request).get(SUCCESSORS)
+    if successors is not None:
+        # Where canvases are messages, a native one exists only because messages cannot carry it.
+        has_hooks = has_publish_hooks(app) and not wire_of(app).canvases
+        take_over_successors(app, request, has_hooks=has_hooks)
+    if request.callbacks or request.chain:
+        with as_steps(GROWTH in vars(request)):
+            _send_successors(app, request, retval, task_id)
+    else:
+        for child in request.get("_follows") or ():
+            request.children.append(result_from_tuple(child, app))
+    if successors is not None:
+        successors.forget_removed()
+
+
+def take_over_successors(app: Any, request: Any, *, has_hooks: bool = False) -> None:
+    """Leave in ``request.chain`` and ``request.callbacks`` only what the store will not start."""
+    fields = vars(request)
+    if SUCCESSORS in fields:
+        take = partial(fields[SUCCESSORS].take_over, request=fields, has_hooks=has_hooks)
+        taken = requeue_on_outage(request, lambda: (take("chain"), take("callbacks")))
+        del fields[SUCCESSORS]
+        request.chain, request.callbacks = taken
+
+
+def leave_successors(request: Any) -> None:
+    """The task did not succeed: the store deals with a native job's successors."""
+    if vars(request).pop(SUCCESSORS, None) is not None:
+        request.chain = request.callbacks = None
+
+
+def _send_successors(app: Any, request: Any, retval: Any, task_id: str) -> None:
     options = {"parent_id": task_id, "root_id": request.root_id or task_id, "priority": None}
     if app.conf.task_inherit_parent_priority:
         options["priority"] = (request.delivery_info or {}).get("priority")
@@ -37,7 +80,9 @@ def follow_up(app: Any, request: Any, retval: Any, task_id: str) -> None:
     called = [canvas.maybe_signature(each, app=app) for each in request.callbacks or ()]
     for callback in _together(called, app):
         _send(app, request, callback, retval, **options)
-    if request.chain:
+    if request.chain and GROWTH in vars(request):  # as written, not yet in message form
+        _send(app, request, canvas._chain(request.chain[::-1], app=app), retval, **options)
+    elif request.chain:
         *rest, following = request.chain  # the next one is the last of the list
         following = canvas.maybe_signature(following, app=app)
         _send(app, request, following, retval, chain=rest, **options)

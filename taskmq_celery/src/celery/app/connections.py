@@ -96,10 +96,12 @@ class Connected:
         failover_strategy: Any = None,
         **kwargs: Any,
     ) -> Any:
-        from taskmq_celery.brokers import connection_url, tls_from_url  # imports the engine
+        from taskmq_celery.brokers import connection_url, store_connection, tls_from_url  # slow
 
         conf, either = self.conf, self.either
         make: Callable[..., Any] = self.amqp.Connection
+        if store := store_connection(self, url):
+            return make(**store)
         login: dict[str, Any] = {
             "userid": userid or conf.broker_user,
             "password": password or conf.broker_password,

@@ -5,12 +5,25 @@ from __future__ import annotations
 from typing import Any
 
 from celery.utils.saferepr import saferepr
-from taskmq_celery.running import OF_RUN, as_given
+from taskmq_celery.running import OF_RUN, SUCCESSORS, as_given
 
 __all__ = ("Context",)
 
 NOT_CUSTOM = frozenset({"argsrepr", "kwargsrepr", "lang", "task"})
 """What a message has beside the attributes of `Context` and is no header of the user."""
+
+
+class _Successors:
+    """``None``, except in a native workflow, where it is loaded on first use."""
+
+    def __set_name__(self, owner: type, name: str) -> None:
+        self._name = name
+
+    def __get__(self, request: Any, owner: type) -> Any:
+        source = None if request is None else vars(request).get(SUCCESSORS)
+        if source is None:
+            return None
+        return vars(request).setdefault(self._name, source.load(self._name))
 
 
 class Context:
@@ -21,9 +34,9 @@ class Context:
     _children: list[Any] | None = None
     _protected = 0
     args: Any = None
-    callbacks: Any = None
+    callbacks: Any = _Successors()
     called_directly = True
-    chain: Any = None
+    chain: Any = _Successors()
     chord: Any = None
     correlation_id: str | None = None
     delivery_info: Any = None
@@ -106,6 +119,7 @@ class Context:
     def as_execution_options(self) -> dict[str, Any]:
         """Options for ``apply_async`` with which the task would run like this again."""
         limit, soft_limit = self.timelimit or (None, None)
+        is_native = SUCCESSORS in vars(self)  # the store starts its successors
         stamps = self.stamps or {}
         declared = {name: stamps[name] for name in self.stamped_headers or () if name in stamps}
         if self.stamped_headers is not None:
@@ -119,8 +133,8 @@ class Context:
             "group_index": self.group_index,
             "shadow": self.shadow,
             "chord": self.chord,
-            "chain": self.chain,
-            "link": self.callbacks,
+            "chain": None if is_native else self.chain,
+            "link": None if is_native else self.callbacks,
             "link_error": self.errbacks,
             "expires": self.expires,
             "soft_time_limit": soft_limit,

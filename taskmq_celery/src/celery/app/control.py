@@ -16,12 +16,11 @@ from kombu.matcher import match
 
 from celery.app.configured import properly_configured
 from celery.exceptions import DuplicateNodenameWarning, ImproperlyConfigured
+from celery.platforms import signals as os_signals
 from celery.utils.text import pluralize
-from taskmq_celery import results
 from taskmq_celery.brokers import carries_control
 from taskmq_celery.engine import purge
-from taskmq_celery.revoking import revoke_stamped
-from taskmq_celery.wire.mode import wire_of
+from taskmq_celery.revoking import revoke, revoke_stamped
 
 if TYPE_CHECKING:
     from .base import Celery
@@ -32,7 +31,7 @@ TERM_SIGNAME = "SIGTERM"
 """What a task is ended with, unless told otherwise."""
 
 NO_WAY = (
-    "remote control needs a broker that kombu can broadcast through (redis://, amqp://): "
+    "remote control needs a broker that can broadcast (Redis, RabbitMQ, SQLite, PostgreSQL): "
     "{}:// has none, so {!r} reaches no worker"
 )
 
@@ -281,13 +280,13 @@ class Control:
         and told of tasks that are not there (yet): where the broker can broadcast, workers that
         run now do not let them start, for three hours.
         """
-        ids = [task_id] if isinstance(task_id, str) else list(task_id)
+        is_single = isinstance(task_id, str) or not isinstance(task_id, Iterable)
+        ids = [str(task_id)] if is_single else [str(each) for each in task_id]
         with properly_configured():
-            everywhere = all(results.revoke(self.app, ids, terminate=terminate))
-            everywhere &= not wire_of(self.app).tasks  # a Celery worker may take the message
-        asked = task_id if isinstance(task_id, str) else ids
+            revoke(self.app, ids, **termination(terminate, signal))
+        asked = ids[0] if is_single else ids
         order = {"task_id": asked, "terminate": terminate, "signal": signal}
-        return self._tell("revoke", order, destination, kwargs, anyway=not everywhere)
+        return self._tell("revoke", order, destination, kwargs)
 
     def revoke_by_stamped_headers(
         self,
@@ -302,9 +301,9 @@ class Control:
         Where the broker can broadcast, workers that run now start none that comes later, either.
         """
         with properly_configured():
-            revoke_stamped(self.app, headers, terminate=terminate)
+            revoke_stamped(self.app, headers, **termination(terminate, signal))
         order = {"headers": headers, "terminate": terminate, "signal": signal}
-        return self._tell("revoke_by_stamped_headers", order, destination, kwargs, anyway=True)
+        return self._tell("revoke_by_stamped_headers", order, destination, kwargs)
 
     def terminate(
         self,
@@ -322,12 +321,8 @@ class Control:
         order: dict[str, Any],
         destination: Any,
         options: dict[str, Any],
-        *,
-        anyway: bool,
     ) -> Any:
-        """Tell the workers of what the store has already, for a reply or ``anyway``."""
-        if not (anyway or options.get("reply")):
-            return None
+        """Tell the workers of a revocation, if the broker can broadcast."""
         if not carries_control(self.app.conf.broker_write_url):
             return None
         return self.broadcast(command, arguments=order, destination=destination, **options)
@@ -468,6 +463,12 @@ class Control:
                 channel=channel,
                 **_given(pattern=pattern, matcher=matcher),
             )
+
+
+def termination(terminate: Any, signal: Any) -> dict[str, Any]:
+    """The store's form of these arguments of ``revoke``. Raises for an unknown signal."""
+    signum = os_signals.signum((terminate and signal) or TERM_SIGNAME)
+    return {"terminate": bool(terminate), "signum": signum}
 
 
 def _given(**options: Any) -> dict[str, Any]:

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from .amqp import task_message
     from .base import Celery
 
-__all__ = ("build_message", "send_message", "wants_task_calls")
+__all__ = ("build_message", "send_message", "subscribe", "wants_task_calls")
 
 logger = get_logger("celery.app.base")
 
@@ -77,6 +77,12 @@ def wants_task_calls(backend: Any) -> bool:
     """Whether ``on_task_call`` matters. Our Redis backend subscribes only once a caller waits."""
     is_ours = backend.on_task_call.__module__.startswith("celery.backends.")
     return not is_ours or bool(getattr(backend, "replies_by_message", False))
+
+
+def subscribe(backend: Any, task_id: str) -> None:
+    """Subscribe to a task's updates now, on a backend that otherwise does so in ``get``."""
+    if getattr(backend, "is_async", False) and not wants_task_calls(backend):
+        backend.on_task_call(None, str(task_id))
 
 
 def _must_report_expiry(app: Celery, fields: dict[str, Any], queue: Any) -> bool:

@@ -17,6 +17,7 @@ from celery.exceptions import Reject
 from celery.utils.log import get_logger
 
 from .publishing import as_messages
+from .stepwise import as_steps, is_step, may_repeat
 
 __all__ = ("can_requeue", "is_outage", "requeue_on_outage", "reraise_outage")
 
@@ -65,22 +66,24 @@ def reraise_outage(error: BaseException) -> None:
         raise error
 
 
-def requeue_on_outage(task_id: Any, action: Callable[[], T]) -> T:
+def requeue_on_outage(request: Any, action: Callable[[], T]) -> T:
     """Run ``action``, publishing as messages. It is retried with backoff during an outage.
 
     Raises ``Reject(requeue=True)`` if the outage lasts, and any other error at once.
     """
-    token = _can_requeue.set(True)
+    token, once = _can_requeue.set(True), may_repeat(request)
     try:
         for pause in BACKOFF:
             try:
-                with as_messages():
+                with as_messages(), as_steps(is_step(request), once=once):
                     return action()
             except Exception as error:
                 if not is_outage(error):
                     raise
-                logger.warning("Task %s: broker or result backend unavailable: %r", task_id, error)
-                last = error
+                logger.warning(
+                    "Task %s: broker or result backend unavailable: %r", request.id, error
+                )
+                last, once = error, True
             time.sleep(pause)
     finally:
         _can_requeue.reset(token)

@@ -6,23 +6,30 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
+from billiard.einfo import ExceptionInfo
 from kombu.exceptions import EncodeError
 
+from celery import signals
 from celery.exceptions import Reject
 from celery.utils.log import get_logger
-from taskmq_celery.running import FROM_MESSAGE
+from taskmq_celery.running import FROM_MESSAGE, GROWTH
 from taskmq_celery.wire.mode import broker_kind
 
 from .context import Context
+from .hooks import has_publish_hooks
 from .outages import requeue_on_outage
+from .stepwise import capture_step, in_steps, is_step
 
 __all__ = (
     "continue_canvas",
+    "exception_info",
     "is_from_message",
     "is_reported",
+    "publish_retry",
     "record",
     "record_failure",
     "record_success",
+    "send_failure",
 )
 
 logger = get_logger("celery.app.trace")
@@ -42,7 +49,20 @@ def is_reported(backend: Any, request: Any) -> bool:
 
 def continue_canvas(request: Any, publish: Callable[[], Any]) -> Any:
     """Publish the successors of a task. Raises `Reject` if its message has to be requeued."""
-    return requeue_on_outage(request.id, publish) if is_from_message(request) else publish()
+    is_only_copy = is_from_message(request) or in_steps()
+    return requeue_on_outage(request, publish) if is_only_copy else publish()
+
+
+def publish_retry(app: Any, request: Any, retry: Any) -> None:
+    """If the app has publish hooks, publish a retry through them now, in the task's context."""
+    growth = vars(request).get(GROWTH)
+    if (growth is not None and growth.is_in_workflow) or not has_publish_hooks(app):
+        return
+    if growth is not None or is_step(request):
+        retry.next_attempt = capture_step(request.id, retry.sig.apply_async)
+    else:
+        requeue_on_outage(request, retry.sig.apply_async)
+        retry.is_published = True
 
 
 def record(backend: Any, method: str, task_id: str, *args: Any, **kwargs: Any) -> None:
@@ -62,7 +82,7 @@ def record_success(backend: Any, request: Any, task_id: str, value: Any, *, stor
         seen, store = Context(vars(seen), ignore_result=False), True
     write = partial(backend.mark_as_done, task_id, value, seen, store)
     if _is_only_record(backend, request):
-        _write_with_retries(task_id, write, can_stall=bool(request.chord))
+        _write_with_retries(request, write, can_stall=bool(request.chord))
     else:
         record(backend, "mark_as_done", *write.args)
 
@@ -82,21 +102,36 @@ def record_failure(
         return
     try:
         write = partial(backend.mark_as_failure, *args, **options)
-        _write_with_retries(request.id, write, can_stall=bool(request.chord or request.chain))
+        _write_with_retries(request, write, can_stall=bool(request.chord or request.chain))
     except Reject:
         raise
     except Exception:
         logger.exception("Task %s: the result backend failed in mark_as_failure", request.id)
 
 
-def _write_with_retries(task_id: str, write: Callable[[], Any], *, can_stall: bool) -> None:
+def exception_info(exc: BaseException) -> Any:
+    """An ``ExceptionInfo`` for an exception that nothing has raised."""
+    try:
+        raise exc
+    except Exception:
+        return ExceptionInfo()
+
+
+def send_failure(task: Any, request: Any, exc: BaseException, einfo: Any = None) -> None:
+    """Send ``task_failure`` for a failure that is not an error of the task's body."""
+    einfo = einfo or exception_info(exc)
+    call = {"task_id": request.id, "args": request.args, "kwargs": request.kwargs}
+    signals.task_failure.send(task, exception=exc, traceback=exc.__traceback__, einfo=einfo, **call)
+
+
+def _write_with_retries(request: Any, write: Callable[[], Any], *, can_stall: bool) -> None:
     """A result alone does not justify running the task, and its successors, again and again."""
     try:
-        requeue_on_outage(task_id, write)
+        requeue_on_outage(request, write)
     except Reject:
         if can_stall:
             raise
-        logger.exception("Task %s: the result backend is unavailable; no result stored", task_id)
+        logger.exception("Task %s: the result backend is unavailable; no result stored", request.id)
 
 
 def _is_only_record(backend: Any, request: Any) -> bool:

@@ -14,11 +14,12 @@ from typing import TYPE_CHECKING, Any
 from kombu import messaging
 
 from taskmq_celery.message import Message
+from taskmq_celery.wire.messages import BrokerMessage
 
 if TYPE_CHECKING:
     from .base import Celery
 
-__all__ = ("is_patched", "publish_patched")
+__all__ = ("LocalChannel", "is_patched", "publish_patched")
 
 METHODS = ("publish", "_publish")
 
@@ -47,14 +48,14 @@ def publish_patched(
     """
     known = dict(headers)
 
-    def arrive(sent: Mapping[str, Any]) -> None:
-        added = {name: value for name, value in sent.items() if known.get(name) != value}
+    def arrive(sent: BrokerMessage) -> None:
+        added = {name: value for name, value in sent.headers.items() if known.get(name) != value}
         for name, value in added.items():
             nonlocal message
             message = message.with_header(name, value)
         store(message)
 
-    producer = messaging.Producer(_Channel(app, arrive), auto_declare=False)
+    producer = messaging.Producer(LocalChannel(app, arrive), auto_declare=False)
     # The engine has its own ways to try again: a producer's would connect to the broker.
     producer.publish(
         (message.args, message.kwargs, {}),
@@ -70,16 +71,16 @@ def publish_patched(
 _PLACE = frozenset({"exchange", "routing_key", "expiration", "declare", "delivery_mode"})
 
 
-class _Channel:
+class LocalChannel:
     """What a producer sees of a channel. Its connection is one of the app's, not opened."""
 
-    def __init__(self, app: Celery, arrive: Callable[[Mapping[str, Any]], None]) -> None:
+    def __init__(self, app: Celery, arrive: Callable[[BrokerMessage], None]) -> None:
         self._app = app
         self._arrive = arrive
         self.is_open = True
 
     @property
-    def connection(self) -> _Channel:
+    def connection(self) -> LocalChannel:
         return self
 
     @property
@@ -95,8 +96,10 @@ class _Channel:
         headers: Mapping[str, Any] | None = None,
         properties: Mapping[str, Any] | None = None,
     ) -> Any:
-        """Of a message, nothing but the headers can be changed on this way."""
-        return dict(headers or {})
+        properties = {**(properties or {}), "priority": priority}
+        return BrokerMessage(
+            body, content_type, content_encoding, dict(headers or {}), properties, {}
+        )
 
-    def basic_publish(self, message: Mapping[str, Any], **kwargs: Any) -> None:
+    def basic_publish(self, message: BrokerMessage, **kwargs: Any) -> None:
         self._arrive(message)

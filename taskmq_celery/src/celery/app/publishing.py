@@ -24,17 +24,20 @@ from taskmq_celery.engine import engine_for
 from taskmq_celery.graph import Graph, More, Place, make_room
 from taskmq_celery.message import CHORD, PRIORITY, REPRS, Message
 from taskmq_celery.storing import Policy, like, submit, submit_call
+from taskmq_celery.wire.messages import EMBEDDED
 from taskmq_celery.wire.mode import Wire, wire_of
 from taskmq_celery.wire.priorities import engine_priority
 
 from .configured import properly_configured
 from .destinations import destination
 from .drafts import can_have_draft, draft_of, keep_draft
+from .hooks import has_publish_hooks, is_observed
 from .message_publishing import build_message, send_message
 from .patched_producer import is_patched, publish_patched
 from .redis_publishing import keep_template, push_from_template
 from .republishing import policy_with
 from .sent_events import tell_sent
+from .stepwise import in_steps, send_step
 
 if TYPE_CHECKING:
     from .base import Celery
@@ -95,11 +98,14 @@ def publish(app: Celery, name: str, args: Any, kwargs: Any, options: dict[str, A
     """
     args, kwargs = arguments_of(args, kwargs)
     is_alone = _collecting.get() is None
-    is_unobserved = is_alone and not _is_watched()
+    is_unobserved = is_alone and not (is_observed() or in_steps())
     with properly_configured():
         if is_unobserved and push_from_template(app, name, args, kwargs, options):
             return Sent(options["task_id"], bool(options.get("ignore_result")))
         wire = wire_of(app)
+        if is_alone and _travels_as_step(app, wire, options):
+            send_step(app, name, *build_message(app, name, args, kwargs, options))
+            return Sent(options["task_id"], bool(options.get("ignore_result")))
         if is_alone and _travels_as_message(wire, options):
             built, routing = build_message(app, name, args, kwargs, options)
             send_message(app, name, built, routing, options.get("producer"))
@@ -115,19 +121,19 @@ def publish(app: Celery, name: str, args: Any, kwargs: Any, options: dict[str, A
 
 
 def _travels_as_message(wire: Wire, options: Mapping[str, Any]) -> bool:
-    if wire.canvases or (in_messages() and wire.broker != "store"):
+    if wire.canvases or in_messages():
         return True
     is_step = options.get("chain") or options.get("chord")
     return wire.tasks and bool(is_step or not options.get("link"))
 
 
-def _is_watched() -> bool:
-    """Whether anybody wants to see messages, or to add something to them."""
-    return bool(
-        signals.before_task_publish.receivers
-        or signals.after_task_publish.receivers
-        or is_patched()
-    )
+def _travels_as_step(app: Celery, wire: Wire, options: Mapping[str, Any]) -> bool:
+    if wire.canvases:
+        return False
+    if in_steps() or in_messages():
+        return in_steps() or wire.broker == "store"
+    has_successors = options.get("link") or (options.get("chain") and not wire.tasks)
+    return bool(has_successors) and has_publish_hooks(app)
 
 
 def _publish_like_others(
@@ -173,7 +179,14 @@ def _publish_alone(
         publish_patched(app, head, head.headers, store)
     else:
         store(head)
-    return head
+    return _published(head)
+
+
+def _published(message: Message) -> Message:
+    """Close ``before_task_publish``, before the next message opens its own."""
+    if signals.after_task_publish.receivers:
+        _announce(signals.after_task_publish, message, headers=message.headers)
+    return message
 
 
 def publish_canvas(
@@ -219,6 +232,7 @@ def graph_of(
         options=options,
     )
     graph = _new_graph(app, starts=_start_of(app), taken=taken)
+    graph.is_awaited = place.parent_id is not None
     if in_slices:
         graph.on_slow = partial(_store, app, graph, _policy_of(app, options), unfinished=True)
     graph.end = graph.grow(canvas, None, place, more)
@@ -229,7 +243,7 @@ def _new_graph(
     app: Celery, starts: Callable[..., str], taken: frozenset[str] = frozenset()
 ) -> Graph:
     def build(signature: Any, place: Place) -> Message:
-        return _message_behind(app, signature, place)
+        return _published(_message_behind(app, signature, place))
 
     return Graph(
         build,
@@ -264,9 +278,6 @@ def _store(
     messages = graph.messages
     with properly_configured():
         submit(app, graph, unfinished=unfinished, policy=policy)
-    if signals.after_task_publish.receivers:
-        for message in messages:
-            _announce(signals.after_task_publish, message, headers=message.headers)
     if app.conf.task_send_sent_event and messages:
         tell_sent(app, messages, producer)
 
@@ -333,7 +344,7 @@ def _message(
     queue, exchange, routing_key = destination(amqp, options)
     errbacks = maybe_list(options.get("link_error")) or []
     headers, properties, body, _ = amqp.as_task_v2(
-        options.get("task_id") or uuid(),
+        str(options.get("task_id") or uuid()),
         name,
         args,
         kwargs,
@@ -406,7 +417,7 @@ def _is_unwanted(ignored: bool | None, task: Any) -> bool:
 
 
 def _announce(signal: Signal, message: Message, **fields: Any) -> None:
-    fields.setdefault("body", (message.args, message.kwargs, {}))
+    fields.setdefault("body", (message.args, message.kwargs, dict.fromkeys(EMBEDDED)))
     signal.send(
         sender=message.task,
         exchange=message.properties.get("exchange", ""),

@@ -18,8 +18,11 @@ from taskmq_celery.message import Member
 from taskmq_celery.running import GROWTH
 from taskmq_celery.wire.mode import wire_of
 
+from .callbacks import take_over_successors
+from .hooks import has_publish_hooks
 from .outcomes import continue_canvas, is_from_message
 from .publishing import graph_of
+from .stepwise import as_steps, is_step
 
 __all__ = ("Replaced", "add_member", "member_graph", "replacement", "start_replacement")
 
@@ -43,6 +46,7 @@ def replacement(task: Any, sig: Any) -> Any:
     if _is_nothing(sig):
         raise ImproperlyConfigured("Cannot replace with an empty chain")
     sig = _with_one_end(app, sig)
+    take_over_successors(app, request)
     for callback in maybe_list(request.callbacks) or ():
         sig.link(callback)
     for errback in maybe_list(request.errbacks) or ():
@@ -75,14 +79,18 @@ def start_replacement(task: Any, sig: Any) -> Any:
     if request.is_eager:
         return sig.apply().get()
     if not _is_replaced_in_engine(task.app, request):
-        continue_canvas(request, sig.delay)
+        with as_steps(GROWTH in vars(request)):
+            continue_canvas(request, sig.delay)
         raise Ignore("Replaced by new task")
     raise Replaced(graph_of(task.app, sig, place=_place(request), taken=frozenset({request.id})))
 
 
 def _is_replaced_in_engine(app: Any, request: Any) -> bool:
     if not is_from_message(request):
-        return GROWTH in vars(request)
+        growth = vars(request).get(GROWTH)
+        return growth is not None and (growth.is_in_workflow or not has_publish_hooks(app))
+    if is_step(request) or has_publish_hooks(app):
+        return False
     wire = wire_of(app)
     return wire.broker == "redis" and not (wire.canvases or request.chain or request.chord)
 

@@ -14,13 +14,18 @@ if TYPE_CHECKING:
 
     from .base import Celery
 
-__all__ = ("tell_sent",)
+__all__ = ("send_events", "tell_sent")
 
 logger = get_logger(__name__)
 
 
 def tell_sent(app: Celery, messages: Sequence[Message], producer: Any = None) -> None:
-    """Tell of tasks that have just been stored: of several in one message.
+    """Send ``task-sent`` for native jobs that have just been stored."""
+    send_events(app, [_fields(message) for message in messages], producer)
+
+
+def send_events(app: Celery, events: Sequence[dict[str, Any]], producer: Any = None) -> None:
+    """Send ``task-sent`` events, several in one message.
 
     The tasks will run whatever becomes of the event: that it could not be sent is logged, and it
     is kept, to be sent when one can be again. ``producer`` is the caller's, if there is one.
@@ -33,17 +38,17 @@ def tell_sent(app: Celery, messages: Sequence[Message], producer: Any = None) ->
     try:
         with app.producer_or_acquire(producer) as sender:
             before = dispatcher.kept
-            if len(messages) == 1:
-                dispatcher.publish("task-sent", _fields(messages[0]), sender, **policy)
+            if len(events) == 1:
+                dispatcher.publish("task-sent", events[0], sender, **policy)
             else:
-                told = [("task-sent", _fields(message)) for message in messages]
+                told = [("task-sent", event) for event in events]
                 dispatcher.publish_together(told, sender, **policy)
             if dispatcher.kept > before:
-                logger.warning("The event that %d tasks were sent is kept for later", len(messages))
+                logger.warning("The event that %d tasks were sent is kept for later", len(events))
             elif before:
                 dispatcher.send_kept(sender)
     except Exception as error:
-        logger.warning("No event says that %d tasks were sent: %s", len(messages), error)
+        logger.warning("No event says that %d tasks were sent: %s", len(events), error)
 
 
 def _fields(message: Message) -> dict[str, Any]:

@@ -20,6 +20,7 @@ from celery.local import Subscriptable, class_property
 from celery.utils.functional import head_from_fun
 from celery.utils.imports import instantiate
 from celery.utils.threads import LocalStack
+from taskmq_celery.running import PENDING_RETRY
 
 from .annotations import resolve_all as resolve_all_annotations
 from .context import Context
@@ -465,11 +466,11 @@ class Task(Subscriptable):
         signature.retry_changes = changes_of(args, kwargs, options)
         when = self.app.amqp.moment(eta) or countdown
         retry = Retry(exc=exc, when=when, is_eager=request.is_eager, sig=signature)
+        if PENDING_RETRY in vars(request):  # in a worker
+            symbol_by_name("celery.app.outcomes:publish_retry")(self.app, request, retry)
+            vars(request)[PENDING_RETRY].append(retry)  # counts even if the body catches it
         if throw:
             raise retry
-        pending = request.get("_pending_retry")
-        if pending is not None:  # a worker looks there when the body has returned
-            pending.append(retry)
         return retry
 
     def signature_from_request(

@@ -26,6 +26,7 @@ import time
 import traceback
 from collections import namedtuple
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from types import CoroutineType
 from typing import Any
 from warnings import warn
 
@@ -38,7 +39,8 @@ from kombu.utils.encoding import safe_repr
 from celery import signals
 from celery._state import _task_stack, get_current_app
 from celery.app.callbacks import call_errbacks as _call_errbacks
-from celery.app.callbacks import follow_up
+from celery.app.callbacks import follow_up, leave_successors
+from celery.app.coroutines import run_coroutine
 from celery.app.duplicates import successful_requests
 from celery.app.log_policies import (
     LOG_FAILURE,
@@ -53,7 +55,14 @@ from celery.app.log_policies import (
     log_policy_t,
     log_policy_unexpected,
 )
-from celery.app.outcomes import is_from_message, is_reported, record, record_failure, record_success
+from celery.app.outcomes import (
+    is_from_message,
+    is_reported,
+    record,
+    record_failure,
+    record_success,
+    send_failure,
+)
 from celery.app.task import Context
 from celery.app.task import Task as BaseTask
 from celery.canvas import group
@@ -398,6 +407,8 @@ class _Tracer:
             context._protected = not self.has_call
             body = task if self.has_call else task.run
             retval = body(*args, **kwargs)
+            if type(retval) is CoroutineType:
+                retval = run_coroutine(self.app, retval)
             runtime = self.monotonic() - started
             check = context.get("_check_result")
             if check is not None:
@@ -408,12 +419,14 @@ class _Tracer:
             elif context.get("_children"):
                 _keep_children(task, context)
         except Reject as exc:
+            leave_successors(context)
             outcome = self.outcome_type(REJECTED, exc)
             einfo = outcome.handle_reject(task, context)
             if not exc.requeue and not self.eager:  # it has failed, for others
-                if is_from_message(context) and is_reported(task.backend, context):
+                if is_reported(task.backend, context):
                     stored = self._stores(context)
                     record_failure(task.backend, context, exc, einfo.traceback, store=stored)
+                send_failure(task, context, exc, einfo)
                 _call_errbacks(task.app, context, exc, einfo.traceback)
             return self._cleared(exc, outcome, einfo)
         except Ignore as exc:
@@ -438,6 +451,7 @@ class _Tracer:
             record_success(backend, context, uuid, retval, store=store)
 
     def _on_error(self, context: Any, state: str, exc: BaseException) -> Any:
+        leave_successors(context)
         if self.propagate:
             raise exc
         outcome = self.outcome_type(state, exc)

@@ -75,4 +75,4 @@ def _concurrency(worker: Any) -> str:
     autoscale = worker.autoscale
     shown = "{{min={1}, max={0}}}".format(*autoscale) if autoscale else worker.concurrency
     name = pool.name or pool.__module__.rpartition(".")[2]
-    return f"{shown} ({name}{', as threads' if pool.instead else ''})"
+    return f"{shown} ({name})"

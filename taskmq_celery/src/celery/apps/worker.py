@@ -6,10 +6,9 @@ import contextlib
 import faulthandler
 import logging
 import os
-import signal as _signal
 import sys
 from collections.abc import Callable
-from os import write  # this one: libraries of green threads replace it in its module
+from importlib import import_module
 from typing import Any
 
 from celery import signals
@@ -128,9 +127,6 @@ class Worker(WorkController):
             return 0.0
         return seconds
 
-    def on_stopped(self) -> None:
-        faulthandler.unregister(_signal.SIGUSR1)
-
     def setup_logging(self, colorize: bool | None = None) -> Any:
         """Configure logging; true if the program did it itself (``signals.setup_logging``)."""
         return self.app.log.setup(
@@ -189,34 +185,41 @@ class Worker(WorkController):
 
     def _tell_differences(self) -> None:
         """One line for each thing that was asked for and is done another way, or not at all."""
-        if self.pool_cls.instead:
-            threads = f"{self.concurrency} {pluralize(self.concurrency, 'thread')}"
-            name, why = self.pool_cls.name, self.pool_cls.instead
-            logger.info("Pool %s: %s; tasks run in %s", name, why, threads)
+        if self.unpatched_pool:
+            logger.warning(NOT_PATCHED, self.unpatched_pool, self.concurrency)
         has_children = self.pool_cls.engine_pool == "processes"
-        for option, why in NO_MEANING.items():
-            if self.options.get(option) and not (has_children and option in OF_CHILDREN):
-                logger.info("Option --%s: %s", option.replace("_", "-"), why)
+        if self.options.get("autoscale") and not self.autoscale:
+            logger.info(
+                "Option --autoscale: the number of slots is fixed; set it with --concurrency"
+            )
+        for option in () if has_children else ("max_memory_per_child", "max_tasks_per_child"):
+            if self.options.get(option):
+                flag = option.replace("_", "-")
+                logger.info("Option --%s: there are no child processes to replace", flag)
         for setting, why in unused_settings(self.app.conf).items():
             if not (has_children and setting in PREFORK_ONLY):
                 logger.info("Setting %s: %s", setting, why)
+        if not self.interrupts_tasks:
+            self._warn_of_limits()
+
+    def _warn_of_limits(self) -> None:
+        names = [
+            name
+            for name, task in sorted(self.app.tasks.items())
+            if (task.time_limit or task.soft_time_limit or self.time_limit or self.soft_time_limit)
+            and not name.startswith("celery.")
+        ]
+        if names:
+            logger.warning(NO_LIMITS, self.pool_cls.name, ", ".join(names))
 
 
-NO_MEANING = {
-    "autoscale": "the number of slots is fixed; set it with --concurrency",
-    "max_memory_per_child": "there are no child processes to replace",
-    "max_tasks_per_child": "there are no child processes to replace",
-    "pool_start_method": "children are always forked",
-    "soft_time_limit": "there are no child processes to end",
-    "time_limit": "there are no child processes to end",
-}
-"""What this version accepts for the sake of existing command lines."""
-
-OF_CHILDREN = {
-    *("autoscale", "max_memory_per_child", "max_tasks_per_child"),
-    *("soft_time_limit", "time_limit"),
-}
-"""What has a meaning where tasks run in child processes."""
+NOT_PATCHED = (
+    "Pool %s: the process is not monkey-patched, so tasks run in %d threads. Install the library "
+    "and select the pool with -P on the command line."
+)
+NO_LIMITS = (
+    "Pool %s cannot enforce the time limits of these tasks: %s. Use -P prefork or -P gevent."
+)
 
 
 def safe_say(msg: str, f: Any = sys.__stderr__) -> None:
@@ -235,7 +238,7 @@ def _print(text: str, stream: Any) -> None:
     with contextlib.suppress(OSError, ValueError, RuntimeError):
         stream.flush()  # closed, nobody reads it, or the signal came in the middle of a flush
     with contextlib.suppress(OSError, ValueError):
-        write(stream.fileno(), text.encode(errors="replace"))
+        os.writev(stream.fileno(), [text.encode(errors="replace")])  # eventlet patches os.write
 
 
 def install_signal_handlers(worker: Worker) -> None:
@@ -247,10 +250,20 @@ def install_signal_handlers(worker: Worker) -> None:
     os_signals["QUIT"] = quit_
     os_signals["INT"] = _interrupt_handler(worker)
     os_signals["HUP"] = _restart_handler(worker)
-    faulthandler.register(_signal.SIGUSR1, file=sys.__stderr__ or sys.stderr, all_threads=True)
+    # Not faulthandler.register: it reads the stacks of running threads without the GIL.
+    os_signals["USR1"] = lambda *_: faulthandler.dump_traceback(sys.__stderr__ or sys.stderr)
 
 
 Handler = Callable[[int, Any], None]
+
+
+def _off_hub(worker: Worker, handler: Handler) -> Handler:
+    """With a green pool a signal arrives in the hub, which must not wait: use a new greenlet."""
+
+    def spawn(number: int, frame: Any) -> None:
+        import_module(worker.pool_cls.engine_pool).spawn(handler, number, frame)
+
+    return spawn if worker.pool_cls.engine_pool in ("eventlet", "gevent") else handler
 
 
 def _shutdown_handler(worker: Worker, sig: str, *, warm: bool, exitcode: int) -> Handler:
@@ -279,7 +292,7 @@ def _shutdown_handler(worker: Worker, sig: str, *, warm: bool, exitcode: int) ->
         worker.exitcode = exitcode
         worker.terminate(in_sighandler=True)
 
-    return handle_warm if warm else handle_cold
+    return _off_hub(worker, handle_warm if warm else handle_cold)
 
 
 def _interrupt_handler(worker: Worker) -> Handler:
@@ -315,4 +328,4 @@ def _restart_handler(worker: Worker) -> Handler:
         worker.restart_wanted = True
         worker.stop(in_sighandler=True, exitcode=EX_OK)
 
-    return handle
+    return _off_hub(worker, handle)

@@ -406,9 +406,9 @@ class BaseResultConsumer:
         on_message: Callable[..., Any] | None = None,
         **kwargs: Any,
     ) -> Iterator[None]:
-        self.on_wait_for_pending(result, timeout=timeout, **kwargs)
         before, self.on_message = self.on_message, on_message
         try:
+            self.on_wait_for_pending(result, timeout=timeout, **kwargs)
             for _ in self.drain_events_until(
                 result.on_ready, timeout=timeout, on_interval=on_interval
             ):

@@ -116,7 +116,10 @@ class KeyValueRecords(Records):
         meta["task_id"] = bytes_to_str(task_id)
         info = getattr(request, "delivery_info", None)
         first = isinstance(info, Mapping) and info.get("redelivered") is False
-        if not first and self._get_task_meta_for(task_id)["status"] == states.SUCCESS:
+        # A retry that was published before this write may have succeeded already.
+        if (not first or state == states.RETRY) and self._get_task_meta_for(task_id)[
+            "status"
+        ] == states.SUCCESS:
             return result
         self._set_with_state(self.get_key_for_task(task_id), self.encode(meta), state)
         return result

@@ -17,10 +17,10 @@ from celery.app.outcomes import is_from_message
 from celery.exceptions import TimeoutError
 from celery.result import result_from_tuple
 from celery.result.polling import poll
-from taskmq_celery import notes, results
+from taskmq_celery import notes, progress, results
 from taskmq_celery.wire.mode import Wire, broker_kind, wire_of
 
-from .base import BaseBackend
+from .store_chords import StoreChords
 
 __all__ = ("NativeBackend",)
 
@@ -28,7 +28,7 @@ TASK, GROUP, CHILDREN = "celery.state", notes.SAVED_GROUP, "celery.children"
 """Kinds of notes."""
 
 
-class NativeBackend(BaseBackend):
+class NativeBackend(StoreChords):
     """Reads the jobs of the app's store."""
 
     written_by_worker = asks_engine = False
@@ -65,7 +65,7 @@ class NativeBackend(BaseBackend):
         if meta["status"] in self.READY_STATES:
             return meta
         left = None if deadline is None else max(0.0, deadline - time.monotonic())
-        return super().wait_for(task_id, left, interval, no_ack, on_interval)
+        return dict(self._watch([task_id], left, interval, on_interval))[task_id]
 
     # -- tasks that travel as messages -------------------------------------------------------
 
@@ -76,7 +76,9 @@ class NativeBackend(BaseBackend):
 
     def needs_outcome(self, request: Any) -> bool:
         """Whether the tracer has to report this run, beside the engine's record."""
-        return is_from_message(request) and (bool(request.chain) or not self._is_recorded(request))
+        return is_from_message(request) and (
+            bool(request.chain or request.chord) or not self._is_recorded(request)
+        )
 
     def _is_recorded(self, request: Any) -> bool:
         """Whether the engine's record of a run is found under the task's id. A second message with
@@ -84,7 +86,7 @@ class NativeBackend(BaseBackend):
         if not is_from_message(request):
             return True
         is_first = not (request.retries or request.replaced_task_nesting)
-        return is_first and broker_kind(self.app.conf) == "redis"
+        return is_first and broker_kind(self.app.conf) != "kombu"
 
     def _can_block(self, task_ids: list[str]) -> bool:
         """Whether the engine will wake a caller that waits for these tasks."""
@@ -110,9 +112,16 @@ class NativeBackend(BaseBackend):
         on_message: Callable[..., Any] | None = None,
     ) -> Iterator[tuple[str, dict[str, Any]]]:
         """Poll for tasks that the engine may never see. Raises `TimeoutError`."""
-        for task_id, meta in poll(
-            self.app, self._finished, task_ids, timeout, interval, on_interval
-        ):
+        seen: dict[str, int] = {}
+
+        def finished(ids: list[str]) -> dict[str, dict[str, Any]]:
+            found = self._finished(ids)  # first, so that no update comes after the result
+            if on_message is not None:
+                for payload in progress.read_new(self.app, ids, seen):
+                    on_message(self.decode_result(payload))
+            return found
+
+        for task_id, meta in poll(self.app, finished, task_ids, timeout, interval, on_interval):
             if on_message is not None:
                 on_message(meta)
             yield task_id, meta
@@ -149,7 +158,7 @@ class NativeBackend(BaseBackend):
 
     def wait_for_pending(self, result: Any, **kwargs: Any) -> Any:  # type: ignore[override]  # the same
         try:
-            if kwargs.get("on_message") is None or not self._wire.tasks:
+            if kwargs.get("on_message") is None:
                 return super().wait_for_pending(result, **kwargs)
             result._maybe_set_cache(dict(self.get_many([result.id], **kwargs))[result.id])
             return result.maybe_throw(kwargs.get("propagate", True), kwargs.get("callback"))
@@ -180,21 +189,18 @@ class NativeBackend(BaseBackend):
     ) -> Iterator[tuple[str, dict[str, Any]]]:
         """Ids and records of tasks, as they end. Raises `TimeoutError`."""
         ids = list(task_ids)
-        if not self._can_block(ids) or (on_message is not None and self._wire.tasks):
+        if not self._can_block(ids) or on_message is not None:
             yield from self._watch(ids, timeout, interval, on_interval, on_message)
             return
         with properly_configured():
-            for task_id, meta in results.wait_many(
+            yield from results.wait_many(
                 self.app,
                 ids,
                 timeout=timeout,
                 interval=interval,
                 on_interval=on_interval,
                 told=self._get_task_meta_for,
-            ):
-                if on_message is not None:
-                    on_message(meta)
-                yield task_id, meta
+            )
 
     def _forget(self, task_id: str) -> None:
         with properly_configured():
@@ -215,8 +221,15 @@ class NativeBackend(BaseBackend):
             return result
         meta = self._get_result_meta(result, state, traceback, request)
         with properly_configured():
-            notes.write(self.app, TASK, task_id, self.encode({**meta, "task_id": task_id}))
+            payload = self.encode({**meta, "task_id": task_id})
+            notes.write(self.app, TASK, task_id, payload)
+            if state not in self.READY_STATES and self._keeps_progress:
+                progress.append(self.app, task_id, payload)
         return result
+
+    @property
+    def _keeps_progress(self) -> bool:
+        return True
 
     def _save_group(self, group_id: str, result: Any) -> Any:
         saved = self.encode({"result": self.prepare_value(result)})

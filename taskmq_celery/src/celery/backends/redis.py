@@ -6,12 +6,7 @@ waits hears of it at once, and whoever comes later reads it.
 
 from __future__ import annotations
 
-import selectors
-import socket
-import threading
-import time
-from collections.abc import Iterator
-from contextlib import contextmanager
+import time  # noqa: F401  # programs patch time.sleep by this path
 from functools import cached_property, partial
 from importlib import import_module
 from pathlib import Path
@@ -31,8 +26,9 @@ from celery.utils.log import get_logger
 from celery.utils.time import humanize_seconds
 
 from . import base
-from .asynchronous import AsyncBackendMixin, BaseResultConsumer
+from .asynchronous import AsyncBackendMixin
 from .base import BaseKeyValueStoreBackend, _create_chord_error_with_cause
+from .redis_consumer import ResultConsumer
 from .redisurl import conf_params, driver_params, merged_url, ssl_params
 
 __all__ = ("RedisBackend", "SentinelBackend")
@@ -52,6 +48,8 @@ W_DECODED = "result_compression is ignored: decode_responses makes text of what 
 CHORD_REMEMBERED = 24 * 3600
 """Seconds for which it is known that the body of a chord was sent, where its keys never expire."""
 
+GREEN_CONNECTIONS = 32
+"""Connections that the greenlets of a worker share, unless ``redis_max_connections`` is set."""
 CLAIM_POLL = 0.1
 
 _LUA = Path(__file__).with_name("lua")
@@ -71,168 +69,6 @@ def _module(name: str) -> Any:
 
 _redis = _module("redis")
 SSL_CONNECTION = _redis.connection.SSLConnection if _redis else None
-
-
-class ResultConsumer(BaseResultConsumer):
-    """Receives records by subscription."""
-
-    _pubsub: Any = None
-
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
-        super().__init__(*args, **kwargs)
-        self._connection_errors = self.backend.connection_errors
-        self._get_key_for_task = self.backend.get_key_for_task
-        self.subscribed_to: set[Any] = set()
-        self._pubsub_lock = threading.RLock()
-        self._depth = 0  # how often the thread that has the lock is inside
-        # A result that is garbage collected cancels its subscription, in the middle of anything:
-        # what cannot be sent at once is sent when the connection is free again.
-        self._pending_unsubscribe: set[Any] = set()
-
-    def on_after_fork(self) -> None:
-        self._pubsub_lock, self._depth = threading.RLock(), 0
-        try:
-            self.backend.client.connection_pool.reset()
-            if self._pubsub is not None:
-                self._pubsub.close()
-        except KeyError as error:
-            logger.warning("Cannot drop the connection of the parent process: %r", error)
-        super().on_after_fork()
-
-    @contextmanager
-    def _locked(self) -> Iterator[None]:
-        """Use the connection alone. What was cancelled meanwhile is sent at the outermost end."""
-        with self._pubsub_lock:
-            self._depth += 1
-            try:
-                yield
-            except BaseException:
-                self._send_pending(quietly=True)
-                raise
-            else:
-                self._send_pending()
-            finally:
-                self._depth -= 1
-
-    def _send_pending(self, *, quietly: bool = False) -> None:
-        """Unsubscribe from what was cancelled; also from what is cancelled while that is sent."""
-        try:
-            while self._depth == 1 and self._pending_unsubscribe and self._pubsub is not None:
-                keys, self._pending_unsubscribe = self._pending_unsubscribe, set()
-                with self.reconnect_on_error():
-                    self._pubsub.unsubscribe(*keys)
-        except Exception:
-            if not quietly:
-                raise
-            logger.exception("Failed to unsubscribe pending results")
-
-    def start(self, initial_task_id: str, **kwargs: Any) -> None:
-        with self._locked():
-            self._pubsub = self.backend.client.pubsub(ignore_subscribe_messages=True)
-            self._subscribe(self._get_key_for_task(initial_task_id))
-
-    def stop(self) -> None:
-        if self._pubsub is not None:
-            self._pubsub.close()
-            self._pubsub = None
-
-    def _reconnect(self) -> None:
-        """Subscribe again; what has ended meanwhile is read."""
-        self._pubsub = None
-        self.backend.client.connection_pool.reset()
-        if self.subscribed_to:
-            for payload in filter(None, self.backend.client.mget(list(self.subscribed_to))):
-                self.on_state_change(self._decode_result(payload), None)
-        with self._locked():
-            self._pending_unsubscribe = set()  # a new connection has no subscriptions
-            self._pubsub = self.backend.client.pubsub(ignore_subscribe_messages=True)
-            if self.subscribed_to:
-                self._pubsub.subscribe(*self.subscribed_to)
-            else:
-                self._pubsub.connection = self._pubsub.connection_pool.get_connection()
-                self._pubsub.connection.register_connect_callback(self._pubsub.on_connect)
-
-    _reconnect_pubsub = _reconnect
-
-    def _decode_result(self, payload: Any) -> dict[str, Any]:
-        meta: dict[str, Any] = self.backend.decode_result(payload)
-        return meta
-
-    def on_state_change(self, meta: dict[str, Any], message: Any) -> None:
-        super().on_state_change(meta, message)
-        if meta["status"] in states.READY_STATES:
-            self.cancel_for(meta["task_id"])
-
-    def on_wait_for_pending(self, result: Any, timeout: float | None = None, **kwargs: Any) -> None:
-        """What ended before it was subscribed to is read."""
-        for meta in result._iter_meta(**kwargs):
-            if meta is not None:
-                self.on_state_change(meta, None)
-                if meta.get("status") in (states.SUCCESS, states.FAILURE):
-                    self.backend._pending_messages.take(meta.get("task_id"), None)
-
-    def drain_events(self, timeout: float | None = None) -> None:
-        if self._pubsub is None:
-            if timeout:
-                time.sleep(timeout)
-            return
-        pubsub = self._pubsub
-        waits = 0.0 if self._has_buffered(pubsub) or _readable(pubsub, timeout) else timeout
-        with self._locked(), self.reconnect_on_error():
-            message = pubsub.get_message(timeout=waits) if pubsub is self._pubsub else None
-            if message and message["type"] == "message":
-                self.on_state_change(self._decode_result(message["data"]), message)
-
-    def _has_buffered(self, pubsub: Any) -> bool:
-        """Whether the parser has read ahead, which the socket does not show."""
-        connection = getattr(pubsub, "connection", None)
-        if not isinstance(getattr(connection, "_sock", None), socket.socket):
-            return False
-        with self._locked(), self.reconnect_on_error():
-            return bool(pubsub.connection.can_read(0))
-        return True
-
-    def consume_from(self, task_id: str) -> None:
-        if self._pubsub is None:
-            self.start(task_id)
-            return
-        with self._locked():
-            self._subscribe(self._get_key_for_task(task_id))
-
-    def _subscribe(self, key: Any) -> None:
-        self._pending_unsubscribe.discard(key)
-        if key in self.subscribed_to:
-            return
-        self.subscribed_to.add(key)
-        with self.reconnect_on_error():
-            self._pubsub.subscribe(key)
-
-    def cancel_for(self, task_id: str) -> None:
-        key = self._get_key_for_task(task_id)
-        if key not in self.subscribed_to:
-            return
-        self.subscribed_to.discard(key)
-        self._pending_unsubscribe.add(key)
-        if not self._pubsub_lock.acquire(blocking=False):
-            return  # whoever has it sends this too, before letting go
-        try:
-            if not self._depth:
-                with self._locked():
-                    pass  # at its end
-        finally:
-            self._pubsub_lock.release()
-
-
-def _readable(pubsub: Any, timeout: float | None) -> bool:
-    """Wait until something can be read, while others may use the connection; false where that
-    cannot be seen from outside."""
-    sock = getattr(getattr(pubsub, "connection", None), "_sock", None)
-    if not isinstance(sock, socket.socket) or sock.fileno() < 0:
-        return False
-    with selectors.DefaultSelector() as selector:
-        selector.register(sock, selectors.EVENT_READ)
-        selector.select(timeout)
-    return True
 
 
 class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
@@ -339,6 +175,9 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         return self.redis.StrictRedis
 
     def _get_pool(self, **params: Any) -> Any:
+        if self.app._is_green_worker and self.ConnectionPool is _redis.ConnectionPool:
+            limit = max(2, params.pop("max_connections", None) or GREEN_CONNECTIONS)
+            return _redis.BlockingConnectionPool(limit, timeout=None, **params)
         return self.ConnectionPool(**params)
 
     def close(self) -> None:

@@ -117,7 +117,7 @@ class RPCBackend(NativeBackend):
     def needs_outcome(self, request: Any) -> bool:
         if super().needs_outcome(request):
             return True
-        if not request.reply_to:
+        if not self._wants_reply(request):
             return False
         return not is_shim_caller(request.reply_to) or self.replies_by_message
 
@@ -215,6 +215,9 @@ class RPCBackend(NativeBackend):
         on_interval: Callable[[], Any] | None,
         on_message: Callable[..., Any] | None = None,
     ) -> Iterator[tuple[str, Meta]]:
+        if not self._wire.tasks:
+            yield from super()._watch(task_ids, timeout, interval, on_interval, on_message)
+            return
         left = set(task_ids)
         arrived: deque[Meta] = deque()
         expects_replies = self.replies_by_message or on_message is not None
@@ -259,6 +262,10 @@ class RPCBackend(NativeBackend):
             if remaining <= 0 or not awaited:
                 return
             self._inbox.wait(remaining)
+
+    @property
+    def _keeps_progress(self) -> bool:
+        return not self._wire.tasks  # otherwise updates are sent as replies
 
     def _save_group(self, group_id: str, result: Any) -> Any:
         if not self._has_store:

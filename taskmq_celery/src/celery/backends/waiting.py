@@ -9,7 +9,7 @@ from celery.exceptions import ImproperlyConfigured
 from celery.result import AsyncResult, ResultSet
 from celery.result.polling import poll
 from taskmq_celery.results import are_held, ended_among, wait_many
-from taskmq_celery.wire.mode import broker_kind
+from taskmq_celery.wire.mode import first_url
 
 from .payloads import Payloads
 
@@ -35,7 +35,9 @@ class EngineWaits:
     @property
     def _polls_both(self) -> bool:
         """Whether a task that the engine does not know yet may end there or in the backend."""
-        return self.asks_engine and broker_kind(self.app.conf) != "store"
+        return self.asks_engine and not first_url(self.app.conf.broker_write_url).startswith(
+            "memory"
+        )
 
     def _finished_anywhere(self, task_ids: list[str]) -> dict[str, dict[str, Any]]:
         """The results of finished tasks: the backend's, or else the engine's."""

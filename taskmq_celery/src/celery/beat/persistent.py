@@ -32,6 +32,8 @@ UNREADABLE: tuple[type[BaseException], ...] = (
 )
 """What a file raises that was cut off, or written by another version."""
 
+CLOCK_SKEW = 60.0
+"""Seconds by which the clocks of two beats may differ."""
 STORE_AWAY = 1.0
 """Seconds after which to look again, when the store did not answer."""
 
@@ -154,7 +156,7 @@ class PersistentScheduler(Scheduler):
             return due
         try:
             last = self._seen[entry.name] = self._journal.read(entry)[0]
-            if last is not None and last.at > _epoch(entry):
+            if last and last.at > _epoch(entry) and not self._is_in_future(entry, last.at):
                 self._adopt(entry, last)
                 due = super().is_due(entry)
             if due[0] and not self._journal.claim(entry, last):
@@ -163,6 +165,17 @@ class PersistentScheduler(Scheduler):
             beat.warning("beat: %s is due, and waits for the store: %s", entry.name, exc)
             return schedstate(False, STORE_AWAY)
         return due
+
+    def tick(self, *args: Any, **kwargs: Any) -> Any:
+        for entry in self.schedule.values():
+            if entry.total_run_count and self._is_in_future(entry, _epoch(entry)):
+                beat.warning("beat: the last run of %s is in the future; resetting it", entry.name)
+                entry.last_run_at, self._heap = entry.default_now(), None
+        return super().tick(*args, **kwargs)
+
+    def _is_in_future(self, entry: Any, at: float) -> bool:
+        """Whether a run was recorded by a clock that was ahead."""
+        return at > self._when(entry, 0) + CLOCK_SKEW
 
     def _adopt(self, entry: Any, last: Run) -> None:
         at = datetime.datetime.fromtimestamp(last.at, datetime.timezone.utc)

@@ -65,6 +65,7 @@ def beat(
     become(daemon)
     if logfile:
         logfile = writable(host_format(logfile))
+    app.loader.init_worker()  # sets up Django, whose models a scheduler may import
     _look_up(kwargs.get("scheduler") or app.conf.beat_scheduler)
     make = partial(app.Beat, logfile=logfile, pidfile=pidfile, no_color=obj.no_color)
     return make(quiet=obj.quiet, hostname=hostname and host_format(hostname), **kwargs).run()

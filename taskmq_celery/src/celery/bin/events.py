@@ -56,7 +56,7 @@ def events(
     pidfile: str | None = None,
     **daemon: Any,
 ) -> None:
-    """Watch what workers tell: print it, or take pictures.
+    """Watch worker events on a live screen, print them, or take snapshots.
 
     \b
     $ celery -A proj events --dump
@@ -67,7 +67,8 @@ def events(
         _heard(_run_evdump, app)
         return
     if not camera:
-        raise UsageError("say --dump or --camera: there is no screen in this version.", ctx)
+        _heard(_run_evtop, app)
+        return
     if detach:
         ctx.exit(detached(daemon.get("executable"), logfile, pidfile))
     become(daemon)
@@ -95,6 +96,12 @@ def _run_evdump(app: Any) -> None:
     # Loaded when it is needed: `celery --help` needs no engine.
     evdump = symbol_by_name("celery.events.dumper:evdump")
     evdump(app=app, out=sys.stdout)
+
+
+def _run_evtop(app: Any) -> None:
+    if not sys.stdout.isatty():
+        raise UsageError("the screen needs a terminal: use --dump or --camera.")
+    symbol_by_name("celery.events.cursesmon:evtop")(app)
 
 
 def _run_evcam(camera: str, **options: Any) -> None:

@@ -8,10 +8,12 @@ from kombu.utils.functional import maybe_list
 
 from celery._state import get_current_worker_task
 from celery.app.publishing import in_messages, publish_canvas
+from celery.app.stepwise import as_steps, in_steps
 from celery.result import EagerResult, GroupResult
 from celery.states import IGNORED, REJECTED
+from taskmq_celery.graph import make_room
 
-from .messages import publish_messages, travels_in_messages
+from .messages import publish_messages, travels_in_messages, travels_in_steps
 from .signatures import Signature, maybe_signature
 
 __all__ = ("app_of", "apply_in_turn", "below_header", "first_of", "launch", "of_one")
@@ -30,9 +32,20 @@ def launch(
 ) -> Any:
     """Publish a copy of the canvas, and return its result."""
     canvas = canvas.clone()
+    with as_steps(travels_in_steps(canvas.app, canvas, options)):
+        result = _publish(canvas, args, kwargs, options)
+    parent = get_current_worker_task() if add_to_parent and result is not None else None
+    if parent is not None:
+        parent.add_trail(first_of(result) if in_messages() else result)
+    return result
+
+
+def _publish(canvas: Any, args: Any, kwargs: Any, options: dict[str, Any]) -> Any:
     is_messages = travels_in_messages(canvas.app, canvas, options)
     canvas._take_your_time()
     used = [] if is_messages else canvas._ids_in_use()
+    if is_messages and in_steps() and not in_messages():
+        make_room(canvas.app, canvas._ids_in_use())  # a frozen canvas is applied again
     result = canvas.freeze(options.pop("task_id", None))
     if result is None:
         return None
@@ -43,9 +56,6 @@ def launch(
         renamed = publish_canvas(canvas.app, canvas, args, kwargs, given, used)
     if renamed:
         _rename(result, renamed)
-    parent = get_current_worker_task() if add_to_parent else None
-    if parent is not None:
-        parent.add_trail(first_of(result) if in_messages() else result)
     return result
 
 

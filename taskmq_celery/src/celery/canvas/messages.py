@@ -6,7 +6,9 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from celery.app.configured import properly_configured
+from celery.app.hooks import has_publish_hooks
 from celery.app.publishing import as_messages, in_messages, publish_canvas
+from celery.app.stepwise import in_steps
 from celery.utils.sequences import is_concrete
 from taskmq_celery.graph.growing import SLOW
 from taskmq_celery.graph.reading import CHAIN, CHORD, GROUP, listed, tasks_of
@@ -16,7 +18,7 @@ from .message_form import Step, as_one_step, message_steps
 from .signatures import signature
 from .walking import has_chord, header_of, is_canvas, last_tasks
 
-__all__ = ("counts_chords", "publish_messages", "travels_in_messages")
+__all__ = ("counts_chords", "publish_messages", "travels_in_messages", "travels_in_steps")
 
 LOCAL_OPTIONS = ("connection", "producer", "publisher", "router")
 """Options of a call that are objects of this process. They apply to the first tasks only."""
@@ -29,18 +31,28 @@ def counts_chords(app: Any) -> bool:
         backend.ensure_chords_allowed()
     except NotImplementedError:
         return False
-    return bool(getattr(backend, "written_by_worker", True))
+    return bool(getattr(backend, "written_by_worker", True)) or (
+        in_steps() and backend.stores_chord_parts and not wire_of(app).canvases
+    )
+
+
+def travels_in_steps(app: Any, canvas: Any, options: dict[str, Any]) -> bool:
+    """Whether publish hooks turn what would be a native workflow into steps."""
+    with properly_configured():
+        if wire_of(app).canvases or not has_publish_hooks(app):
+            return False
+    return not travels_in_messages(app, canvas, options)
 
 
 def travels_in_messages(app: Any, canvas: Any, options: dict[str, Any]) -> bool:
     """Whether a call of ``canvas`` is published as messages rather than as a native workflow."""
     with properly_configured():
         wire = wire_of(app)
-    if wire.broker == "store":
+    if wire.broker == "store" and not in_steps():
         return False
     options = {**canvas["options"], **options}
     is_group = canvas["task"] == GROUP
-    if wire.canvases or in_messages() or (wire.tasks and options.get("chord")):
+    if wire.canvases or in_messages() or in_steps() or (wire.tasks and options.get("chord")):
         parts = _available_members(canvas) if is_group else [canvas]
         return counts_chords(app) or not any(map(has_chord, parts))
     if not (wire.tasks and is_group) or options.get("link"):

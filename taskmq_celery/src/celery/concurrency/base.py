@@ -109,8 +109,6 @@ def _call_done(waiting: Waiting) -> None:
 class BasePool:
     """A kind of pool: which of the engine's it runs on, and what the banner calls it.
 
-    ``instead`` says why a user who asked for this kind gets another one.
-
     Subclasses say in `on_apply` how a call is done, and in ``on_start``, ``on_stop``,
     ``on_terminate`` and ``on_close`` what they do at those times. A worker starts its pool before
     it takes the first task, and stops it when nothing runs any more.
@@ -121,7 +119,6 @@ class BasePool:
     Timer: Any = Timer
     name: ClassVar[str] = ""
     engine_pool: ClassVar[str] = "threads"
-    instead: ClassVar[str] = ""
     is_green: bool = False
     signal_safe: bool = True
     uses_semaphore: bool = False

@@ -1,6 +1,8 @@
-"""Tasks in green threads of eventlet. Not in this version: they run in real threads."""
+"""Tasks in eventlet's green threads."""
 
 from __future__ import annotations
+
+from celery import signals
 
 from . import thread
 
@@ -8,8 +10,16 @@ __all__ = ("TaskPool",)
 
 
 class TaskPool(thread.TaskPool):
-    """Runs on the engine's threads; a program's own calls are done in threads beside them."""
+    """Runs on the engine's eventlet pool. The threads for a program's own calls are green too."""
 
-    name = "eventlet"
-    instead = "green threads are not available yet"
+    name = engine_pool = "eventlet"
     is_green = True
+    task_join_will_block = False
+
+    def on_start(self) -> None:
+        signals.eventlet_pool_started.send(sender=self)
+
+    def on_stop(self) -> None:
+        signals.eventlet_pool_preshutdown.send(sender=self)
+        super().on_stop()
+        signals.eventlet_pool_postshutdown.send(sender=self)

@@ -1,10 +1,17 @@
-"""Tasks in green threads of gevent. Not in this version: they run in real threads."""
+"""Tasks in gevent's greenlets."""
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Callable
-from threading import Timer
+from contextlib import suppress
+from functools import partial
+from time import monotonic
 from typing import Any
+
+from kombu.asynchronous import timer
+
+from taskmq_celery.worker import lacks_patches
 
 from . import thread
 from .base import apply_target
@@ -12,12 +19,78 @@ from .base import apply_target
 __all__ = ("TaskPool",)
 
 
-class TaskPool(thread.TaskPool):
-    """Runs on the engine's threads; a program's own calls are done in threads beside them."""
+def apply_timeout(
+    *call: Any,
+    timeout: float | None = None,
+    timeout_callback: Callable[[bool, Any], Any] | None = None,
+    apply_target: Callable[..., Any] = apply_target,
+    Timeout: Any = None,  # noqa: N803  # Celery's parameter
+    **options: Any,
+) -> Any:
+    """`apply_target`, interrupted after ``timeout`` seconds."""
+    import gevent
 
-    name = "gevent"
-    instead = "green threads are not available yet"
+    limit = Timeout or gevent.Timeout
+    with suppress(limit), limit(timeout):
+        return apply_target(*call, **{**options, "propagate": (limit,)})
+    return timeout_callback(False, timeout) if timeout_callback else None
+
+
+class Timer(timer.Timer):
+    """A timer that starts a greenlet for each entry, for programs that drive a pool themselves."""
+
+    _queue: Any
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        import gevent
+
+        super().__init__(*args, **kwargs)
+
+        class Scheduled(gevent.Greenlet):  # type: ignore[misc]  # gevent has no types
+            cancel = gevent.Greenlet.kill
+
+        self._queue, self._Greenlet, self._GreenletExit = set(), Scheduled, gevent.GreenletExit
+
+    @property
+    def queue(self) -> Any:
+        return self._queue
+
+    def _enter(self, eta: float, priority: int, entry: Any, *args: Any, **kwargs: Any) -> Any:
+        scheduled = self._Greenlet.spawn_later(max(0.0, eta - monotonic()), entry)
+        scheduled.entry, scheduled.eta, scheduled.priority = entry, eta, priority
+        scheduled.link(self._entry_exit)
+        self._queue.add(scheduled)
+        return scheduled
+
+    def _entry_exit(self, scheduled: Any) -> None:
+        self._queue.discard(scheduled)
+        with suppress(self._GreenletExit):
+            scheduled.kill()
+
+    def clear(self) -> None:
+        for scheduled in list(self._queue):
+            self._entry_exit(scheduled)
+
+
+class TaskPool(thread.TaskPool):
+    """Runs on the engine's gevent pool. A program's own calls get a ``gevent.pool.Pool``, or
+    threads in a process that is not monkey-patched."""
+
+    name = engine_pool = "gevent"
     is_green = True
+    signal_safe = task_join_will_block = False
+
+    def on_start(self) -> None:
+        self._pool_map: dict[int, Any] = {}
+        if not lacks_patches("gevent"):
+            from gevent.pool import Pool
+
+            self._pool = Pool(self.limit)
+
+    def on_stop(self) -> None:
+        super().on_stop()
+        if self._pool is not None:
+            self._pool.join()
 
     def on_apply(
         self,
@@ -31,17 +104,56 @@ class TaskPool(thread.TaskPool):
         apply_target: Callable[..., Any] = apply_target,
         **_: Any,
     ) -> Any:
-        """Do a call in one of the threads, by ``apply_target``. After ``timeout`` seconds
-        ``timeout_callback(False, timeout)`` is called, and the call goes on: no thread can be
-        ended. Raises ``RuntimeError`` once it is stopped."""
-        if self._stopped:
-            raise RuntimeError("the pool is stopped: it takes no more calls")
-        future = self.executor.submit(
-            apply_target, target, args or (), kwargs, callback, accept_callback
-        )
-        if timeout and timeout_callback is not None:
-            timer = Timer(timeout, timeout_callback, (False, timeout))
-            timer.daemon = True
-            timer.start()
-            future.add_done_callback(lambda done: timer.cancel())
-        return thread.ApplyResult(future)
+        """Run a call in a greenlet, whose ``id`` stands for its process id."""
+        if self._pool is None:
+            result = super().on_apply(target, args, kwargs, callback, accept_callback)
+            if timeout and timeout_callback is not None:  # reported, but the thread goes on
+                alarm = threading.Timer(timeout, timeout_callback, (False, timeout))
+                alarm.start()
+                result.f.add_done_callback(lambda _: alarm.cancel())
+            return result
+        run, seconds = apply_target, timeout or self.options.get("timeout")
+        if seconds:
+            run = partial(
+                apply_timeout, timeout=seconds, timeout_callback=timeout_callback, apply_target=run
+            )
+        call = self._make_killable_target(target), args or (), kwargs, callback, accept_callback
+        started: Any = self._pool.spawn(run, *call, getpid=lambda: id(started))
+        self._pool_map[id(started)] = started
+        started.link(lambda done: self._cleanup_after_job_finish(done, self._pool_map, id(done)))
+        return started
+
+    def terminate_job(self, pid: int, signal: Any = None) -> None:
+        import gevent
+
+        if pid in self._pool_map:
+            gevent.kill(self._pool_map[pid])
+
+    def _resized(self, by: int) -> None:
+        if self._resize is None:
+            self.limit = (self.limit or 0) + by
+        else:
+            self._resize(by)
+        if self._pool is None:
+            return
+        # gevent has no public way to resize a pool.
+        self._pool.size += by
+        if by < 0:
+            self._pool._semaphore.counter += by
+        for _ in range(by):
+            self._pool._semaphore.release()
+
+    @staticmethod
+    def _make_killable_target(target: Callable[..., Any]) -> Callable[..., Any]:
+        from greenlet import GreenletExit
+
+        def run(*args: Any, **kwargs: Any) -> Any:
+            with suppress(GreenletExit):
+                return target(*args, **kwargs)
+            return False, None, None
+
+        return run
+
+    @staticmethod
+    def _cleanup_after_job_finish(greenlet: Any, running: dict[int, Any], pid: int) -> None:
+        running.pop(pid, None)

@@ -12,7 +12,11 @@ from queue import SimpleQueue
 from signal import SIGTERM
 from typing import Any
 
+from billiard.process import current_process
+
 from celery import platforms, signals
+from celery._state import get_current_worker_task
+from celery.exceptions import SoftTimeLimitExceeded
 from celery.platforms import EX_OK
 
 from .base import BasePool
@@ -100,10 +104,23 @@ class TaskPool(BasePool):
             self._calls.terminate()
 
 
+def name_process(start_method: str, index: int) -> None:
+    """Give this child its name and ``index``, in multiprocessing and in billiard."""
+    processes: tuple[Any, ...] = multiprocessing.current_process(), current_process()
+    for process in processes:
+        process.name, process.index = f"{start_method.title()}PoolWorker-{index + 1}", index
+
+
+def _on_soft_limit_signal(*_: Any) -> None:
+    if get_current_worker_task() is not None:
+        raise SoftTimeLimitExceeded
+
+
 def process_initializer(app: Any, hostname: str) -> None:
     """In a child, before its first task."""
-    process = multiprocessing.current_process()
-    process.name = f"ForkPoolWorker-{os.getpid()}"
+    if multiprocessing.current_process().name == "MainProcess":
+        name_process("fork", 0)
+    platforms.signals["USR1"] = _on_soft_limit_signal
     platforms.set_mp_process_title("celeryd", hostname=hostname)
     global _process_hostname
     _process_hostname = hostname

@@ -20,13 +20,13 @@ FIRST_PAUSE, GROWTH, DEFAULT_INTERVAL = 0.005, 1.5, 0.5
 
 @contextmanager
 def engine_wakeups(app: Any, task_ids: Iterable[str]) -> Iterator[Callable[[float], None]]:
-    """A ``sleep`` that returns early when a shim worker on a Redis broker ends one of the tasks."""
+    """A ``sleep`` that returns early when a shim worker with a job store ends one of the tasks."""
     with ExitStack() as stack:
         listener = None
 
         def sleep(seconds: float) -> None:
             nonlocal listener
-            if seconds and broker_kind(app.conf) == "redis":
+            if seconds and broker_kind(app.conf) != "kombu":
                 with suppress(OperationalError), translated():  # the backend may still answer
                     if listener is None:
                         listener = engine_for(app).transport.listen(jobs=list(task_ids))

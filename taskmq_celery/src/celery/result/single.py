@@ -136,7 +136,7 @@ class AsyncResult(Relatives, Subscriptable):
         if self._cache is None:
             self.backend.add_pending_result(self)
             if _asks_engine(self.backend):
-                on_interval = _both(on_interval, self._look_at_engine())
+                on_interval = _both(on_interval, self._look_at_engine(on_message))
             try:
                 return self.backend.wait_for_pending(
                     self,
@@ -165,14 +165,17 @@ class AsyncResult(Relatives, Subscriptable):
             return False
         return are_held(self.app, [self.id])
 
-    def _look_at_engine(self) -> Callable[[], None]:
+    def _look_at_engine(self, on_message: Callable[..., Any] | None) -> Callable[[], None]:
         """What looks there once in a while: no record may ever come of a task that was revoked."""
         looked = time.monotonic()
 
         def look() -> None:
             nonlocal looked
             if time.monotonic() - looked >= LOOK_AGAIN:
-                self._get_task_meta()
+                if on_message is None or not self.backend.is_async:
+                    self._get_task_meta()
+                elif (meta := ended(self.app, self.id)) and self._told(meta) is meta:
+                    on_message(self._maybe_set_cache(meta))  # a stored result comes in its turn
                 looked = time.monotonic()
 
         return look

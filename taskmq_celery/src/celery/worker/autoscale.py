@@ -118,6 +118,10 @@ class Autoscaler(bgThread):
 
     def maybe_scale(self, req: Any = None) -> None:
         """Have as many slots as are wanted, within the bounds."""
+        self._maybe_scale(req)
+
+    def _maybe_scale(self, req: Any = None) -> bool:
+        """Returns whether the size should change. Custom autoscalers override this."""
         slots, wanted = self.processes, self.qty
         if wanted >= slots and (req is not None or slots >= self.max_concurrency):
             self._last_scale_up = monotonic()
@@ -126,6 +130,7 @@ class Autoscaler(bgThread):
             self.scale_up(most - slots)
         elif least < slots:
             self.scale_down(slots - least)
+        return bool(most > slots or least < slots)
 
     def update(self, max: int | None = None, min: int | None = None) -> tuple[int, int]:
         """Set other bounds, which hold at once. What they are then, the upper one first."""
@@ -182,7 +187,7 @@ class Autoscaler(bgThread):
         """How many tasks want a slot: those that the worker has taken, and those that wait for
         one in its queues."""
         waiting: int = self.pool.backlog()
-        return len(state.reserved_requests) + waiting
+        return len(state.added_to(state.reserved_requests)) + waiting
 
     @property
     def processes(self) -> int:

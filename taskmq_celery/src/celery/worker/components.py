@@ -116,7 +116,7 @@ class Pool(bootsteps.StartStopStep):
             lost_worker_timeout=w.worker_lost_wait,
             putlocks=w.pool_putlocks,
             allow_restart=w.pool_restarts,
-            forking_enable=True,
+            forking_enable=w.pool_start_method == "fork",
             app=w.app,
             initargs=(w.app, w.hostname),
         )

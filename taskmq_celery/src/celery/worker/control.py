@@ -17,21 +17,23 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from io import StringIO
 from typing import Any, NamedTuple, TypeVar
 
+from celery.app.control import termination
 from celery.exceptions import WorkerShutdown
 from celery.platforms import EX_OK
-from celery.platforms import signals as os_signals
 from celery.utils import debug
 from celery.utils.functional import maybe_list
 from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
 from celery.utils.serialization import jsonify, strtobool
-from taskmq_celery import results
+from taskmq_celery import revoking
+from taskmq_celery.dropped import tell_of_unknown
 from taskmq_celery.rates import rate_for
 from taskmq_celery.revoking import revoke_stamped, revoked_ids
 
 from . import state as worker_state
+from .ends import announce_unheld
 from .request import Request
-from .strategy import request_of
+from .strategy import active_request, request_of
 
 __all__ = ("Panel",)
 
@@ -126,14 +128,16 @@ def inspect_command(**kwargs: Any) -> Callable[[F], F]:
 @inspect_command(alias="dump_active")
 def active(state: Any, safe: bool = False, **_: Any) -> list[dict[str, Any]]:
     """The tasks that run."""
-    own = [each.info(safe=safe) for each in list(worker_state.active_requests)]
+    own = [each.info(safe=safe) for each in worker_state.added_to(worker_state.active_requests)]
     return own + [_active_info(state, each, safe) for each in _inspection(state).active()]
 
 
 @inspect_command(alias="dump_reserved")
 def reserved(state: Any, safe: bool = False, **_: Any) -> list[dict[str, Any]]:
     """The tasks that the worker holds and has not started."""
-    waiting = set(worker_state.reserved_requests) - set(worker_state.active_requests)
+    waiting = set(worker_state.added_to(worker_state.reserved_requests)) - set(
+        worker_state.added_to(worker_state.active_requests)
+    )
     own = [each.info(safe=safe) for each in waiting]
     return own + [_info(state, job, safe) for job in _inspection(state).reserved()]
 
@@ -162,8 +166,8 @@ def query_task(state: Any, ids: Any, **_: Any) -> dict[str, tuple[str, dict[str,
     inspection = _inspection(state)
     own = [
         *(("scheduled", each) for each in list(worker_state.scheduled_requests)),
-        *(("reserved", each) for each in list(worker_state.reserved_requests)),
-        *(("active", each) for each in list(worker_state.active_requests)),
+        *(("reserved", each) for each in worker_state.added_to(worker_state.reserved_requests)),
+        *(("active", each) for each in worker_state.added_to(worker_state.active_requests)),
     ]
     found = {job.id: ("scheduled", _info(state, job)) for job in inspection.scheduled_among(wanted)}
     found.update({job.id: ("reserved", _info(state, job)) for job in inspection.reserved()})
@@ -221,10 +225,7 @@ def _info(state: Any, job: Any, safe: bool | None = False) -> dict[str, Any]:
 
 
 def _active_info(state: Any, running: Any, safe: bool | None = False) -> dict[str, Any]:
-    request = _request(state, running.job)
-    request.time_start, request.worker_pid = running.started_at, running.pid
-    # As far as Celery's users mean it: the engine settles a job when it has ended.
-    request.acknowledged = not getattr(request.task, "acks_late", False)
+    request = active_request(state.app, state.consumer.hostname, running)
     return request.info(safe=bool(safe))  # type: ignore[no-any-return]  # of users' classes
 
 
@@ -335,13 +336,13 @@ def revoke(
     state: Any, task_id: Any, terminate: bool = False, signal: Any = None, **_: Any
 ) -> dict[str, Any]:
     """Take tasks out; ``terminate``: even if they run already."""
-    ids = set(maybe_list(task_id) or ())
-    if terminate and signal:
-        os_signals.signum(signal)  # raises for one that is none
+    ids = set(map(str, maybe_list(task_id) or ()))
+    how = termination(terminate, signal)
     for each in ids:
         worker_state.revoked.add(each)
-    results.revoke(state.app, list(ids | _job_ids(state, ids)), terminate=terminate)
-    results.tell_of_unknown(state.app, list(ids))
+    revoking.revoke(state.app, list(ids | _job_ids(state, ids)), **how)
+    tell_of_unknown(state.app, list(ids))
+    announce_unheld(state.app, state.hostname)
     if terminate:
         return ok(f"terminate: {_ended(state, ids, signal)}")
     return ok(f"tasks {ids} flagged as revoked")
@@ -377,8 +378,9 @@ def revoke_by_stamped_headers(
         known = maybe_list(worker_state.revoked_stamps.get(name)) or []
         added = [one for one in maybe_list(values) or [values] if one not in known]
         worker_state.revoked_stamps[name] = [*known, *added]
-    for each in revoke_stamped(state.app, headers, terminate=terminate):
+    for each in revoke_stamped(state.app, headers, **termination(terminate, signal)):
         worker_state.revoked.add(each)
+    announce_unheld(state.app, state.hostname)
     told = "revoked" if terminate else "flagged as revoked, but not terminated"
     return ok(f"headers {headers} {told}")
 
@@ -497,9 +499,14 @@ def _resized(state: Any, resize: Callable[[], Any], answer: str) -> dict[str, An
 
 
 @control_command()
-def pool_restart(state: Any, **_: Any) -> dict[str, Any]:
-    """Make the processes of the pool anew."""
-    return nok("a worker cannot restart its pool: send it SIGHUP instead")
+def pool_restart(
+    state: Any, modules: Any = None, reload: bool = False, reloader: Any = None, **_: Any
+) -> dict[str, Any]:
+    """Import or reload task modules, and replace the pool's child processes."""
+    if not state.app.conf.worker_pool_restarts:
+        raise ValueError("Pool restarts not enabled: set worker_pool_restarts")
+    state.consumer.controller.reload(modules, reload, reloader=reloader)
+    return ok("reload started")
 
 
 @control_command(args=[("max", int), ("min", int)], signature="[max [min]]")

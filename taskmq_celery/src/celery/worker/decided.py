@@ -12,7 +12,7 @@ from celery.concurrency.base import BasePool
 from celery.exceptions import ImproperlyConfigured
 from celery.utils.log import mlevel
 from celery.utils.nodenames import worker_direct
-from taskmq_celery.worker import MOST_HELD, WorkerPlan
+from taskmq_celery.worker import MOST_HELD, WorkerPlan, lacks_patches
 
 from .sizing import sized
 
@@ -84,6 +84,10 @@ class Decided:
         self.logfile = logfile
         self.task_events: bool = either("worker_send_task_events", task_events)
         self.pool_cls = _pool(either("worker_pool", pool, pool_cls))
+        self.unpatched_pool = None
+        if lacks_patches(self.pool_cls.engine_pool):
+            self.unpatched_pool, self.pool_cls = self.pool_cls.name, _pool("threads")
+        self.interrupts_tasks = self.pool_cls.engine_pool not in ("solo", "threads")
         self.pool_putlocks = bool(either("worker_pool_putlocks", pool_putlocks))
         how = _kw.get("pool_start_method")
         self.pool_start_method = _start_method(either("worker_pool_start_method", how))
@@ -96,8 +100,7 @@ class Decided:
         self.concurrency, self.sizing = sized(wanted, self.pool_cls)
         self.max_concurrency, self.min_concurrency = self.concurrency, self.concurrency
         self.autoscaler_cls = either("worker_autoscaler", autoscaler_cls)
-        # Only child processes can come and go.
-        self.autoscale = _kw.get("autoscale") if self.pool_cls.engine_pool == "processes" else None
+        self.autoscale = _kw.get("autoscale") if self.interrupts_tasks else None
         if self.autoscale:
             most, least = map(int, self.autoscale)
             self.max_concurrency, self.min_concurrency = most, max(1, least)
@@ -184,6 +187,7 @@ class Decided:
             return {}
         jobs, kibibytes = self.max_tasks_per_child, self.max_memory_per_child
         return {
+            "start_method": self.pool_start_method,
             "max_jobs_per_child": int(jobs) if jobs else None,
             "max_memory_per_child": int(kibibytes) * 1024 if kibibytes else None,
         }

@@ -4,20 +4,37 @@ limit, and for a message that was revoked or lost."""
 from __future__ import annotations
 
 import logging
+import os
+import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
-from celery import states
+from celery import signals, states
 from celery.app.callbacks import call_errbacks
 from celery.app.context import Context
 from celery.app.outages import requeue_on_outage
-from celery.app.outcomes import is_from_message
+from celery.app.outcomes import exception_info, is_from_message, is_reported, send_failure
+from celery.exceptions import TaskRevokedError, Terminated, TimeLimitExceeded, WorkerLostError
+from taskmq_celery.dropped import job_of
+from taskmq_celery.results import records_of
+from taskmq_celery.revoking import claim_unannounced
 
 from .request import Request
-from .strategy import request_of
+from .strategy import refused, request_of
 
-__all__ = ("own_request", "tell_end", "tell_hard_limit", "tell_unfinished")
+__all__ = (
+    "announce_dropped",
+    "announce_unheld",
+    "own_request",
+    "tell_end",
+    "tell_hard_limit",
+    "tell_lost",
+    "tell_revoked",
+    "tell_soft_limit",
+    "tell_unfinished",
+)
 
 logger = logging.getLogger("celery.worker.request")
 
@@ -28,7 +45,9 @@ def own_request(task: Any, job: Any, hostname: str) -> Any:
     """The request of a job whose task has a class of its own; ``None`` if it has not."""
     if task.Request in DEFAULT:
         return None
-    return request_of(task.app, hostname, job, task)
+    request = request_of(task.app, hostname, job, task)
+    _guarded(request, lambda: request.on_accepted(os.getpid(), time.monotonic()))
+    return request
 
 
 def tell_end(request: Any, answer: Any) -> None:
@@ -41,25 +60,103 @@ def tell_end(request: Any, answer: Any) -> None:
 
 
 def tell_hard_limit(task: Any, job: Any, hostname: str, seconds: float) -> None:
-    """Tell it that its process was killed when ``seconds`` were over."""
-    request = request_of(task.app, hostname, job, task)
-    context = request._context
+    """Report a task that was killed at its time limit."""
+    request = _reporting_request(task, job, hostname)
     limit = int(seconds) if seconds == int(seconds) else seconds
-    if is_from_message(context):
-        request._tell_backend = partial(tell_unfinished, task.app, job.full_request, states.FAILURE)
-    else:
-        context.chord = None  # the engine joins a native chord
     _guarded(request, lambda: request.on_timeout(False, limit))
+    _call_on_failure(request, TimeLimitExceeded(limit))
+
+
+def tell_soft_limit(task: Any, job: Any, hostname: str, seconds: float) -> None:
+    """Report a task that was interrupted at its soft time limit."""
+    request = request_of(task.app, hostname, job, task)
+    limit = int(seconds) if seconds == int(seconds) else seconds
+    _guarded(request, lambda: request.on_timeout(True, limit))
+
+
+def _call_on_failure(request: Any, error: Exception) -> None:
+    """For a subclass only: the ending has been reported."""
+    request._is_reported = True
+    _guarded(request, lambda: request.on_failure(exception_info(error)))
+
+
+def tell_lost(task: Any, job: Any, hostname: str, error: Exception) -> None:
+    """Report a task whose process died, and that will not run again."""
+    request = _reporting_request(task, job, hostname)
+    _guarded(request, lambda: request.on_failure(exception_info(error)))
+
+
+def tell_revoked(task: Any, job: Any, hostname: str, signum: int | None) -> None:
+    """Report a running task that was terminated with ``signum``, or else has expired."""
+    error = TaskRevokedError("terminated" if signum else "expired")
+    tell_unfinished(task.app, job.full_request, states.REVOKED, error)
+    _announce_revoked(task.app, hostname, job.full_request, signum=signum, expired=not signum)
+    if signum:
+        _call_on_failure(request_of(task.app, hostname, job, task), Terminated(-signum))
+
+
+def announce_dropped(app: Any, hostname: str, job_id: str, name: str, reason: str) -> None:
+    """Send the signal and the event for a job that ended without a run."""
+    request = refused.pop(job_id, None)
+    if request is None:
+        request = {"id": job_id, "task": name}
+        job = job_of(app, records_of(app, [job_id])[0])
+        with suppress(Exception):  # whatever decoding its arguments raises
+            request = job.reported_request if job else request
+    task = app._tasks.get(request["task"])
+    if reason in ("expired", "revoked"):
+        _announce_revoked(app, hostname, request, signum=None, expired=reason == "expired")
+        return
+    text = reason
+    if reason == "worker_lost":
+        error = WorkerLostError(f"Worker exited prematurely. Job: {job_id}.")
+        send_failure(task, Context(request), error)
+        text = repr(error)
+    _send_event(
+        app, hostname, task, "task-failed", uuid=request["id"], exception=text, traceback=None
+    )
+
+
+def announce_unheld(app: Any, hostname: str) -> None:
+    """Announce the tasks that were revoked while they waited in the store."""
+    for record in claim_unannounced(app):
+        announce_dropped(app, hostname, record.id, record.task, "revoked")
+
+
+def _announce_revoked(
+    app: Any, hostname: str, request: dict[str, Any], *, signum: int | None, expired: bool
+) -> None:
+    task = app._tasks.get(request["task"])
+    how = {"terminated": signum is not None, "signum": signum, "expired": expired}
+    _send_event(app, hostname, task, "task-revoked", uuid=request["id"], **how)
+    signals.task_revoked.send(sender=task, request=Context(request), **how)
+
+
+def _send_event(app: Any, hostname: str, task: Any, type: str, **fields: Any) -> None:
+    events = app._eventers.get(hostname)
+    if events is not None and events.tells_of(task):
+        events.tell(type, **fields)
+
+
+def _reporting_request(task: Any, job: Any, hostname: str) -> Any:
+    """A request whose ``on_timeout`` and ``on_failure`` report a job that the engine settles."""
+    request = request_of(task.app, hostname, job, task)
+    request.eventer = getattr(task.app._eventers.get(hostname), "dispatcher", None)
+    request.acknowledged = True
+    request._tell_backend = partial(tell_unfinished, task.app, job.full_request, states.FAILURE)
+    return request
 
 
 def tell_unfinished(app: Any, request: dict[str, Any], state: str, exc: BaseException) -> None:
-    """Report a message that ended as ``REVOKED`` or ``FAILURE`` without reaching the tracer's end.
+    """Report a task that ended as ``REVOKED`` or ``FAILURE`` without reaching the tracer's end.
 
     Stores the state, counts the chord part and ends the rest of the chain. Only a failure calls
     error callbacks. An error, or an outage that outlasts the retries, is logged.
     """
     context, task = Context(request), app._tasks.get(request.get("task"))
     backend = app.backend if task is None else task.backend
+    if not is_from_message(context):
+        context.chord = None  # the engine joins a native chord
     ignored = request.get("ignore_result")
     if ignored is None:
         ignored = getattr(task, "ignore_result", False)
@@ -74,7 +171,8 @@ def tell_unfinished(app: Any, request: dict[str, Any], state: str, exc: BaseExce
         backend.mark_as_failure(context.id, exc, call_errbacks=False, **options)
 
     try:
-        requeue_on_outage(context.id, report)
+        if is_from_message(context) or is_reported(backend, context):
+            requeue_on_outage(context, report)
         if state == states.FAILURE:
             call_errbacks(app, context, exc, "")
     except Exception:

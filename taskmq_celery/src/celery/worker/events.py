@@ -12,6 +12,7 @@ import os
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableSet, Sequence
+from pathlib import Path
 from typing import Any
 
 from kombu.messaging import Producer
@@ -36,8 +37,15 @@ class Groups(MutableSet[str]):
 
     NAMES = ("worker", "task")
 
-    def __init__(self, names: Iterable[str]) -> None:
-        self._wanted = mmap.mmap(-1, len(self.NAMES))  # shared with whatever is forked
+    def __init__(self, names: Iterable[str], folder: Path | None = None) -> None:
+        """Forks share the flags. So do other processes that name the same ``folder``."""
+        if folder is None:
+            self._wanted = mmap.mmap(-1, len(self.NAMES))
+        else:
+            with (folder / "event-groups").open("a+b") as file:
+                names = () if file.tell() else names
+                file.truncate(len(self.NAMES))
+                self._wanted = mmap.mmap(file.fileno(), 0)
         for name in names:
             self.add(name)
 
@@ -70,7 +78,9 @@ class WorkerDispatcher(EventDispatcher):
     meanwhile is counted and logged.
     """
 
-    def __init__(self, app: Any, hostname: str, groups: Iterable[str]) -> None:
+    def __init__(
+        self, app: Any, hostname: str, groups: Iterable[str], folder: Path | None = None
+    ) -> None:
         super().__init__(
             app.connection_for_write(),
             hostname,
@@ -78,7 +88,7 @@ class WorkerDispatcher(EventDispatcher):
             buffer_while_offline=False,  # the outbox keeps what could not be sent
             app=app,
         )
-        self.groups = Groups(groups)
+        self.groups = Groups(groups, folder)
         self._box: Outbox | None = None
         self._lock = threading.Lock()
         self._left_behind: list[Any] = []
@@ -167,7 +177,9 @@ class WorkerEvents:
         if not carries_control(app.conf.broker_write_url):
             return
         wanted = ("worker", "task") if controller.task_events else ("worker",)
-        self.dispatcher = WorkerDispatcher(app, controller.hostname, wanted)
+        self.dispatcher = WorkerDispatcher(
+            app, controller.hostname, wanted, controller.children.folder
+        )
 
     # -- the worker --------------------------------------------------------------------------
 
@@ -215,7 +227,7 @@ class WorkerEvents:
         if self.dispatcher is not None:
             self.dispatcher.tell(type, fields)
 
-    def ended(self, uuid: str, answer: Any) -> None:
+    def ended(self, uuid: str, answer: Any, *, acked: bool = False) -> None:
         """Tell how a run ended: ``answer`` is what the tracer gave."""
         outcome, returned = answer.info, answer.retval
         if outcome is None:
@@ -231,28 +243,13 @@ class WorkerEvents:
             self.failed(uuid, outcome.retval, returned)
         elif outcome.state == REJECTED:
             self.failed(uuid, outcome.retval, returned)
-            self.tell("task-rejected", uuid=uuid, requeue=bool(outcome.retval.requeue))
+            if not acked:
+                self.tell("task-rejected", uuid=uuid, requeue=bool(outcome.retval.requeue))
 
     def failed(self, uuid: str, exception: Any, einfo: Any = None) -> None:
         """Tell of a failure; ``einfo`` has the traceback as text, if there is one."""
         traceback = getattr(einfo, "traceback", None)
         self.tell("task-failed", uuid=uuid, exception=_text(exception), traceback=traceback)
-
-    def revoked(self, uuid: str, *, terminated: bool = False, expired: bool = False) -> None:
-        """Tell of a task that was taken out, ended by force, or too late."""
-        signum = SIGTERM if terminated else None
-        self.tell("task-revoked", uuid=uuid, terminated=terminated, signum=signum, expired=expired)
-
-    def dropped(self, uuid: str, reason: str) -> None:
-        """Tell of a task that ended without a run that could tell."""
-        if reason in ("expired", "revoked"):
-            self.revoked(uuid, expired=reason == "expired")
-        else:
-            self.tell("task-failed", uuid=uuid, exception=reason, traceback=None)
-
-
-SIGTERM = 15
-"""What Celery ends a task with, unless told otherwise."""
 
 
 class _WorkerHeart(Heart):

@@ -6,12 +6,11 @@ from collections.abc import Collection, Sequence
 from threading import Thread
 from typing import TYPE_CHECKING
 
-from celery.concurrency import prefork
-from celery.platforms import EX_OK
 from taskmq_celery.received import Received
 from taskmq_celery.taken import TakenJob
 
 from . import state, strategy
+from .ends import announce_dropped
 
 if TYPE_CHECKING:
     from .worker import WorkController
@@ -34,18 +33,14 @@ class Observer:
         asked = controller.consumer is not None and bool(controller.consumer.on_task_message)
         return asked or strategy.is_heard() or controller.events.tells_of_tasks
 
-    def on_child_start(self) -> None:
-        self._controller.events.start_child()
-        prefork.process_initializer(self._controller.app, self._controller.hostname)
+    def on_child_start(self, index: int) -> None:
+        self._controller.children.on_child_start(index)
 
     def on_child_stop(self) -> None:
-        prefork.end_child(EX_OK)
-        self._controller.events.stop_child()
+        self._controller.children.on_child_stop()
 
     def on_dropped(self, task_id: str, task: str, reason: str) -> None:
-        events = self._controller.events
-        if events.tells_of(self._controller.app.tasks.get(task)):
-            events.dropped(task_id, reason)
+        announce_dropped(self._controller.app, self._controller.hostname, task_id, task, reason)
 
     def on_received(self, jobs: Sequence[Received]) -> None:
         theirs = self._controller.strategies.names

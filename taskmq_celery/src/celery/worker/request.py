@@ -15,13 +15,14 @@ from collections.abc import Callable
 from time import monotonic, time
 from typing import Any
 
-from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
+from billiard.einfo import ExceptionWithTraceback
 from kombu.utils.encoding import safe_repr, safe_str
 from kombu.utils.objects import cached_property
 
 from celery import signals
 from celery.app import trace
 from celery.app.callbacks import call_errbacks
+from celery.app.outcomes import exception_info, send_failure
 from celery.app.task import Context
 from celery.exceptions import (
     Ignore,
@@ -69,7 +70,7 @@ class Request(PooledRequest):
     time_start: float | None = None
     worker_pid: int | None = None
     time_limits: tuple[float | None, float | None] = (None, None)
-    _already_revoked = False
+    _already_revoked = _is_reported = False
     _eta_timer_entry: Any = None
     """What has it run once it is due, if a timer does."""
 
@@ -406,7 +407,7 @@ class Request(PooledRequest):
         is what it failed with.
         """
         state.task_ready(self)
-        if state.should_terminate:
+        if state.should_terminate or self._is_reported:
             return None
         exc = _exception_of(exc_info)
         if self._already_cancelled and isinstance(exc, (SystemExit, Terminated)):
@@ -426,10 +427,17 @@ class Request(PooledRequest):
         if isinstance(exc, Terminated):
             return self._announce_revoked("terminated", True, str(exc), False)
         lost = isinstance(exc, WorkerLostError)
-        if lost and self.task.acks_late and self.task.reject_on_worker_lost:
+        if (
+            lost
+            and self.task.acks_late
+            and self.task.reject_on_worker_lost
+            and not self.acknowledged
+        ):
             return self.reject(requeue=True)  # not the end: another worker runs it
         if lost or isinstance(exc, TimeLimitExceeded):
             self._tell_backend(exc)  # the tracer could not
+        if lost:
+            send_failure(self.task, self._context, exc, exc_info)
         if self.task.acks_late:
             self.acknowledge()
         if send_failed_event:
@@ -449,22 +457,11 @@ class Request(PooledRequest):
     def _fail(self, exc: Exception) -> None:
         """Tell of a failure that happened to the task from outside."""
         task, args, kwargs = self.task, self._context.args, self._context.kwargs
-        try:
-            raise exc
-        except Exception:
-            einfo = ExceptionInfo()
+        einfo = exception_info(exc)
         self._tell_backend(exc)
         hooks: list[Callable[[], Any]] = [
             lambda: task.on_failure(exc, self.id, args, kwargs, einfo),
-            lambda: signals.task_failure.send(
-                sender=task,
-                task_id=self.id,
-                exception=exc,
-                args=args,
-                kwargs=kwargs,
-                traceback=exc.__traceback__,
-                einfo=einfo,
-            ),
+            lambda: send_failure(task, self._context, exc),
             lambda: task.after_return(FAILURE, exc, self.id, args, kwargs, einfo),
         ]
         for hook in hooks:

@@ -8,7 +8,7 @@ import platform
 import shelve
 import zlib
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator, MutableSet
 from typing import Any, TypeVar
 
 from kombu.serialization import pickle_protocol
@@ -82,8 +82,45 @@ requests: dict[str, Any] = {}
 scheduled_requests: set[Any] = set()
 """Those that wait here for their time."""
 
-reserved_requests: set[Any] = set()
-active_requests: set[Any] = set()
+
+class Requests(MutableSet[Any]):
+    """The requests that a program added, and a live view of the engine's jobs."""
+
+    def __init__(self, requests: Iterable[Any] = ()) -> None:
+        self.added = set(requests)
+        self.engine_view: Callable[[], list[Any]] = list
+
+    def add(self, value: Any) -> None:
+        self.added.add(value)
+
+    def discard(self, value: Any) -> None:
+        self.added.discard(value)
+
+    def clear(self) -> None:
+        self.added.clear()
+
+    def update(self, requests: Iterable[Any]) -> None:
+        self.added.update(requests)
+
+    def copy(self) -> set[Any]:
+        return set(self)
+
+    def __contains__(self, value: Any) -> bool:
+        return value in self.added or any(one.id == value.id for one in self.engine_view())
+
+    def __iter__(self) -> Iterator[Any]:
+        return iter([*self.added, *self.engine_view()])
+
+    def __len__(self) -> int:
+        return len(self.added) + len(self.engine_view())
+
+
+def added_to(requests: Any) -> list[Any]:
+    """The requests in a set that the engine does not manage."""
+    return list(requests.added if isinstance(requests, Requests) else requests)
+
+
+reserved_requests, active_requests = Requests(), Requests()
 total_count: Counter[str] = Counter()
 """How many tasks were started, by name."""
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from kombu.asynchronous.timer import to_timestamp
+from kombu.utils.functional import LRUCache
 from kombu.utils.imports import symbol_by_name
 
 from celery import signals
@@ -26,6 +28,9 @@ __all__ = ("default",)
 
 logger = get_logger(__name__)
 consumer_logger = get_logger("celery.worker.consumer.consumer")
+
+refused: Any = LRUCache(1000)
+"""The requests of revoked jobs, until the store has dropped them: it may keep no record."""
 
 UNKNOWN_TASK = """Received unregistered task of type %r.
 It stays in its queue for a worker that knows it: job %s.
@@ -114,16 +119,15 @@ def remembers_revoked() -> bool:
 
 
 def is_revoked(consumer: Any, job: Any) -> bool:
-    """Whether a received job is revoked. If so, log it and send ``task_revoked``."""
+    """Whether a received job is revoked. If so, log it."""
     stamp = state.revoked_stamp(job.stamps)
     if not (job.id in state.revoked or job.headers.get(REVOKED_HEADER) or stamp):
         return False
     state.revoked.add(job.id)
     cause = f" (revoked by header: {stamp})" if stamp else ""
     logger.info("Discarding revoked task: %s[%s]%s", job.name, job.id, cause)
-    request = _request(consumer, job, consumer.app.tasks.get(job.name))
-    told = {"request": request, "terminated": False, "signum": None, "expired": False}
-    signals.task_revoked.send(sender=consumer.app.tasks.get(job.name), **told)
+    with suppress(Exception):  # whatever decoding its arguments raises
+        refused[job.delivery.job_id] = job.full_request
     return True
 
 
@@ -158,6 +162,15 @@ def request_of(app: Any, hostname: str, job: Any, task: Any) -> Any:
     kind = Request if task is None else _request_class(task)
     task = app.Task() if task is None else task
     return kind(Message(job), app=app, hostname=hostname, task=task)
+
+
+def active_request(app: Any, hostname: str, running: Any) -> Any:
+    """The request of a running job (a `taskmq_celery.inspection.Active`)."""
+    request = request_of(app, hostname, running.job, app.tasks.get(running.job.name))
+    request.time_start, request.worker_pid = running.started_at, running.pid
+    # In Celery's terms; the engine settles every job at its end.
+    request.acknowledged = not getattr(request.task, "acks_late", False)
+    return request
 
 
 def _request_class(task: Any) -> Any:

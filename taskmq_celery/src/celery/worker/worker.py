@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import datetime
-import importlib
 import os
 import resource
-import sys
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -25,12 +23,15 @@ from taskmq_celery.wire.mode import broker_kind
 from taskmq_celery.worker import EngineWorker, WorkerReport
 
 from . import state
+from .children import Children
 from .consumer import Consumer
 from .decided import Decided
+from .ends import announce_unheld
 from .events import WorkerEvents
 from .observer import Observer
 from .reconnecting import NO_RETRY, Tries
 from .strategies import Strategies
+from .strategy import active_request, request_of
 
 __all__ = ("WorkController",)
 
@@ -142,6 +143,7 @@ class WorkController(Decided):
         self.setup_queues(str_to_list(queues or ()), str_to_list(exclude_queues or ()))
         self.setup_includes(str_to_list(include or ()))
         self.on_init_blueprint()
+        self.children = Children(self)
         self.events = WorkerEvents(self)
         self.blueprint = self.Blueprint(steps=self.app.steps["worker"])
         self.blueprint.apply(self, **kwargs)
@@ -195,7 +197,7 @@ class WorkController(Decided):
         if self._engine is None:
             return
         hard = soft = None
-        if self.pool_cls.engine_pool == "processes":
+        if self.interrupts_tasks:
             hard, soft = self.time_limit, self.soft_time_limit
         for name, task in list(self.app._tasks.items()):
             limits = task.time_limit or hard, task.soft_time_limit or soft
@@ -252,6 +254,8 @@ class WorkController(Decided):
     def _run(self) -> None:
         self._check_broker()
         self._engine = EngineWorker(self.app, self._plan(), Observer(self))
+        self._engine.engine.child_factory = self.children.factory
+        self.app._is_green_worker = self.pool_cls.is_green
         self.on_start()
         self.state_name = "running"
         self.events.prepare()
@@ -270,6 +274,8 @@ class WorkController(Decided):
                 signals.worker_process_shutdown.send(
                     sender=None, pid=os.getpid(), exitcode=self.exitcode or EX_OK
                 )
+            state.active_requests.engine_view = state.reserved_requests.engine_view = list
+            self.children.close()
             self.on_end()
 
     def _start_steps(self) -> bool:
@@ -334,9 +340,20 @@ class WorkController(Decided):
 
     def begin(self) -> None:
         """The engine is about to take the first job."""
+        state.active_requests.engine_view = self._active_requests
+        state.reserved_requests.engine_view = self._reserved_requests
         self.limit_times()
         for function in self._when_ready:
             function()
+        announce_unheld(self.app, self.hostname)
+
+    def _active_requests(self) -> list[Any]:
+        return [active_request(self.app, self.hostname, one) for one in self.inspection.active()]
+
+    def _reserved_requests(self) -> list[Any]:
+        app, jobs = self.app, self.inspection.reserved()
+        waiting = [request_of(app, self.hostname, job, app.tasks.get(job.name)) for job in jobs]
+        return [*self._active_requests(), *waiting]
 
     def on_end(self) -> None:
         """Nothing runs any more: close the store."""
@@ -349,12 +366,16 @@ class WorkController(Decided):
         reload: bool = False,
         reloader: Callable[..., Any] | None = None,
     ) -> None:
-        """Import modules with tasks: the configured ones, or these; ``reload``: once more."""
-        for module in self.app.loader.task_modules if modules is None else modules:
-            if reload and module in sys.modules:
-                (reloader or importlib.reload)(sys.modules[module])
-            else:
-                self.app.loader.import_from_cwd(module)
+        """Import the task modules, or ``modules``, and replace the pool's child processes.
+
+        With ``reload``, modules that are already imported are executed again.
+        """
+        self.children.reload(
+            self.app.loader.task_modules if modules is None else modules, reload, reloader
+        )
+        if self._engine is not None:
+            self.limit_times()
+            self._engine.restart_pool()
 
     def stop(self, in_sighandler: bool = False, exitcode: int | None = None) -> None:
         """Finish what runs and stop. Returns at once; safe in a signal handler."""

@@ -11,7 +11,18 @@ from kombu.utils.uuid import uuid
 
 import taskmq
 from taskmq import Dependency
-from taskmq_celery.message import ABOVE, JOINED, JOINS, SPREAD, WITHIN, Message, with_id
+from taskmq_celery.message import (
+    ABOVE,
+    JOINED,
+    JOINS,
+    LINKS,
+    NEXT,
+    SPREAD,
+    WITHIN,
+    Message,
+    with_id,
+)
+from taskmq_celery.successors import Segment
 
 from .ends import End, Many, One, Source, as_tuple, leaves, nothing_of, waited_for
 from .nodes import Node, calls_of
@@ -25,6 +36,7 @@ from .reading import (
     Place,
     Signature,
     anew,
+    as_written,
     ends_as_group,
     holds_a_group,
     immutable,
@@ -70,6 +82,9 @@ class Graph:
         """Of the signature that it was made for."""
         self.on_slow: Callable[[], None] | None = None
         """Called where a generator of tasks takes its time: what is there may be stored now."""
+        self.is_awaited = False
+        """Whether a job that is stored already waits for its end."""
+        self._successors: defaultdict[str, dict[str, Segment]] = defaultdict(dict)
         self._taken = taken
         self._stored = 0
         self._build = build
@@ -98,11 +113,32 @@ class Graph:
         """Add a task that waits for none, with what is linked to it and what is to follow."""
         message = self._add(message)
         source = Source(One(message.id))
-        for link in links:
-            self.grow(link, source)
+        self._link(message.id, list(links))
         if chain:
-            self._follow(list(chain), source, NOWHERE, NOTHING_MORE)
+            self._follow(list(chain), source, NOWHERE, NOTHING_MORE, owner=message.id)
         return message
+
+    def _link(self, job: str, links: list[Signature]) -> None:
+        first = len(self.nodes)
+        for link in links:
+            self.grow(link, Source(One(job)))
+        if links:
+            self._successors[job][LINKS] = Segment(links, [node.id for node in self.nodes[first:]])
+
+    def _continue(
+        self, owner: str | None, step: Signature, first: int, end: End | None, place: Place
+    ) -> str | None:
+        """Record a step, whose nodes start at ``first``, as following ``owner``. Returns the job
+        that the next step follows."""
+        last = end.job if isinstance(end, One) else None
+        if owner is not None:
+            known = self._successors[owner].get(NEXT, Segment([], []))
+            jobs = [*known.jobs, *(node.id for node in self.nodes[first:])]
+            is_awaited = place.chord is not None or self.is_awaited
+            self._successors[owner][NEXT] = Segment(
+                [*known.signatures, step], jobs, last, is_awaited
+            )
+        return last or owner
 
     def grow(
         self,
@@ -170,8 +206,7 @@ class Graph:
                     uuid(), message, beside, "errbacks", source.before, told, message.headers["id"]
                 )
             )
-        for link in listed(signature["options"].get("link")):
-            self.grow(link, Source(end))
+        self._link(end.job, listed(signature["options"].get("link")))
         return end
 
     def _told_already(self, message: Message, awaited: Iterable[str]) -> dict[str, list[int]]:
@@ -201,6 +236,7 @@ class Graph:
         more: More,
         *,
         adopt: bool = True,
+        owner: str | None = None,
     ) -> End | None:
         """Add steps that run one after the other."""
         end: End | None = None
@@ -219,7 +255,9 @@ class Graph:
                     given = replace(given, links=(), for_each=given.links)
                 if not last and not self._errbacks_on_header:
                     given = replace(given, errbacks=())
+            first = len(self.nodes)
             found = self.grow(step, source, here, given, adopt=adopt or number > 1)
+            owner = self._continue(owner, as_written(step, given), first, found, place)
             if found is not None:
                 source, end = Source.of(found), found
                 if number == 1 or (number == 2 and steps[0]["task"] == GROUP):
@@ -381,5 +419,6 @@ class Graph:
             nodes,
             workflow=workflow or self.nodes[0].id,
             children=self._children,
+            successors={} if unfinished else self._successors,  # a chain may be incomplete
             awaited=None if unfinished else end,
         )

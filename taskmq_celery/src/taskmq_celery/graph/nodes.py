@@ -10,9 +10,11 @@ import taskmq
 from taskmq import Dependency
 from taskmq.builtin import COLLECT
 from taskmq.call import Options
+from taskmq.errors import EncodeError
 from taskmq_celery.codec import codec_name
 from taskmq_celery.engine import ERRBACKS_TASK, job_named
 from taskmq_celery.message import CHILDREN, JOINS, SPREAD, Message, call_of
+from taskmq_celery.successors import Segment
 
 __all__ = ["Node", "calls_of", "ttl_of"]
 
@@ -43,6 +45,7 @@ def calls_of(
     *,
     workflow: str,
     children: Mapping[str, list[Any]],
+    successors: Mapping[str, Mapping[str, Segment]],
     awaited: Iterable[str] | None = (),
 ) -> list[taskmq.Call[Any]]:
     """The jobs, as the engine is told of them.
@@ -57,7 +60,7 @@ def calls_of(
     else:
         feeding.update(awaited)
         waited.update(awaited)
-    calls = []
+    calls, encoded = [], _successor_headers(engine, nodes, successors)
     for node in nodes:
         feeds = node.id in feeding
         if node.kind != "task":
@@ -66,6 +69,8 @@ def calls_of(
         message = node.message
         if node.id in children:
             message = message.with_header(CHILDREN, children[node.id])
+        for header, value in encoded.get(node.id, {}).items():
+            message = message.with_header(header, value)
         calls.append(
             call_of(
                 job_named(app, engine, message.task),
@@ -79,6 +84,23 @@ def calls_of(
             )
         )
     return calls
+
+
+def _successor_headers(
+    engine: taskmq.App, nodes: Sequence[Node], successors: Mapping[str, Mapping[str, Segment]]
+) -> dict[str, dict[str, Any]]:
+    """By job id. All or none, since a task must never see a truncated chain."""
+    try:
+        return {
+            node.id: {
+                header: segment.as_header(engine, codec_name(node.message.serializer))
+                for header, segment in successors[node.id].items()
+            }
+            for node in nodes
+            if node.id in successors
+        }
+    except EncodeError:  # Celery could not send this canvas at all
+        return {}
 
 
 def _other(

@@ -10,6 +10,7 @@ __all__ = [
     *("CHAIN", "CHORD", "GROUP", "NOTHING_MORE", "NOWHERE", "More", "Place", "Signature"),
     *(
         "anew",
+        "as_written",
         "ends_as_group",
         "holds_a_group",
         "ids_of",
@@ -93,6 +94,17 @@ NOT_PASSED = frozenset(
 """Options of a canvas that its parts do not get."""
 
 NOTHING_MORE = More()
+
+
+def as_written(step: Signature, more: More) -> Signature:
+    """A step of a chain with all that it inherits, so that it can be published alone."""
+    if more.for_each:
+        links, members = more.for_each, []
+        for member, given in members_of(step, NOTHING_MORE):
+            members.append(replace(given, links=links).applied_to(member))
+            links = tuple(map(anew, links))
+        step = {**step, "kwargs": {**step["kwargs"], "tasks": members}}
+    return more.applied_to(step)
 
 
 def ids_of(signature: Signature) -> Iterator[str]:

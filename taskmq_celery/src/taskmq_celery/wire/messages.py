@@ -76,8 +76,9 @@ class Body(NamedTuple):
 class MessageReader:
     """Reads messages with the settings and task definitions of one app."""
 
-    def __init__(self, app: Any) -> None:
-        self._app = app
+    def __init__(self, app: Any, *, trusted: bool = False) -> None:
+        """``trusted``: this process wrote the messages, so ``accept_content`` does not apply."""
+        self._app, self._trusted = app, trusted
         self._revision: int | None = None
 
     def read(self, message: BrokerMessage, queue: str, job_id: str | None = None) -> Sealed:
@@ -99,7 +100,9 @@ class MessageReader:
     def _load_settings(self) -> None:
         conf = self._app.conf
         if self._revision != conf.revision:
-            self._accept = content_types(conf.accept_content)
+            self._accept = content_types(
+                list(serialization.registry.name_to_type) if self._trusted else conf.accept_content
+            )
             self._has_backend = is_wanted(conf.result_backend)
             self._result_ttl = result_ttl(conf.result_expires)
             self._revision = conf.revision

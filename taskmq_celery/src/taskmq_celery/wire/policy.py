@@ -31,7 +31,7 @@ from taskmq_celery.premature import premature
 from .forwarding import ForwardingTransport
 from .mode import is_signed, wire_of
 
-__all__ = ["WorkerPolicy", "at_most_once_tasks"]
+__all__ = ["WorkerPolicy", "acks_failure", "at_most_once_tasks"]
 
 logger = logging.getLogger("celery.worker.consumer.consumer")
 
@@ -39,6 +39,14 @@ logger = logging.getLogger("celery.worker.consumer.consumer")
 def at_most_once_tasks(app: Any) -> frozenset[str]:
     """Names of the tasks for which ``acks_late=False`` was written."""
     return frozenset(name for name, task in list(app._tasks.items()) if task.acks_late is False)
+
+
+def acks_failure(task: Any, setting: str) -> bool:
+    """Whether a failed task is acknowledged. In Celery only ``acks_late`` tasks have a choice."""
+    if not getattr(task, "acks_late", None):
+        return True
+    specific = getattr(task, setting, None)
+    return bool(task.acks_on_failure_or_timeout if specific is None else specific)
 
 
 class WorkerPolicy(ForwardingTransport):
@@ -50,12 +58,20 @@ class WorkerPolicy(ForwardingTransport):
         self._at_most_once = at_most_once_tasks(app)
         self._accepts_json = accepts_codec(app.conf.accept_content, JsonCodec.name)
         self._broker_acks = wire_of(app).broker == "kombu"
+        tasks = {} if self._broker_acks else dict(app._tasks)
+        self._requeued_on_timeout = {
+            name for name, task in tasks.items() if not acks_failure(task, "acks_on_timeout")
+        }
 
     @classmethod
     def around(cls, app: Any, inner: Transport) -> Transport:
         """Wrap a transport, if the app has anything to enforce."""
         policy = cls(app, inner)
-        return policy if policy._at_most_once or not policy._accepts_json else inner
+        return (
+            policy
+            if policy._at_most_once or policy._requeued_on_timeout or not policy._accepts_json
+            else inner
+        )
 
     def exchange(
         self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
@@ -71,10 +87,16 @@ class WorkerPolicy(ForwardingTransport):
         return replace(answer, dropped=dropped, next_due_at=0.0)  # there is room again
 
     def _final(self, settlement: Settlement) -> Settlement:
-        """An at-most-once job whose process died does not go back to its queue."""
+        """Apply the task's acknowledgement settings to a job whose process died or was killed."""
         delivery = settlement.delivery
         if isinstance(settlement, Nack) and limits_of(delivery.envelope)[0] in self._at_most_once:
             return _lost(delivery, settlement.detail)
+        if (
+            isinstance(settlement, DeadLetter)
+            and settlement.failure.type.endswith(".HardTimeLimit")
+            and limits_of(delivery.envelope)[0] in self._requeued_on_timeout
+        ):
+            return Nack(delivery, detail=settlement.failure.message)
         return settlement
 
     def _check(self, delivery: Delivery) -> Delivery | DeadLetter:

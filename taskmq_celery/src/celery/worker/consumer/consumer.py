@@ -24,6 +24,7 @@ from celery.utils.time import rate
 from celery.worker.reconnecting import Tries
 from celery.worker.state import (
     active_requests,
+    added_to,
     requests,
     reserved_requests,
     scheduled_requests,
@@ -156,7 +157,7 @@ class Consumer(MessageHandling):
                     logger.warning("Could not cancel the timer of %s: %r", request.id, error)
             scheduled_requests.discard(request)
             _forget_unless_it_runs(request)
-        for request in list(reserved_requests):
+        for request in added_to(reserved_requests):
             _forget_unless_it_runs(request)
         for bucket in filter(None, self.task_buckets.values()):
             bucket.clear_pending()
@@ -184,7 +185,7 @@ class Consumer(MessageHandling):
         """End the tasks of a program's own messages that run in its pool: those whose messages the
         broker gives out again, and the others as for a retry. What has succeeded, or is
         acknowledged and would not run again, is left alone."""
-        for request in list(active_requests):
+        for request in added_to(active_requests):
             if request.id in successful_requests:
                 continue
             if not request.task.acks_late:
@@ -270,7 +271,9 @@ class Consumer(MessageHandling):
         ``worker_cancel_long_running_tasks_on_connection_loss`` says so."""
         logger.warning("%s (%r)", CONNECTION_RETRY, exc)
         logger.debug("Connection error: %r", exc, exc_info=exc)
-        again = [one for one in active_requests if one.task.acks_late and not one.acknowledged]
+        again = [
+            one for one in added_to(active_requests) if one.task.acks_late and not one.acknowledged
+        ]
         if not self.app.conf.worker_cancel_long_running_tasks_on_connection_loss:
             if again:
                 warnings.warn(CANCEL_TASKS_BY_DEFAULT, CPendingDeprecationWarning, stacklevel=2)

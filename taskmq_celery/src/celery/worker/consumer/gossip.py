@@ -49,7 +49,7 @@ class Gossip(bootsteps.ConsumerStep):
 
     label = "Gossip"
     requires = (Mingle,)
-    compatible_transports: ClassVar[set[str]] = {"amqp", "redis"}
+    compatible_transports: ClassVar[set[str]] = {"amqp", "redis", "taskmq"}
 
     def __init__(
         self,
@@ -63,9 +63,7 @@ class Gossip(bootsteps.ConsumerStep):
         self.app, self.hostname = c.app, c.hostname
         self.full_hostname = f"{c.hostname}.{c.pid}"
         self.interval, self.heartbeat_interval = interval, heartbeat_interval
-        self.enabled = (
-            not without_gossip and self.compatible_transport(c.app) and _is_required(c.app)
-        )
+        self.enabled = not without_gossip and self.compatible_transport(c.app)
         c.gossip = self
         self.on: Any = Bunch(node_join=set(), node_leave=set(), node_lost=set())
         """Functions that are given the worker (`celery.events.state.Worker`) that has come, has
@@ -86,6 +84,11 @@ class Gossip(bootsteps.ConsumerStep):
         )
         """The workers, as their events tell (`celery.events.state.State`)."""
         self.receiver: Any = None
+
+    def include_if(self, parent: Any) -> bool:
+        """Listening to every other worker is costly: only do it if a step needs it."""
+        self.enabled = self.enabled and _is_required(self.app)
+        return self.enabled
 
     def compatible_transport(self, app: Any) -> bool:
         """Whether the broker carries what workers say of themselves to all of them."""

@@ -29,6 +29,7 @@ from taskmq.transport import (
     Settlement,
 )
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
+from taskmq_celery.wire.policy import acks_failure
 
 from .dead_letters import keep_dead_letter
 from .drivers.base import SUSPECT, Driver
@@ -264,7 +265,9 @@ class Dispatcher:
         elif reason == "error":
             is_timeout = failure.type.endswith(".HardTimeLimit")
             task = self._app._tasks.get(job.sealed.envelope.task)
-            if job.is_acked or _acks(task, "acks_on_timeout" if is_timeout else "acks_on_failure"):
+            if job.is_acked or acks_failure(
+                task, "acks_on_timeout" if is_timeout else "acks_on_failure"
+            ):
                 self._finish(job, _ack)
             else:
                 self._finish(job, _retry if is_timeout else _reject)
@@ -345,11 +348,3 @@ def _is_unfinished(settlement: Settlement) -> bool:
 def _was_dead_lettered(fetched: Fetched) -> bool:
     """Whether a copy that was published only to be rejected has been, and was routed here."""
     return "x-death" in fetched.message.headers
-
-
-def _acks(task: Any, setting: str) -> bool:
-    """Whether a failed task is acknowledged. In Celery only ``acks_late`` tasks have a choice."""
-    if not getattr(task, "acks_late", None):
-        return True
-    specific = getattr(task, setting, None)
-    return bool(task.acks_on_failure_or_timeout if specific is None else specific)

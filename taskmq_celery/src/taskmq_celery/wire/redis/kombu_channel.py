@@ -16,6 +16,8 @@ from typing import Any
 
 from kombu.utils.json import dumps
 from kombu.utils.uuid import uuid
+from redis import ConnectionError as RedisConnectionError
+from redis import ResponseError
 
 from taskmq.transports.redis.inbound import InboundStore
 
@@ -28,6 +30,14 @@ RESTORED_AT_ONCE = 1000
 TICK = 1.0
 START_TIMEOUT = 10.0
 PRIVATE_LIST_TTL = 86_400
+
+
+def _client_id(client: Any) -> Any:
+    with contextlib.suppress(ResponseError):  # the server may forbid the command
+        with contextlib.suppress(RedisConnectionError):
+            return client.client_id()
+        return client.client_id()  # on a new connection
+    return None
 
 
 class KombuChannel:
@@ -73,10 +83,15 @@ class KombuChannel:
             connection.Consumer([queue], channel, no_ack=True, on_message=on_message).consume()
         if self._fanout:
             self._drain(connection, 0.01)  # subscribes
+        probe = channel.client.client()  # keeps one connection
+        client_id = _client_id(probe)
         self._failing = False
         self._tried.set()
         while not self._closed.is_set():
             if time.monotonic() >= restore_at:
+                if client_id != (client_id := _client_id(probe)):  # clients reconnect silently
+                    logger.warning("consumer: Connection to broker lost: Redis closed it")
+                    logger.info("Connected to %s", connection.as_uri())
                 channel.qos.restore_visible(num=RESTORED_AT_ONCE, interval=1)
                 self._restore_bindings(channel)
                 restore_at = time.monotonic() + RESTORE_INTERVAL

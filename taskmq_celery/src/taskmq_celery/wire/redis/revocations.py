@@ -11,11 +11,10 @@ from collections.abc import Sequence
 from taskmq import Transport
 from taskmq.envelope import DAY, VERSION, Envelope, seal
 from taskmq_celery.config import MAX_MESSAGE_BYTES
+from taskmq_celery.message import TOMBSTONE
 
 __all__ = ["is_revoked", "revoke"]
 
-TOMBSTONE = "taskmq_celery.revoked"
-"""The task and the queue of a tombstone."""
 TOMBSTONE_TTL = 7 * DAY
 REVOKED_ID_TTL = 3 * 3600.0
 """For how long the id of an ordinary revoked job refuses further messages, as in Celery."""

@@ -1,0 +1,202 @@
+"""Receive task results from Redis by pub/sub."""
+
+from __future__ import annotations
+
+import selectors
+import socket
+import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from celery import states
+from celery.utils.log import get_logger
+
+from .asynchronous import BaseResultConsumer
+
+__all__ = ("ResultConsumer",)
+
+logger = get_logger("celery.backends.redis")
+
+
+class ResultConsumer(BaseResultConsumer):
+    """Receives records by subscription."""
+
+    _pubsub: Any = None
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._connection_errors = self.backend.connection_errors
+        self._get_key_for_task = self.backend.get_key_for_task
+        self.subscribed_to: set[Any] = set()
+        self._pubsub_lock = threading.RLock()
+        self._depth = 0  # how often the thread that has the lock is inside
+        # A result that is garbage collected cancels its subscription, in the middle of anything:
+        # what cannot be sent at once is sent when the connection is free again.
+        self._pending_unsubscribe: set[Any] = set()
+
+    def on_after_fork(self) -> None:
+        self._pubsub_lock, self._depth = threading.RLock(), 0
+        try:
+            self.backend.client.connection_pool.reset()
+            if self._pubsub is not None:
+                self._pubsub.close()
+        except KeyError as error:
+            logger.warning("Cannot drop the connection of the parent process: %r", error)
+        super().on_after_fork()
+
+    @contextmanager
+    def _locked(self) -> Iterator[None]:
+        """Use the connection alone. What was cancelled meanwhile is sent at the outermost end."""
+        with self._pubsub_lock:
+            self._depth += 1
+            try:
+                yield
+            except BaseException:
+                self._send_pending(quietly=True)
+                raise
+            else:
+                self._send_pending()
+            finally:
+                self._depth -= 1
+
+    def _send_pending(self, *, quietly: bool = False) -> None:
+        """Unsubscribe from what was cancelled; also from what is cancelled while that is sent."""
+        try:
+            while self._depth == 1 and self._pending_unsubscribe and self._pubsub is not None:
+                keys, self._pending_unsubscribe = self._pending_unsubscribe, set()
+                with self.reconnect_on_error():
+                    self._pubsub.unsubscribe(*keys)
+        except Exception:
+            if not quietly:
+                raise
+            logger.exception("Failed to unsubscribe pending results")
+
+    def start(self, initial_task_id: str, **kwargs: Any) -> None:
+        with self._locked():
+            self._pubsub = self.backend.client.pubsub(ignore_subscribe_messages=True)
+            self._subscribe(self._get_key_for_task(initial_task_id))
+
+    def stop(self) -> None:
+        if self._pubsub is not None:
+            self._pubsub.close()
+            self._pubsub = None
+
+    def _reconnect(self) -> None:
+        """Subscribe again; what has ended meanwhile is read."""
+        self._pubsub = None
+        self.backend.client.connection_pool.reset()
+        if self.subscribed_to:
+            for payload in filter(None, self.backend.client.mget(list(self.subscribed_to))):
+                self.on_state_change(self._decode_result(payload), None)
+        with self._locked():
+            self._pending_unsubscribe = set()  # a new connection has no subscriptions
+            self._pubsub = self.backend.client.pubsub(ignore_subscribe_messages=True)
+            if self.subscribed_to:
+                self._pubsub.subscribe(*self.subscribed_to)
+            else:
+                self._pubsub.connection = self._pubsub.connection_pool.get_connection()
+                self._pubsub.connection.register_connect_callback(self._pubsub.on_connect)
+
+    _reconnect_pubsub = _reconnect
+
+    def _decode_result(self, payload: Any) -> dict[str, Any]:
+        meta: dict[str, Any] = self.backend.decode_result(payload)
+        return meta
+
+    def on_state_change(self, meta: dict[str, Any], message: Any) -> None:
+        super().on_state_change(meta, message)
+        if meta["status"] in states.READY_STATES:
+            self.cancel_for(meta["task_id"])
+
+    def on_wait_for_pending(self, result: Any, timeout: float | None = None, **kwargs: Any) -> None:
+        """What ended before it was subscribed to is read."""
+        metas = list(result._iter_meta(**kwargs))
+        if self.on_message is not None:
+            metas = self._deliver_published(metas)
+        for meta in metas:
+            if meta is not None:
+                self.on_state_change(meta, None)
+                if meta.get("status") in (states.SUCCESS, states.FAILURE):
+                    self.backend._pending_messages.take(meta.get("task_id"), None)
+
+    def _deliver_published(self, stored: list[Any]) -> list[Any]:
+        """Deliver the updates that came before ``stored`` was read. Returns those of ``stored``
+        that are still news."""
+        heard, on_message = set(), self.on_message
+
+        def note(meta: dict[str, Any]) -> None:
+            heard.add((meta["task_id"], meta["status"]))
+            if on_message is not None:
+                on_message(meta)
+
+        self.on_message = note
+        while self._has_buffered(self._pubsub):
+            self.drain_events(0)
+        self.on_message = on_message
+        known = [meta for meta in stored if meta and meta["status"] != states.PENDING]
+        return [meta for meta in known if (meta["task_id"], meta["status"]) not in heard]
+
+    def drain_events(self, timeout: float | None = None) -> None:
+        if self._pubsub is None:
+            if timeout:
+                time.sleep(timeout)
+            return
+        pubsub = self._pubsub
+        waits = 0.0 if self._has_buffered(pubsub) or _readable(pubsub, timeout) else timeout
+        with self._locked(), self.reconnect_on_error():
+            message = pubsub.get_message(timeout=waits) if pubsub is self._pubsub else None
+            if message and message["type"] == "message":
+                self.on_state_change(self._decode_result(message["data"]), message)
+
+    def _has_buffered(self, pubsub: Any) -> bool:
+        """Whether the parser has read ahead, which the socket does not show."""
+        connection = getattr(pubsub, "connection", None)
+        if not isinstance(getattr(connection, "_sock", None), socket.socket):
+            return False
+        with self._locked(), self.reconnect_on_error():
+            return bool(pubsub.connection.can_read(0))
+        return True
+
+    def consume_from(self, task_id: str) -> None:
+        if self._pubsub is None:
+            self.start(task_id)
+            return
+        with self._locked():
+            self._subscribe(self._get_key_for_task(task_id))
+
+    def _subscribe(self, key: Any) -> None:
+        self._pending_unsubscribe.discard(key)
+        if key in self.subscribed_to:
+            return
+        self.subscribed_to.add(key)
+        with self.reconnect_on_error():
+            self._pubsub.subscribe(key)
+
+    def cancel_for(self, task_id: str) -> None:
+        key = self._get_key_for_task(task_id)
+        if key not in self.subscribed_to:
+            return
+        self.subscribed_to.discard(key)
+        self._pending_unsubscribe.add(key)
+        if not self._pubsub_lock.acquire(blocking=False):
+            return  # whoever has it sends this too, before letting go
+        try:
+            if not self._depth:
+                with self._locked():
+                    pass  # at its end
+        finally:
+            self._pubsub_lock.release()
+
+
+def _readable(pubsub: Any, timeout: float | None) -> bool:
+    """Wait until something can be read, while others may use the connection; false where that
+    cannot be seen from outside."""
+    sock = getattr(getattr(pubsub, "connection", None), "_sock", None)
+    if not isinstance(sock, socket.socket) or sock.fileno() < 0:
+        return False
+    with selectors.DefaultSelector() as selector:
+        selector.register(sock, selectors.EVENT_READ)
+        selector.select(timeout)
+    return True

@@ -1,0 +1,116 @@
+"""Bring a prefork child up to date with its worker.
+
+Children are forked from a process made at start-up, or are new interpreters (``spawn``). So they
+repeat the imports of each ``pool_restart``, and a spawned child loads the app itself.
+"""
+
+from __future__ import annotations
+
+import importlib
+import json
+import pickle
+import shutil
+import sys
+import tempfile
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+from kombu.utils.imports import symbol_by_name
+
+from celery.app import trace
+from celery.concurrency import prefork
+from celery.platforms import EX_OK
+from taskmq_celery.worker import child_engine, spec_of
+
+from .events import WorkerEvents
+
+__all__ = ("Children", "load_in_child")
+
+INHERITED = ("hostname", "loglevel", "logfile", "task_events", "pool_cls")
+
+
+class Children:
+    """The state that one worker shares with its children."""
+
+    def __init__(self, worker: Any, folder: Path | None = None) -> None:
+        self._worker = worker
+        self.folder = folder
+        """Holds the shared files, if any are needed."""
+        if folder is None and (worker.pool_restarts or worker.pool_start_method == "spawn"):
+            self.folder = Path(tempfile.mkdtemp(prefix="celery-worker-"))
+
+    def close(self) -> None:
+        if self.folder is not None:
+            shutil.rmtree(self.folder, ignore_errors=True)
+
+    def reload(
+        self, modules: Iterable[str], again: bool, reloader: Callable[..., Any] | None
+    ) -> None:
+        """Import modules here, and in every child that starts from now on."""
+        for module in list(modules):
+            self._import(module, again, reloader)
+            if self.folder is not None:
+                with (self.folder / "imports").open("a") as file:
+                    print(json.dumps([module, bool(again)]), file=file)
+
+    def _import(self, module: str, again: bool, reloader: Any = None) -> None:
+        if again and module in sys.modules:
+            (reloader or importlib.reload)(sys.modules[module])
+        else:
+            self._worker.app.loader.import_from_cwd(module)
+
+    def factory(self) -> tuple[str, bytes]:
+        """What a new interpreter needs to become a child. Raises `taskmq.ConfigError`."""
+        worker, app = self._worker, self._worker.app
+        settings = {}
+        for name, value in app.conf.changes.items():
+            with suppress(Exception):  # not picklable: importing the app sets it again
+                settings[name] = pickle.dumps(value)
+        modules = {task.__module__ for task in app.tasks.values()} - {"__main__"}
+        options = {name: getattr(worker, name) for name in INHERITED}
+        state = (
+            spec_of(app, skip=["celery._state"]),
+            settings,
+            sorted(modules),
+            options,
+            self.folder,
+        )
+        return f"{__name__}:load_in_child", pickle.dumps(state)
+
+    def on_child_start(self, index: int) -> None:
+        worker = self._worker
+        prefork.name_process(worker.pool_start_method, index)
+        if self.folder is not None and (self.folder / "imports").exists():
+            for line in dict.fromkeys((self.folder / "imports").read_text().splitlines()):
+                self._import(*json.loads(line))
+        worker.events.start_child()
+        prefork.process_initializer(worker.app, worker.hostname)
+
+    def on_child_stop(self) -> None:
+        prefork.end_child(EX_OK)
+        self._worker.events.stop_child()
+
+
+def load_in_child(state: bytes) -> Any:
+    """Build the engine app in a new interpreter, from `Children.factory`."""
+    spec, settings, modules, options, folder = pickle.loads(state)  # noqa: S301  # our parent's
+    app = symbol_by_name(spec)
+    app.conf.update({name: pickle.loads(data) for name, data in settings.items()})  # noqa: S301
+    app.loader.init_worker()
+    for module in modules:
+        importlib.import_module(module)
+    worker = SimpleNamespace(app=app, pool_restarts=False, pool_start_method="spawn", **options)
+    trace.setup_worker_optimizations(app, worker.hostname)
+    redirect = app.conf.worker_redirect_stdouts, app.conf.worker_redirect_stdouts_level
+    app.log.setup(worker.loglevel, worker.logfile, *redirect, hostname=worker.hostname)
+    app._confirm_publishes()
+    for fixup in app._fixups:
+        if hasattr(fixup, "on_worker_init"):  # Django's connection handling
+            fixup.on_worker_init(sender=worker)
+    worker.children = Children(worker, folder)
+    worker.events = WorkerEvents(worker)
+    worker.events.prepare()
+    return child_engine(app, worker.children)
