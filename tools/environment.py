@@ -147,9 +147,17 @@ class Environment:
                 raise Unusable(f"{interpreter} could not make {self.folder}")
         say(f"installing the workspace into {short(self.folder)}")
         # Editable installs of this kind came with pip 21.3; the first 3.10 releases have 21.2.
-        self.install("pip>=22.3")
-        self.install("--requirement", str(REQUIREMENTS), "--constraint", str(LOCK))
+        self.install("pip>=22.3", "uv", "--constraint", str(LOCK))
+        workspace = ("--requirement", str(REQUIREMENTS), "--constraint", str(LOCK))
+        if not self.install_with_uv(*workspace):
+            self.install(*workspace)
         self.stamp.write_text(self.wanted())
+
+    def install_with_uv(self, *what: str) -> bool:
+        """Much faster than pip. It fails where only pip's configuration names the index."""
+        command = [str(self.python), "-m", "uv", "pip", "install", "--python", str(self.python)]
+        with self.log.open("wb") as log:
+            return not subprocess.call([*command, *what], cwd=str(TOP), stdout=log, stderr=log)
 
     def install(self, *what: str) -> None:
         command = [str(self.python), "-m", "pip", "install", "--disable-pip-version-check", *what]

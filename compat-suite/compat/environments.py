@@ -132,9 +132,15 @@ def locked(environment: Environment) -> Iterator[None]:
 
 
 def pip_install(environment: Environment, arguments: Sequence[str]) -> None:
-    command = [str(environment.python), "-m", "pip", "install", "--disable-pip-version-check"]
-    # Most of what comes along is never imported: Python compiles the rest when it is.
-    call(environment, [*command, "--no-compile", *arguments])
+    """Install with uv, which is much faster, or with pip where only that reaches the index."""
+    python = str(environment.python)
+    # uv's cache does not know that the version of our `celery` depends on a variable.
+    uv = [sys.executable, "-m", "uv", "pip", "install", "--refresh-package", CELERY]
+    pip = [python, "-m", "pip", "install", "--disable-pip-version-check", "--no-compile"]
+    try:
+        call(environment, [*uv, "--python", python, *arguments])
+    except Problem:
+        call(environment, [*pip, *arguments])
 
 
 def call(environment: Environment, command: Sequence[str]) -> None:
