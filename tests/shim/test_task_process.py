@@ -1,6 +1,7 @@
 """What a task may do in its process or greenlet, and how it is interrupted there."""
 
 import pytest
+from billiard.exceptions import WorkerLostError
 from tests.waiting import PATIENCE
 
 from celery import Celery
@@ -47,6 +48,13 @@ async def coroutine(self):
 @app.task(bind=True, acks_late=True, acks_on_failure_or_timeout=False, time_limit=1)
 def slow_once(self):
     return self.request.delivery_info["redelivered"] or time.sleep(600)
+
+def die():
+    logger.info("dying")
+    os.kill(os.getpid(), signal.SIGKILL)
+
+app.task(die, name="proj.die_once", acks_late=True, reject_on_worker_lost=False)
+app.task(die, name="proj.die_twice", acks_late=True, retry_on_worker_lost=True, max_retries=1)
 """
 ASK = {"reply": True, "limit": 1, "timeout": PATIENCE}
 
@@ -93,6 +101,15 @@ def test_other_signals_and_a_requeued_timeout(program, client):
     worker = program.ready_worker("-c1")
     assert terminate(client, worker, signal="SIGUSR1") == "SoftTimeLimitExceeded"
     assert client.call("slow_once") is True
+
+
+@pytest.mark.parametrize("client", [None, "redis", "rabbitmq"], indirect=True)
+def test_a_task_limits_its_runs_after_a_killed_child(program, client):
+    worker = program.ready_worker("-c1")
+    assert isinstance(client.call("die_once"), WorkerLostError)
+    assert isinstance(client.call("die_twice"), WorkerLostError)
+    worker.stop()
+    assert worker.output.count("dying") == 3
 
 
 def test_a_fork_from_a_thread_can_be_terminated(program, client):

@@ -24,8 +24,6 @@ REASONS = {
     "azureblockblob_retry_initial_backoff_sec": AZURE,
     "azureblockblob_retry_max_attempts": AZURE,
     "cassandra_bundle_path": "cassandra_secure_bundle_path is the setting",
-    "task_reject_on_worker_lost": "a job whose worker was lost is always run again",
-    "task_retry_on_worker_lost": "a job whose worker was lost is always run again",
     "worker_lost_wait": POOL,
     "worker_max_memory_per_child": CHILD,
     "worker_max_tasks_per_child": CHILD,

@@ -16,15 +16,12 @@ _POOL = "the engine's pools work differently"
 _CHILD = "applies to the `prefork` pool only"
 _PREFETCH = "prefetch adapts to task duration; long tasks are not prefetched"
 _AZURE = "the Azure client library has its own retry policy"
-_LOST = "a task whose process dies runs again, up to five deliveries, unless `acks_late=False`"
 
 NOT_USED: Mapping[str, str] = {
     "azureblockblob_retry_increment_base": _AZURE,
     "azureblockblob_retry_initial_backoff_sec": _AZURE,
     "azureblockblob_retry_max_attempts": _AZURE,
     "cassandra_bundle_path": "use `cassandra_secure_bundle_path`",
-    "task_reject_on_worker_lost": _LOST,
-    "task_retry_on_worker_lost": _LOST,
     "worker_enable_prefetch_count_reduction": _PREFETCH,
     "worker_lost_wait": _POOL,
     "worker_max_memory_per_child": _CHILD,

@@ -49,6 +49,15 @@ def acks_failure(task: Any, setting: str) -> bool:
     return bool(task.acks_on_failure_or_timeout if specific is None else specific)
 
 
+def _lost_run_limit(task: Any) -> int | None:
+    """After how many killed child processes the task's own settings fail it, if they say so."""
+    if task.reject_on_worker_lost is False:
+        return 1
+    if task.retry_on_worker_lost and task.max_retries is not None:
+        return int(task.max_retries) + 1
+    return None
+
+
 class WorkerPolicy(ForwardingTransport):
     """Dead-letters the jobs that this worker must not run, whatever their producer assumed."""
 
@@ -62,16 +71,15 @@ class WorkerPolicy(ForwardingTransport):
         self._requeued_on_timeout = {
             name for name, task in tasks.items() if not acks_failure(task, "acks_on_timeout")
         }
+        limits = {name: _lost_run_limit(task) for name, task in list(app._tasks.items())}
+        self._lost_run_limits = {name: limit for name, limit in limits.items() if limit}
 
     @classmethod
     def around(cls, app: Any, inner: Transport) -> Transport:
         """Wrap a transport, if the app has anything to enforce."""
         policy = cls(app, inner)
-        return (
-            policy
-            if policy._at_most_once or policy._requeued_on_timeout or not policy._accepts_json
-            else inner
-        )
+        by_task = policy._at_most_once or policy._requeued_on_timeout or policy._lost_run_limits
+        return policy if by_task or not policy._accepts_json else inner
 
     def exchange(
         self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
@@ -89,8 +97,11 @@ class WorkerPolicy(ForwardingTransport):
     def _final(self, settlement: Settlement) -> Settlement:
         """Apply the task's acknowledgement settings to a job whose process died or was killed."""
         delivery = settlement.delivery
-        if isinstance(settlement, Nack) and limits_of(delivery.envelope)[0] in self._at_most_once:
-            return _lost(delivery, settlement.detail)
+        if isinstance(settlement, Nack):
+            name = limits_of(delivery.envelope)[0]
+            limit = 1 if name in self._at_most_once else self._lost_run_limits.get(name)
+            if limit and delivery.reclaims + 1 >= limit:
+                return _lost(delivery, settlement.detail)
         if (
             isinstance(settlement, DeadLetter)
             and settlement.failure.type.endswith(".HardTimeLimit")
@@ -109,11 +120,13 @@ class WorkerPolicy(ForwardingTransport):
             logger.critical("Refusing to deserialize untrusted content: %r", text)
             return DeadLetter(delivery, "content_disallowed", describe(ContentDisallowed(text)))
         if envelope.task not in self._at_most_once:
-            return delivery
+            limit = self._lost_run_limits.get(envelope.task, envelope.max_deliveries)
+            is_lower = limit < envelope.max_deliveries
+            return _changed(delivery, envelope, max_deliveries=limit) if is_lower else delivery
         # A broker redelivers only what was not acknowledged, and so had not started.
         if delivery.reclaims and not (self._broker_acks and MESSAGE in envelope.headers):
             return _lost(delivery, "its worker was lost")
-        return replace(delivery, envelope=msgspec.json.encode(replace(envelope, ack="on_receipt")))
+        return _changed(delivery, envelope, ack="on_receipt")
 
     def _accepts(self, envelope: Envelope) -> bool:
         conf, is_task = self._app.conf, envelope.task in self._app._tasks
@@ -122,6 +135,11 @@ class WorkerPolicy(ForwardingTransport):
         if not is_task:  # a workflow's helper job, or an unknown task
             return not is_signed(conf)
         return BODY in envelope.headers  # checked when it is decoded
+
+
+def _changed(delivery: Delivery, envelope: Envelope, **fields: Any) -> Delivery:
+    """The delivery as the executor is to see it. The stored job stays as it is."""
+    return replace(delivery, envelope=msgspec.json.encode(replace(envelope, **fields)))
 
 
 def _lost(delivery: Delivery, detail: str) -> DeadLetter:
