@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 from contextlib import suppress
 from itertools import compress
@@ -36,6 +37,7 @@ REVOKED_HEADER = "taskmq_revoked"
 UNFINISHED = (JobState.WAITING, JobState.QUEUED, JobState.RUNNING, JobState.RETRYING)
 SIGNALS, UNANNOUNCED = "celery.signal", "celery.unannounced"
 MOST_REVOKED = 50_000
+DEFER_TIMEOUT = 1.0
 
 
 def revoke(app: Any, job_ids: list[str], *, terminate: bool = False, signum: int = SIGTERM) -> None:
@@ -44,11 +46,27 @@ def revoke(app: Any, job_ids: list[str], *, terminate: bool = False, signum: int
         notes.write(app, SIGNALS, job_id, str(int(signum)))
     with translated():
         done = engine_for(app).transport.revoke(job_ids, terminate=terminate)
-    revoked = list(compress(job_ids, done))
-    tell_backend(app, revoked)
-    for record in records_of(app, revoked):
-        if record is not None and record.state is JobState.REVOKED and job_of(app, record):
+    ended = _ended_records(app, list(compress(job_ids, done)))
+    tell_backend(app, [record.id for record in ended])
+    for record in ended:
+        if job_of(app, record):
             notes.write(app, UNANNOUNCED, record.id, "")
+
+
+def _ended_records(app: Any, job_ids: list[str]) -> list[JobRecord]:
+    """The jobs that their revocation has ended without a run.
+
+    A worker leases an ETA message for a moment, to store it for later. If it is revoked in that
+    moment it ends right afterwards, and the worker does not learn of it.
+    """
+    deadline = time.monotonic() + DEFER_TIMEOUT
+    while True:
+        records = [record for record in records_of(app, job_ids) if record is not None]
+        leased = [job_of(app, record) for record in records if record.state is JobState.RUNNING]
+        is_deferring = any(job and (job.eta or 0.0) > time.time() for job in leased)
+        if not is_deferring or time.monotonic() >= deadline:
+            return [record for record in records if record.state is JobState.REVOKED]
+        time.sleep(0.01)
 
 
 def requested_signal(app: Any, job_id: str) -> int:
