@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable
+from functools import partial
 from heapq import heappush
 from typing import Any, ClassVar
 
@@ -111,16 +112,15 @@ class Gossip(bootsteps.ConsumerStep):
             Consumer(
                 channel,
                 queues=[self.receiver.queue],
-                on_message=lambda message: self.on_message(
-                    self.receiver.event_from_message, message
-                ),
+                on_message=self._receive,
                 no_ack=True,
                 accept=self.receiver.accept,
             )
         ]
 
     def _receive(self, message: Any) -> None:
-        self.on_message(self.receiver.event_from_message, message)
+        # Timestamps are epoch seconds: shifted, a worker in another zone would look dead.
+        self.on_message(partial(self.receiver.event_from_message, localize=False), message)
 
     def start(self, c: Any) -> None:
         super().start(c)
