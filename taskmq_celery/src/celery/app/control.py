@@ -98,9 +98,12 @@ class Mailbox(pidbox.Mailbox):
         queue.auto_delete = not self.queue_durable
         return queue
 
+    uses_pool = True
+    """False to publish on the connection that it is bound to."""
+
     @property
     def producer_pool(self) -> Any:
-        return self._app.producer_pool
+        return self._app.producer_pool if self.uses_pool else None
 
 
 class Inspect:
@@ -452,7 +455,10 @@ class Control:
             scheme = str(url if isinstance(url, str) else url[0]).partition(":")[0]
             raise NotImplementedError(NO_WAY.format(scheme, command))
         with self.app.connection_or_acquire(connection) as open_connection:
-            return self.mailbox(open_connection)._broadcast(
+            mailbox = self.mailbox(open_connection)
+            # A pooled connection would stay open, without heartbeats, after the caller's is closed.
+            mailbox.uses_pool = connection is None or url != self.app.conf.broker_read_url
+            return mailbox._broadcast(
                 command,
                 {**(arguments or {}), **extra_kwargs},
                 destination,

@@ -114,8 +114,8 @@ class Pidbox:
     def _connect(self) -> Any:
         """A connection that is open. Raises `_StoppedError`."""
         app = self.consumer.app
-        # Nobody would answer the broker's heartbeats while a command is carried out.
-        connection = app.connection_for_read(heartbeat=0)
+        # Without heartbeats a load balancer drops this idle connection, and nobody notices.
+        connection = app.connection_for_read(heartbeat=self.consumer.amqheartbeat)
         self._errors = (*connection.recoverable_connection_errors, OSError)
         tries = Tries(connection, app.conf.broker_connection_max_retries)
 
@@ -152,6 +152,7 @@ class Pidbox:
         self.node.listen(channel, callback=self.on_message)
         self._listening.set()
         while not (self._is_over or self._anew):
+            connection.heartbeat_check(consumer.app.conf.broker_heartbeat_checkrate)
             try:
                 connection.drain_events(timeout=PAUSE)
             except TimeoutError:

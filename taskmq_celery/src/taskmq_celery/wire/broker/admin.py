@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cached_property
@@ -15,6 +16,8 @@ from .drivers.base import Driver
 
 __all__ = ["BrokerAdmin"]
 
+IDLE_TIMEOUT = 15.0
+
 
 class BrokerAdmin:
     """Lends one lazily connected driver to one thread at a time."""
@@ -24,6 +27,7 @@ class BrokerAdmin:
         self._lock = threading.RLock()
         self._driver: Driver | None = None
         self._learned: dict[str, Any] = {}
+        self._used_at = 0.0
 
     @cached_property
     def kind(self) -> type[Driver]:
@@ -35,7 +39,7 @@ class BrokerAdmin:
         with self._lock:
             if self._driver is None:
                 self._driver = self.kind(self._app, self._app.connection_for_read(), self._learned)
-            driver = self._driver
+            driver, self._used_at = self._driver, time.monotonic()
             try:
                 yield driver
             except TaskmqError:
@@ -44,6 +48,12 @@ class BrokerAdmin:
                 where = driver.connection.as_uri()
                 self.close()
                 raise TransportUnavailable(f"the broker {where} failed: {error}") from error
+
+    def close_if_idle(self) -> None:
+        """Its connection has no heartbeats: the broker would keep it after this host has died."""
+        with self._lock:
+            if time.monotonic() - self._used_at > IDLE_TIMEOUT:
+                self.close()
 
     def close(self) -> None:
         with self._lock:

@@ -164,6 +164,7 @@ class QueueTransport(ForwardingTransport):
         while not consumer.stopped.wait(self.admin.kind.revocation_interval or BACKEND_INTERVAL):
             # After each connection, remote control needs a moment until it listens.
             if has_control and time.monotonic() > consumer.connected_at + 5:
+                self.admin.close_if_idle()
                 continue
             revocations.refresh()
             for job in consumer.dispatcher.jobs:

@@ -40,6 +40,15 @@ def _client_id(client: Any) -> Any:
     return None
 
 
+def _log_reconnect(connection: Any, probe: Any, known_id: Any) -> Any:
+    """Redis clients reconnect silently: a new client id reveals it. Returns the current id."""
+    client_id = _client_id(probe)
+    if client_id != known_id:
+        logger.warning("consumer: Connection to broker lost: Redis closed it")
+        logger.info("Connected to %s", connection.as_uri())
+    return client_id
+
+
 class KombuChannel:
     """Runs from construction until `close`, and reconnects by itself."""
 
@@ -89,9 +98,7 @@ class KombuChannel:
         self._tried.set()
         while not self._closed.is_set():
             if time.monotonic() >= restore_at:
-                if client_id != (client_id := _client_id(probe)):  # clients reconnect silently
-                    logger.warning("consumer: Connection to broker lost: Redis closed it")
-                    logger.info("Connected to %s", connection.as_uri())
+                client_id = _log_reconnect(connection, probe, client_id)
                 channel.qos.restore_visible(num=RESTORED_AT_ONCE, interval=1)
                 self._restore_bindings(channel)
                 restore_at = time.monotonic() + RESTORE_INTERVAL
@@ -99,6 +106,7 @@ class KombuChannel:
                 self._drain(connection, TICK)
             else:
                 self._closed.wait(RESTORE_INTERVAL)
+        _log_reconnect(connection, probe, client_id)  # the next channel cannot know of it
 
     def _restore_bindings(self, channel: Any) -> None:
         """A server that was flushed or restarted has lost them, and would drop routed messages."""
