@@ -12,7 +12,10 @@ from .message import BODY, MESSAGE, REPRS, stamps_of, task_id_of
 from .requests import message_parts, request_dict
 from .wire.messages import decode_body
 
-__all__ = ["Received"]
+__all__ = ["ANNOUNCED_HEADER", "Received"]
+
+ANNOUNCED_HEADER = "taskmq_announced"
+"""On a delivery whose task was already reported as received, while it waited in the worker."""
 
 
 class Received:

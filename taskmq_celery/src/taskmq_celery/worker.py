@@ -23,7 +23,7 @@ from .dropped import tell_backend, tell_of_skipped
 from .engine import OWN_TASKS, close_engine, engine_for
 from .inspection import Inspection
 from .message import limits
-from .received import Received
+from .received import ANNOUNCED_HEADER, Received
 from .revoking import REVOKED_HEADER
 from .taken import TakenJob, TakenJobs
 from .wire.policy import at_most_once_tasks
@@ -189,7 +189,7 @@ class EngineWorker:
         )
         self._celery_app = celery_app
         self._taken = TakenJobs(celery_app, self.engine)
-        hook = _Hook(celery_app, self.engine, observer, self._taken)
+        self._hook = hook = _Hook(celery_app, self.engine, observer, self._taken)
         hook.most_taken = plan.most_taken
         self._worker = self._taken.worker = Worker(
             self.engine, queues=list(plan.queues), name=plan.hostname, hook=hook
@@ -216,6 +216,13 @@ class EngineWorker:
     def consume(self, queues: Sequence[str]) -> None:
         """Take jobs from these queues from now on. From any thread."""
         self._worker.consume(queues)
+
+    def announce(self, deliveries: Sequence[Delivery]) -> None:
+        """Tell the observer of jobs before they are handed to the pool. From any thread."""
+        try:
+            self._hook.announce(self._worker.name, deliveries)
+        except Exception:  # a handler of the program's must not end the consumer
+            logger.exception("Cannot report %d tasks as received", len(deliveries))
 
     def limit(self, task: str, rate: Rate | None) -> None:
         """Start a task so often at most from now on. From any thread."""
@@ -288,8 +295,13 @@ class _Hook(_ChildHook):
         unpack: Callable[[Delivery], Received | None] = self._received(worker.name)
         jobs = [job for job in map(unpack, deliveries) if job]
         if wants:
-            observer.on_received(jobs)
+            observer.on_received([job for job in jobs if not job.headers.get(ANNOUNCED_HEADER)])
         return [job.delivery for job in jobs if observer.refuses(job)] if refuses else []
+
+    def announce(self, worker: str, deliveries: Sequence[Delivery]) -> None:
+        if self._observer.wants_received:
+            jobs = map(self._received(worker), deliveries)
+            self._observer.on_received([job for job in jobs if job])
 
     def take(self, worker: Worker, deliveries: Sequence[Delivery]) -> list[Delivery]:
         names = self._observer.takes

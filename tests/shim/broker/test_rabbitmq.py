@@ -217,3 +217,16 @@ def test_restricted_permissions_degrade_with_a_warning(rabbit, rabbitmq_server):
     assert "eta" in rabbit.notes(3)
     assert worker.output.count("cannot use queues named taskmq.*") == 1
     assert any("cannot use queues" in line for line in findings(rabbit.app))
+
+
+def test_waiting_tasks_are_reported_as_received_once(rabbit):
+    rabbit.configure("worker_prefetch_multiplier=2")
+    worker = rabbit.worker("-l", "INFO")
+    later = rabbit.send("note", "later", countdown=3600)
+    rabbit.send("block", "first")
+    behind = rabbit.send("note", "behind")
+    worker.wait_for(rf"{later}\] received")
+    worker.wait_for(rf"{behind}\] received")
+    rabbit.unblock()
+    worker.wait_for(rf"{behind}\] succeeded")
+    assert worker.output.count(f"{behind}] received") == 1

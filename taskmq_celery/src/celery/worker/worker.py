@@ -185,6 +185,11 @@ class WorkController(Decided):
         if self._engine is not None:
             self._engine.consume(list(queues))
 
+    def announce(self, deliveries: Sequence[Any]) -> None:
+        """Log and signal as received the tasks that the broker has sent and that wait here."""
+        if self._engine is not None:
+            self._engine.announce(deliveries)
+
     def limit_rates(self) -> None:
         """Keep the ``rate_limit`` of every task as it is now. Raises `taskmq.ConfigError`."""
         if self._engine is not None:

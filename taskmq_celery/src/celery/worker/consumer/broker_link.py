@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -46,6 +46,9 @@ class BrokerLink:
 
     def was_told_to_revoke(self, task_id: str) -> bool:
         return task_id in state.revoked
+
+    def on_waiting(self, deliveries: Sequence[Any]) -> None:
+        self._controller.announce(deliveries)
 
     def connect(self) -> Any:
         connection = self._consumer.connection_for_read(heartbeat=self._consumer.amqheartbeat)

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, Protocol
 
-from taskmq.transport import Exchange, LeaseStatus, Reservation, Settlement
+from taskmq.transport import Delivery, Exchange, LeaseStatus, Reservation, Settlement
 
 from .dispatcher import Dispatcher
 from .drivers import driver_class
@@ -43,6 +43,9 @@ class WorkerLink(Protocol):
 
     def on_error(self, error: Exception, *, is_recoverable: bool) -> bool:
         """Report a failed connection. Returns whether to open another one."""
+
+    def on_waiting(self, deliveries: Sequence[Delivery]) -> None:
+        """Report tasks as received that wait here for their ETA or for a slot."""
 
     def was_told_to_revoke(self, task_id: str) -> bool:
         """Whether remote control has brought this revocation."""
@@ -169,6 +172,7 @@ class QueueConsumer:
             if queues != self._queues:
                 self._subscribe(driver, queues)
             is_tick = now >= self._tick_at
+            waiting = dispatcher.announce_waiting() if is_tick else []
             if is_tick:
                 self._tick_at = now + TICK * (1 + len(dispatcher.jobs.by_id) / 20_000)
                 self._keep_alive(driver)
@@ -183,6 +187,8 @@ class QueueConsumer:
             if is_tick:
                 self._give_back_surplus(queues, demand)
             dispatcher.flush(driver)
+        if waiting:
+            self.link.on_waiting(waiting)
         return has_due or bool(arrived)
 
     def _subscribe(self, driver: Driver, queues: Collection[str]) -> None:

@@ -158,6 +158,14 @@ class Dispatcher:
                 self.jobs.make_ready(job)
         return bool(due)
 
+    def announce_waiting(self) -> list[Delivery]:
+        """The prefetched and scheduled jobs that were not reported as received yet."""
+        waiting = [j for j in self.jobs if not (j.token or j.is_announced or j.parked_reason)]
+        deliveries = [job.delivery(0.0) for job in waiting]
+        for job in waiting:
+            job.is_announced = True
+        return deliveries
+
     # -- deliveries
 
     def hand_out(self, driver: Driver, wanted: Reservation) -> list[Delivery]:
@@ -218,6 +226,7 @@ class Dispatcher:
                 self.jobs.remove(job)
             elif isinstance(settlement, Release):
                 job.yields += 1
+                job.is_announced = True
                 released.append(job)
             else:
                 self._settle_unsuccessful(job, settlement)
@@ -234,7 +243,7 @@ class Dispatcher:
         elif isinstance(settlement, DeadLetter):
             self._fail(job, settlement.reason, settlement.failure)
         elif isinstance(settlement, Nack):
-            job.crashes = (job.crashes or 0) + 1
+            job.crashes, job.is_announced = (job.crashes or 0) + 1, False
             if job.is_acked or job.crashes >= job.sealed.envelope.max_deliveries:
                 self._give_up(job, settlement.detail)
             else:
@@ -245,7 +254,7 @@ class Dispatcher:
             self._finish(job, _ack)
 
     def _defer(self, job: HeldJob, settlement: Defer) -> None:
-        now = time.time()
+        now, job.is_announced = time.time(), True
         if settlement.park is None:
             self.jobs.defer(job, now + settlement.delay)
             return

@@ -14,6 +14,7 @@ from taskmq import JobState
 from taskmq.envelope import Sealed
 from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import Delivery, LeaseStatus
+from taskmq_celery.received import ANNOUNCED_HEADER
 from taskmq_celery.revoking import REVOKED_HEADER
 
 from .fetched import Fetched
@@ -42,6 +43,8 @@ class HeldJob:
     status: LeaseStatus = LeaseStatus.HELD
     token: int = 0
     yields: int = 0
+    is_announced: bool = False
+    """It was logged and signalled as received before this delivery."""
 
     @property
     def id(self) -> str:
@@ -59,8 +62,10 @@ class HeldJob:
 
     def delivery(self, lease_until: float) -> Delivery:
         envelope, data = self.sealed.envelope, self.sealed.data
-        if self.is_revoked:
-            headers = {**envelope.headers, REVOKED_HEADER: True}
+        if self.is_revoked or self.is_announced:
+            headers = {**envelope.headers, ANNOUNCED_HEADER: self.is_announced}
+            if self.is_revoked:
+                headers[REVOKED_HEADER] = True
             data = msgspec.json.encode(msgspec.structs.replace(envelope, headers=headers))
         return Delivery(
             job_id=envelope.id,
