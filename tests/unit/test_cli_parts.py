@@ -301,7 +301,10 @@ def test_common_options_stand_before_or_behind_the_command(argv: list[str]) -> N
         (["worker", "-c", "many"], "argument -c/--concurrency: invalid int value: 'many'"),
         (["worker", "-Q", "a,,b"], "wants names such as email,default, got 'a,,b'"),
         (["worker", "--log-level", "loud"], "no 'loud' (one of: debug, info,"),
-        (["status", "--watch", "soon"], "wants a number of seconds, got 'soon'"),
+        (
+            ["status", "--watch", "soon"],
+            "a duration such as 90, 30s, 5m or 1h30m, got 'soon'",
+        ),
         (["call"], "the following arguments are required: TASK (see taskmq call --help)"),
         (["purge"], "the following arguments are required: -q/--queue"),
         (["dlq", "list", "--limit", "0"], "wants a number from 1, got '0'"),
@@ -331,8 +334,8 @@ def test_options_of_the_processes_pool() -> None:
 @pytest.mark.parametrize(
     ("option", "text", "wants"),
     [
-        ("--max-memory-per-child", "much", "a size such as 300M or 2G"),
-        ("--max-memory-per-child", "0", "a size such as 300M or 2G"),
+        ("--max-memory-per-child", "much", "a size such as 65536, 300M"),
+        ("--max-memory-per-child", "0", "a size such as 65536, 300M"),
         ("--autoscale", "8", "two numbers such as 2,8"),
     ],
 )

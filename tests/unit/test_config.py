@@ -121,7 +121,7 @@ def test_the_process_environment_is_the_default(monkeypatch: pytest.MonkeyPatch)
         ("TASKMQ_CONCURRENCY", "eight"),
         ("TASKMQ_CONCURRENCY", ""),
         ("TASKMQ_CONCURRENCY", "0"),
-        ("TASKMQ_LEASE", "1m"),
+        ("TASKMQ_LEASE", "1 moon"),
         ("TASKMQ_LEASE", "nan"),
         ("TASKMQ_EAGER", "maybe"),
         ("TASKMQ_POOL", "fibers"),

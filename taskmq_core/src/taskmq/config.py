@@ -11,6 +11,7 @@ only by `Config.from_env`, from the names in `Config.environment_variables`, nev
 from __future__ import annotations
 
 import dataclasses
+import datetime
 import functools
 import os
 import re
@@ -34,6 +35,8 @@ from .checks import (
 from .envelope import DAY
 from .errors import ConfigError
 from .limits import Capacity, Rate, RateScope, check_rate
+from .units import DURATION_EXAMPLE, SIZE_EXAMPLE, parse_duration, parse_size
+from .urls import without_passwords
 
 __all__ = ["Config", "QueueConfig"]
 
@@ -61,6 +64,12 @@ CAPABILITIES = (
 NOT_SETTINGS = re.compile(r"APP|DEBUG|CELERY_.*|(SERVICE|PORT)(_.*)?")
 """Other names behind the prefix: those of the command line, those of taskmq-celery, and what
 Kubernetes sets in every container beside a service that is called ``taskmq``."""
+DURATIONS = (
+    *("lease", "heartbeat_interval", "shutdown_timeout", "publish_timeout", "block_timeout"),
+    *("result_ttl", "key_ttl", "dedup_ttl", "park_ttl", "dead_letter_ttl"),
+)
+SIZES = ("max_memory_per_child", "max_message_bytes", "max_result_bytes", "offload_above")
+URLS = ("transport", "payload_store")
 
 
 def _only_known_fields(cls: type[T]) -> type[T]:
@@ -102,8 +111,7 @@ class QueueConfig:
     """Shares of those whose jobs take turns (``fair_key`` of a task); 1 for all others."""
 
     def __post_init__(self) -> None:
-        for name, check in _QUEUE_CHECKS.items():
-            check(f"QueueConfig.{name}", getattr(self, name))
+        _convert_and_check(self, _QUEUE_CHECKS, "QueueConfig.")
 
     @property
     def room(self) -> Capacity | None:
@@ -117,7 +125,11 @@ class QueueConfig:
 @_only_known_fields
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
-    """Everything that can be set. Durations are seconds. Raises `ConfigError` when built wrong."""
+    """Everything that can be set. Raises `ConfigError` when built wrong.
+
+    Durations are seconds and sizes are bytes. A ``timedelta``, or text such as ``"5m"`` and
+    ``"300M"``, is converted.
+    """
 
     transport: str = "memory://"
     """URL of the store: ``memory://`` or ``sqlite:///path``."""
@@ -158,6 +170,10 @@ class Config:
     """How long after a success other jobs with its ``dedup`` key are skipped."""
     park_ttl: float = 86_400.0
     """How long a job that no worker could run stays parked before it becomes a dead letter."""
+    dead_letter_ttl: float | None = None
+    """How long after its failure workers delete a dead letter. ``None``: never."""
+    max_dead_letters: int | None = None
+    """How many dead letters workers keep; they delete the oldest jobs first. ``None``: all."""
     serializer: Literal["msgspec", "json"] = "msgspec"
     """Both write the same JSON; ``json`` uses the standard library alone."""
     publish_timeout: float = 5.0
@@ -165,6 +181,8 @@ class Config:
     spool: str | None = None
     """Path of a file that keeps jobs while the store cannot be reached (`taskmq.spool`)."""
     max_message_bytes: int = 256 * 1024
+    max_result_bytes: int = 64 * 1024 * 1024
+    """A job with a larger result becomes a dead letter, unless results are offloaded."""
     payload_store: str | None = None
     """URL of a place for large arguments and results: ``file:///path``, or one of fsspec."""
     offload_above: int | None = None
@@ -184,8 +202,7 @@ class Config:
     ``("durable", "shared")``: with another one, nothing starts and nothing is submitted."""
 
     def __post_init__(self) -> None:
-        for name, check in _CHECKS.items():
-            check(name, getattr(self, name))
+        _convert_and_check(self, _CHECKS)
         if self.heartbeat_interval > self.lease:
             raise ConfigError(
                 f"heartbeat_interval ({self.heartbeat_interval:g} s) must not exceed lease "
@@ -197,6 +214,11 @@ class Config:
                 f"offload_above ({self.offload_above:,} bytes) must not exceed max_message_bytes "
                 f"({self.max_message_bytes:,}): what is between the two would be refused"
             )
+
+    def __repr__(self) -> str:
+        values = {each.name: getattr(self, each.name) for each in dataclasses.fields(self)}
+        values |= {name: without_passwords(values[name]) for name in URLS if values[name]}
+        return f"Config({', '.join(f'{name}={value!r}' for name, value in values.items())})"
 
     @classmethod
     def environment_variables(cls) -> dict[str, str]:
@@ -223,7 +245,7 @@ class Config:
         values = {}
         for variable, name in cls.environment_variables().items():
             if variable in environ and name not in explicit:
-                values[name] = _parse(variable, environ[variable], hints[name])
+                values[name] = _parse(variable, name, environ[variable], hints[name])
                 _CHECKS[name](variable, values[name])
         return cls(**{**values, **explicit})
 
@@ -246,22 +268,43 @@ def _refuse_unknown(environ: Mapping[str, str], known: Mapping[str, str]) -> Non
             raise ConfigError(f"environment variable {name} sets nothing{nearest(name, known)}")
 
 
-def _parse(variable: str, text: str, hint: str) -> Any:
+def _convert_and_check(config: object, checks: Mapping[str, Check], owner: str = "") -> None:
+    for name, check in checks.items():
+        value = _in_base_units(owner + name, name, getattr(config, name))
+        check(owner + name, value)
+        object.__setattr__(config, name, value)
+
+
+def _in_base_units(label: str, name: str, value: object) -> object:
+    """The value of the field ``name`` in seconds or bytes, if it is a duration or a size."""
+    if name in DURATIONS and isinstance(value, datetime.timedelta):
+        return value.total_seconds()
+    if not isinstance(value, str) or name not in (*DURATIONS, *SIZES):
+        return value
+    try:
+        return parse_size(value) if name in SIZES else parse_duration(value)
+    except ValueError:
+        example = SIZE_EXAMPLE if name in SIZES else DURATION_EXAMPLE
+        raise ConfigError(f"{label} must be {example}, got {value!r}") from None
+
+
+def _parse(variable: str, name: str, text: str, hint: str) -> Any:
     """A value from the text of an environment variable, by the field's annotation."""
+    if hint in ("int | None", "float | None") and text.strip().lower() == "none":
+        return None
     try:
         if hint == "bool":
             return TRUTH[text.strip().lower()]
-        if hint == "float":
-            return float(text)
         if hint.startswith("tuple[str"):
             return tuple(part.strip() for part in text.split(",") if part.strip())
         if hint.startswith("tuple"):
-            return tuple(int(part) for part in text.split(","))  # e.g. 2,8
-        if hint.startswith("int"):
-            return None if hint != "int" and text.strip().lower() == "none" else int(text)
+            return tuple(int(part) for part in text.split(","))
+        if hint.startswith("int") and name not in SIZES:
+            return int(text)
     except (KeyError, ValueError):
-        raise ConfigError(f"{variable}={text!r} is no {hint}") from None
-    return text
+        wanted = {"boo": "true or false", "tup": "two numbers such as 2,8", "int": "a whole number"}
+        raise ConfigError(f"{variable} must be {wanted[hint[:3]]}, got {text!r}") from None
+    return _in_base_units(variable, name, text)
 
 
 def _queues(name: str, value: object) -> None:
@@ -316,17 +359,22 @@ def _capabilities(name: str, value: object) -> None:
         one_of(*CAPABILITIES)(name, each)
 
 
+def _shown(url: object) -> str:
+    return repr(without_passwords(url)) if isinstance(url, str) else f"a {type(url).__name__}"
+
+
 def _url(name: str, value: object) -> None:
     if not isinstance(value, str) or "://" not in value:
         raise ConfigError(
-            f"{name} must be a URL such as memory:// or sqlite:///jobs.db, got {value!r}"
+            f"{name} must be a URL such as memory:// or sqlite:///jobs.db, got {_shown(value)}"
         )
 
 
 def _place(name: str, value: object) -> None:
     if not isinstance(value, str) or not value.partition("://")[2]:
         raise ConfigError(
-            f"{name} must be a URL such as file:///var/lib/payloads or s3://bucket, got {value!r}"
+            f"{name} must be a URL such as file:///var/lib/payloads or s3://bucket, "
+            f"got {_shown(value)}"
         )
 
 
@@ -373,10 +421,13 @@ _CHECKS: dict[str, Check] = {
     "key_ttl": positive,
     "dedup_ttl": positive,
     "park_ttl": positive,
+    "dead_letter_ttl": optional(positive),
+    "max_dead_letters": optional(count),
     "serializer": one_of("msgspec", "json"),
     "publish_timeout": positive,
     "spool": optional(name_of),
     "max_message_bytes": count,
+    "max_result_bytes": count,
     "payload_store": optional(_place),
     "offload_above": optional(count),
     "timezone": _zone,

@@ -28,6 +28,7 @@ from .events import (
     JobSubmitted,
     JobSucceeded,
 )
+from .text import printable, printable_line
 
 __all__ = ["LEVELS", "JsonFormatter", "LogSink", "PrettyFormatter", "configure"]
 
@@ -98,14 +99,20 @@ class PrettyFormatter(logging.Formatter):
         at = datetime.datetime.fromtimestamp(record.created).strftime("%H:%M:%S.%f")[:-3]
         details = "".join(f"  {name}={value}" for name, value in fields.items())
         level = self._paint(f"{record.levelname:<7}", COLORS.get(record.levelname, "0"))
-        text = f"{at} {level} {self._paint(who, '1')}  {record.getMessage()}"
+        text = f"{at} {level} {self._paint(who, '1')}  {_indented(record.getMessage())}"
         text += self._paint(details, "2")
         if record.exc_info:
             trace = self.formatException(record.exc_info)
-        return f"{text}\n{trace.rstrip()}" if trace else text
+        return f"{text}\n{printable(trace.rstrip())}" if trace else text
 
     def _paint(self, text: str, code: str) -> str:
+        text = printable_line(text)
         return f"\x1b[{code}m{text}\x1b[0m" if self._color and text else text
+
+
+def _indented(message: str) -> str:
+    """A message whose further lines cannot pass for records of their own."""
+    return printable(message).replace("\n", "\n    ")
 
 
 class LogSink:

@@ -31,6 +31,7 @@ from .checks import nearest
 from .clock import Clock, SystemClock
 from .errors import ConfigError
 from .transport import Transport
+from .urls import normalized, without_passwords
 
 if TYPE_CHECKING:
     from importlib.metadata import EntryPoint
@@ -142,8 +143,12 @@ class Plugins:
         """Open the store behind ``url``. Raises `ConfigError` for a scheme that nothing offers."""
         scheme, separator, _ = url.partition("://")
         if not separator:
-            raise ConfigError(f"{url!r} is no transport URL; write e.g. sqlite:///jobs.db")
+            shown = without_passwords(url)
+            raise ConfigError(f"{shown!r} is no transport URL; write e.g. sqlite:///jobs.db")
         from_url = self._known.get(("transport", scheme))  # first: one may replace a built-in
+        if from_url is None and (usual := normalized(url)).partition("://")[0] in BUILT_IN:
+            url, scheme = usual, usual.partition("://")[0]
+            from_url = self._known.get(("transport", scheme))
         built_in = BUILT_IN.get("kombu+" if scheme.startswith("kombu+") else scheme)
         if from_url is None and built_in is not None:
             from_url = importlib.import_module(built_in).from_url
@@ -240,6 +245,12 @@ def open_transport(url: str, *, clock: Clock | None = None) -> Transport:
     Raises `ConfigError` for a scheme that nothing offers.
     """
     return Plugins().open_transport(url, clock=clock)
+
+
+def reopen(function: str, argument: object) -> Transport:
+    """Open the store of a `taskmq.transport.ReopenSpec`."""
+    module, _, name = function.partition(":")
+    return cast("Transport", getattr(_import(module), name)(argument))
 
 
 def entry_points(group: str) -> Iterable[EntryPoint]:

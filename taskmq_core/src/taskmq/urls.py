@@ -1,16 +1,64 @@
-"""URLs of stores, as they may be shown."""
+"""Read store URLs as people write them, and show them without passwords."""
 
 from __future__ import annotations
 
 import re
+from urllib.parse import quote
 
-__all__ = ["without_passwords"]
+__all__ = ["normalized", "without_passwords"]
 
-SECRETS = (
-    re.compile(r"(?<=://)([^:@/?#\s]*):[^@/?#\s]*(?=@)"),
-    re.compile(r"(?<=%3A%2F%2F)([^&\s]*?)%3A[^&\s]*?(?=%40)", re.IGNORECASE),  # a URL in a URL
-)
-OPTIONS = re.compile(r"((?:^|[?&;])[^=&]*(?:password|secret|token)[^=&]*=)[^&;#\s]*", re.IGNORECASE)
+SCHEME_ALIASES = {
+    "postgresql+asyncpg": "postgresql",
+    "postgresql+psycopg": "postgresql",
+    "postgresql+psycopg2": "postgresql",
+    "sqlite+aiosqlite": "sqlite",
+    "sqlite+pysqlite": "sqlite",
+    "valkey": "redis",
+    "valkeys": "rediss",
+}
+LOGIN = re.compile(r"(?<=://)([^:/?#\[]*):")
+"""Up to the colon behind a user name, or behind a host."""
+PORTS_THEN_QUERY = re.compile(r"\d+(?:,[^/?#@]*)?(?:/[^?#@]*)?(?:[?;]|$)")
+LAST_HOST = re.compile(r"[^?]*@|.*?@", re.DOTALL)
+"""To the last @ before the query; else, for a password with a question mark, to the first."""
+IN_NESTED_URL = re.compile(r"(?<=%3A%2F%2F)([^&\s]*?)%3A[^&\s]*?(?=%40)", re.IGNORECASE)
+OPTIONS = re.compile(r"((?:^|[?&;])[^=&]*(?:password|secret|token)[^=&]*=)[^&;\s]*", re.IGNORECASE)
+STRAY_PERCENT = re.compile(r"%(?![0-9A-Fa-f]{2})")
+
+
+def _password_at(url: str, start: int) -> tuple[int, int] | None:
+    """Where the first password after ``start`` is. It may hold unescaped ``@``, ``/``, ``#``."""
+    for login in LOGIN.finditer(url, start):
+        begin = login.end()
+        if PORTS_THEN_QUERY.match(url, begin):
+            continue
+        # In a failover list, the next URL has a password of its own.
+        following = re.compile(r";[\w+]+://").search(url, begin)
+        found = LAST_HOST.match(url, begin, following.start() if following else len(url))
+        if found:
+            return begin, found.end() - 1
+    return None
+
+
+def normalized(url: str) -> str:
+    """The URL without blanks or quotes around it, with the usual name of its scheme in lower case,
+    and with its password percent-encoded.
+
+    >>> normalized(" Valkey://:p#ss@host/0 ")
+    'redis://:p%23ss@host/0'
+    """
+    url = url.strip()
+    if len(url) > 1 and url[0] == url[-1] and url[0] in "'\"":  # from an env file
+        url = url[1:-1]
+    scheme, separator, rest = url.partition("://")
+    if not separator:
+        return url
+    url = f"{SCHEME_ALIASES.get(scheme.lower(), scheme.lower())}://{rest}"
+    begin, end = _password_at(url, 0) or (0, 0)
+    if url.count("://", 0, begin) != 1:  # none, or that of a URL among the options
+        return url
+    password = quote(STRAY_PERCENT.sub("%25", url[begin:end]), safe="%")
+    return url[:begin] + password + url[end:]
 
 
 def without_passwords(url: str) -> str:
@@ -20,6 +68,10 @@ def without_passwords(url: str) -> str:
     >>> without_passwords("redis://ann:secret@host/0")
     'redis://ann:***@host/0'
     """
-    for secret in SECRETS:
-        url = secret.sub(r"\1:***", url)
-    return OPTIONS.sub(r"\1***", url)
+    start = 0
+    while (found := _password_at(url, start)) is not None:
+        start = found[0]
+        url = f"{url[:start]}***{url[found[1] :]}"
+    if "://" not in url:  # a URL that lacks its scheme
+        url = re.sub(r":[^@]*@(?:.*@)?", ":***@", url, count=1)
+    return OPTIONS.sub(r"\1***", IN_NESTED_URL.sub(r"\1:***", url))

@@ -16,6 +16,7 @@ from typing import Any
 from taskmq import App, Config, ConfigError, TaskmqError
 from taskmq.checks import nearest
 from taskmq.plugins import entry_points
+from taskmq.urls import normalized
 
 from .exits import CommandFailed, Exit
 
@@ -54,9 +55,10 @@ def open_store(arguments: argparse.Namespace) -> App:
 
 def _bare_app(config: Config) -> App:
     """An installed package may add a broker's own queues to what the URL shows."""
-    if config.transport.startswith(("redis", "amqp", "pyamqp")):
+    url = normalized(config.transport)
+    if url.startswith(("redis", "amqp", "pyamqp")):
         for point in entry_points(BROKERS):
-            if (transport := point.load()(config.transport)) is not None:
+            if (transport := point.load()(url)) is not None:
                 return App(config, transport=transport)
     return App(config)
 

@@ -13,6 +13,7 @@ from taskmq.diagnose import diagnose
 from taskmq.envelope import Envelope
 from taskmq.errors import ResultTimeout, UnknownTask
 from taskmq.executor import Executor
+from taskmq.text import printable
 from taskmq.transport import Ack, DeadLetter, Defer, Delivery, RetryLater, Settlement
 
 from .apps import open_app
@@ -105,7 +106,7 @@ def _run_here(app: App, envelope: Envelope) -> int:
 def _ended(settlement: Settlement) -> str:
     """What a worker would have told the store; the traceback is for whoever debugs the task."""
     if isinstance(settlement, (DeadLetter, RetryLater)):
-        sys.stderr.write(settlement.failure.traceback)
+        sys.stderr.write(printable(settlement.failure.traceback))
     if isinstance(settlement, RetryLater):
         return f"attempt 1 failed; a worker would try again in {settlement.delay:.1f} s"
     if isinstance(settlement, DeadLetter):

@@ -23,6 +23,7 @@ from taskmq.errors import (
     UnknownTask,
     UnknownWorkflow,
 )
+from taskmq.text import printable
 
 __all__ = ["CommandFailed", "Exit", "exit_for", "one_line"]
 
@@ -97,7 +98,7 @@ def one_line(error: Exception) -> str:
         text = f"{error.type}: {error.message}" if error.message else error.type
     else:
         text = str(error)
-    text = " ".join(text.split())
+    text = printable(" ".join(text.split()))
     if exit_for(error) is not Exit.BUG:
         return text
     return f"unexpected {type(error).__name__}: {text} (--traceback shows where; please report it)"

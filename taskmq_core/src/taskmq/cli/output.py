@@ -10,9 +10,14 @@ from typing import IO, Any
 
 import msgspec
 
+from taskmq.text import CONTROL, printable, printable_line
+
 __all__ = ["Printer", "wants_color"]
 
 CODES = {"bold": "1", "dim": "2", "red": "31", "green": "32", "yellow": "33"}
+STYLE = f"\ue000{os.urandom(4).hex()}"
+"""Stands for the start of our own escape sequences until a line is written. Job text cannot
+guess it, so every real control character in a line can be escaped."""
 
 
 def wants_color(stream: IO[str], environ: Mapping[str, str] = os.environ) -> bool:
@@ -39,7 +44,8 @@ class Printer:
         self._zone = _zone(timezone)
 
     def line(self, text: str = "") -> None:
-        self.stream.write(f"{text.rstrip()}\n")
+        """Write a line. Control characters in it are shown as escapes."""
+        self.stream.write(printable(text.rstrip()).replace(STYLE, "\x1b[") + "\n")
 
     def write(self, text: str) -> None:
         self.stream.write(text)
@@ -50,10 +56,11 @@ class Printer:
     def json(self, value: Any) -> None:
         """One JSON document, indented."""
         data = msgspec.json.format(msgspec.json.encode(value, enc_hook=repr), indent=2)
-        self.line(data.decode())
+        self.line(CONTROL.sub(lambda match: f"\\u{ord(match[0]):04x}", data.decode()))
 
     def style(self, name: str, text: str) -> str:
-        return f"\x1b[{CODES[name]}m{text}\x1b[0m" if self._color and text else text
+        """``text`` in a colour, for `line`."""
+        return f"{STYLE}{CODES[name]}m{text}{STYLE}0m" if self._color and text else text
 
     def heading(self, text: str) -> None:
         self.line(self.style("bold", text))
@@ -64,7 +71,7 @@ class Printer:
         if not rows:
             self.line("  none")
             return
-        texts = [[str(value) for value in row] for row in rows]
+        texts = [[printable_line(str(value)) for value in row] for row in rows]
         widths = [max(map(len, column)) for column in zip(headers, *texts, strict=True)]
         right = [all(isinstance(row[i], int) for row in rows) for i in range(len(headers))]
         for number, row in enumerate([list(headers), *texts]):
@@ -80,9 +87,12 @@ class Printer:
         shown = {name: value for name, value in facts.items() if value not in (None, "")}
         width = max(map(len, shown), default=0)
         for name, value in shown.items():
-            self.line(f"  {self.style('dim', name.ljust(width))}  {value}")
+            self.line(f"  {self.style('dim', name.ljust(width))}  {printable_line(str(value))}")
 
     def instant(self, at: float) -> str:
         """Epoch seconds in the app's time zone."""
-        moment = datetime.datetime.fromtimestamp(at, self._zone)
+        try:
+            moment = datetime.datetime.fromtimestamp(at, self._zone)
+        except (OverflowError, OSError, ValueError):  # beyond the calendar
+            return f"{at:g} s after 1970"
         return moment.strftime("%Y-%m-%d %H:%M:%S %Z")

@@ -13,6 +13,7 @@ from typing import Any, NoReturn
 from taskmq import __version__
 from taskmq.checks import nearest
 from taskmq.logs import LEVELS
+from taskmq.units import DURATION_EXAMPLE, SIZE_EXAMPLE, parse_duration, parse_size
 from taskmq.worker.pulse import STUCK_AFTER
 
 from .exits import Exit
@@ -253,7 +254,7 @@ def _worker_arguments(parser: argparse.ArgumentParser, *, log_level: str) -> Non
     parser.add_argument("--log-level", choices=LEVELS, default=log_level, metavar="LEVEL")
     parser.add_argument("--log-format", choices=("json", "pretty"), metavar="FORMAT")
     parser.add_argument(
-        "--shutdown-timeout", type=float, metavar="SECONDS", help="what runs has so long to end"
+        "--shutdown-timeout", type=_duration, metavar="SECONDS", help="what runs has so long to end"
     )
     parser.add_argument(
         "--health-socket", type=Path, metavar="PATH", help="answer probes there: taskmq health"
@@ -266,7 +267,10 @@ def _worker_arguments(parser: argparse.ArgumentParser, *, log_level: str) -> Non
         help="not live if a step of the worker's loop takes longer",
     )
     parser.add_argument(
-        "--lease", type=float, metavar="SECONDS", help="a silent worker keeps its jobs for so long"
+        "--lease",
+        type=_duration,
+        metavar="SECONDS",
+        help="a silent worker keeps its jobs for so long",
     )
 
 
@@ -504,22 +508,28 @@ def _names(text: str) -> list[str]:
     return names
 
 
-def _seconds(text: str) -> float:
+def _duration(text: str) -> float:
     try:
-        seconds = float(text)
+        return parse_duration(text)
     except ValueError:
-        seconds = -1.0
+        raise argparse.ArgumentTypeError(f"wants {DURATION_EXAMPLE}, got {text!r}") from None
+
+
+def _seconds(text: str) -> float:
+    seconds = _duration(text)
     if not 0 <= seconds < 1e9:
-        raise argparse.ArgumentTypeError(f"wants a number of seconds, got {text!r}")
+        raise argparse.ArgumentTypeError(f"wants {DURATION_EXAMPLE}, got {text!r}")
     return seconds
 
 
 def _size(text: str) -> int:
-    match = re.fullmatch(r"(\d+)([KMG]?)(i?B)?", text, re.IGNORECASE)
-    if not match or not int(match[1]):
-        raise argparse.ArgumentTypeError(f"wants a size such as 300M or 2G, got {text!r}")
-    unit = {"": 1, "K": 1024, "M": 1024**2, "G": 1024**3}[match[2].upper()]
-    return int(match[1]) * unit
+    try:
+        size = parse_size(text)
+    except ValueError:
+        size = 0
+    if not size:
+        raise argparse.ArgumentTypeError(f"wants {SIZE_EXAMPLE}, got {text!r}")
+    return size
 
 
 def _range(text: str) -> tuple[int, int]:

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from taskmq import App, Config, __version__, logs
+from taskmq.text import printable
 from taskmq.urls import without_passwords
 from taskmq.worker import Worker
 
@@ -121,7 +122,7 @@ def _unread_variables(config: Config) -> list[str]:
     environment = Config.from_env()
     return [
         f"{variable} has no effect: the app sets its Config itself ({name}="
-        f"{getattr(config, name)!r}); Config.from_env(...) would read it"
+        f"{without_passwords(repr(getattr(config, name)))}); Config.from_env(...) would read it"
         for variable, name in Config.environment_variables().items()
         if name != "plugins"  # the command line loads them
         and variable in os.environ
@@ -131,4 +132,4 @@ def _unread_variables(config: Config) -> list[str]:
 
 def _note(text: str) -> None:
     """To people, not to whatever reads the output."""
-    sys.stderr.write(f"taskmq: {text}\n")
+    sys.stderr.write(f"taskmq: {printable(text)}\n")

@@ -9,6 +9,7 @@ from typing import Any
 from taskmq import ConfigError
 from taskmq.codec import BUILT_IN, SKIPPED, Payload
 from taskmq.references import OFFLOADED
+from taskmq.units import parse_duration
 
 __all__ = ["counted", "parse_instant", "parse_json", "payload_text", "shorten"]
 
@@ -31,7 +32,7 @@ def parse_instant(option: str, text: str | None) -> float | datetime.datetime | 
     if text is None:
         return None
     try:
-        return float(text)
+        return parse_duration(text)
     except ValueError:
         pass
     try:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from taskmq.errors import ConfigError
 from taskmq.states import JobState
+from taskmq.text import printable_line
 
 from .status import NodeStatus, WorkflowStatus
 
@@ -22,6 +23,10 @@ COLORS = {
     JobState.REVOKED: "#d9c7e8",
 }
 OTHERWISE = "#ececec"
+MERMAID_ESCAPES = str.maketrans(
+    {"&": "&amp;", "<": "&lt;", '"': "#quot;", "#": "#35;", "`": "#96;", "%": "#37;"}
+)
+DOT_ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "&": "&amp;"})
 
 
 def to_mermaid(status: WorkflowStatus) -> str:
@@ -45,7 +50,7 @@ def to_dot(status: WorkflowStatus) -> str:
     ]
     for number, node in enumerate(status.nodes):
         color = COLORS.get(node.state, OTHERWISE)
-        label = _dot_text("\n".join(_label(node)))
+        label = _dot_text(*_label(node))
         lines.append(f'    n{number} [label={label}, fillcolor="{color}"];')
     lines += [f"    n{source} -> n{target};" for source, target in _edges(status.nodes)]
     return "\n".join([*lines, "}"]) + "\n"
@@ -80,9 +85,9 @@ def _edges(nodes: Sequence[NodeStatus]) -> list[tuple[int, int]]:
 
 
 def _mermaid_text(text: str) -> str:
-    return text.replace("&", "&amp;").replace("<", "&lt;").replace('"', "#quot;")
+    return printable_line(text).translate(MERMAID_ESCAPES)
 
 
-def _dot_text(text: str) -> str:
-    escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
-    return f'"{escaped}"'
+def _dot_text(*lines: str) -> str:
+    """A quoted string. Graphviz reads HTML entities in one, so ``&`` is escaped too."""
+    return '"' + "\\n".join(printable_line(line).translate(DOT_ESCAPES) for line in lines) + '"'
