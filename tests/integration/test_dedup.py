@@ -36,6 +36,7 @@ from taskmq.errors import RejectJob, TransportUnavailable
 from taskmq.events import CollectingSink, JobDropped
 from taskmq.executor import Executor, Outcome
 from taskmq.plugins import open_transport
+from taskmq.records import Failure
 from taskmq.testing import FakeClock
 from taskmq.testing.wrapper import TransportWrapper
 from taskmq.transport import Ack, DeadLetter, Defer, Delivery, Nack, Reservation
@@ -421,7 +422,7 @@ def test_the_end_of_a_child_closes_what_it_claimed(clock: FakeClock) -> None:
     done = dedup.closing(told.append)
     child = Dedup(app, lease=60.0, closes=False)
     assert child.claim(delivery, load(delivery.envelope))
-    child.close(DeadLetter(delivery, "error", None), load(delivery.envelope))  # type: ignore[arg-type]  # not looked at
+    child.close(DeadLetter(delivery, "error", Failure(type="E")), load(delivery.envelope))
     assert not store.acquire("dedup:k", "other", 1.0)
     done(Outcome(Ack(delivery), 0.0))  # was skipped: nothing is closed
     done(Outcome(Nack(delivery), 1.0))

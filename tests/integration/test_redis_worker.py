@@ -32,7 +32,8 @@ def _submit(run: Any, numbers: list[int]) -> None:
 def test_restarts_of_the_server_lose_nothing(start_service: Start) -> None:
     server = start_service(services.Redis, {"appendonly": "yes", "appendfsync": "always"})
     seen: set[int] = set()
-    app = App(Config.from_env({}, transport=f"{server.url}?timeout=2", concurrency=4))
+    # Jobs whose reservation was lost with the server wait for the end of their lease.
+    app = App(Config(transport=f"{server.url}?timeout=2", lease=10, concurrency=4))
     run = app.task(name="demo.see")(seen.add)
     with app:
         worker = Worker(app)

@@ -85,6 +85,7 @@ def native_config(conf: Any) -> Config:
         store_results=is_wanted(conf.result_backend),
         result_ttl=result_ttl(conf.result_expires),
         max_message_bytes=MAX_MESSAGE_BYTES,
+        max_result_bytes=MAX_RESULT_BYTES,
     )
 
 
@@ -101,3 +102,5 @@ def _transport_url(conf: Any) -> str:
 
 MAX_MESSAGE_BYTES = 64 * 1024 * 1024
 """Celery has no limit of its own, so programs may rely on sending large arguments."""
+MAX_RESULT_BYTES = 500 * 1024 * 1024
+"""Just under what Redis accepts as one value."""

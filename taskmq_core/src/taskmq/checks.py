@@ -14,6 +14,7 @@ __all__ = [
     "Check",
     "boolean",
     "count",
+    "identifier",
     "limits_in_order",
     "name_of",
     "nearest",
@@ -31,6 +32,7 @@ Check = Callable[[str, object], None]
 """Takes the name of what is checked, for the message, and its value."""
 
 PRIORITY_MIN, PRIORITY_MAX = -9, 9
+INT_MAX = 2**63 - 1
 
 
 def nearest(name: str, known: Iterable[str]) -> str:
@@ -55,6 +57,8 @@ def number(name: str, value: object) -> float:
     """A finite number, which it gives back."""
     if isinstance(value, bool) or not isinstance(value, (int, float)):
         raise ConfigError(f"{name} must be a number, got {value!r}")
+    if isinstance(value, int) and abs(value) > INT_MAX:
+        raise ConfigError(f"{name} is too large to be stored, got {value!r}")
     if not math.isfinite(value):
         raise ConfigError(f"{name} must be finite, got {value!r}")
     return value
@@ -85,6 +89,7 @@ def count(name: str, value: object) -> None:
     """A whole number from 1."""
     if isinstance(value, bool) or not isinstance(value, int) or value < 1:
         raise ConfigError(f"{name} must be a whole number >= 1, got {value!r}")
+    number(name, value)
 
 
 def priority(name: str, value: object) -> None:
@@ -104,6 +109,14 @@ def name_of(name: str, value: object) -> None:
     """Text that can name something: not empty, no blanks around it."""
     if not isinstance(value, str) or not value or value != value.strip():
         raise ConfigError(f"{name} must be a name without blanks around it, got {value!r}")
+    identifier(name, value)
+
+
+def identifier(name: str, value: object) -> None:
+    """Text that every store can look a job or a queue up by."""
+    text(name, value)
+    if "\0" in str(value):
+        raise ConfigError(f"{name} cannot contain a NUL character, got {value!r}")
 
 
 def text(name: str, value: object) -> None:

@@ -10,9 +10,10 @@ import msgspec
 from .errors import ConfigError
 from .records import JobFilter, PausedWorkflow
 from .states import TERMINAL, JobState
-from .transport import JobStore, Transport
+from .text import storable
+from .transport import MAX_TEXT, JobStore, Transport
 
-__all__ = ["paused_workflows", "revoke_where", "whoami"]
+__all__ = ["author", "note", "paused_workflows", "revoke_where", "whoami"]
 
 BATCH = 500
 MOST_RUNNING = 1_000_000
@@ -26,9 +27,21 @@ def whoami() -> str:
 
     try:
         user = getpass.getuser()
-    except (KeyError, OSError):  # in a container, say
-        user = str(os.getuid())
+    except (ImportError, KeyError, OSError):  # in a container, say
+        user = str(os.getuid()) if hasattr(os, "getuid") else "unknown"
     return f"{user}@{socket.gethostname()}"
+
+
+def author(by: str | None) -> str:
+    """Who is recorded for an action: ``by``, or else `whoami`."""
+    return whoami() if by is None else note("by", by)
+
+
+def note(name: str, value: object) -> str:
+    """A caller's text as it is stored. Raises `ConfigError` for anything but a str."""
+    if not isinstance(value, str):
+        raise ConfigError(f"{name} must be a str, got {value!r}")
+    return storable(value, MAX_TEXT)
 
 
 def paused_workflows(store: Transport) -> list[PausedWorkflow]:

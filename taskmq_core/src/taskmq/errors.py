@@ -7,7 +7,7 @@
     ├── UnknownWorkflow             the store has no workflow of that id
     ├── TaskNotBound                a task was called that belongs to no app yet
     ├── MessageError                a job cannot be put into, or read from, its wire form
-    │   ├── MessageTooLarge         over ``Config.max_message_bytes``
+    │   ├── MessageTooLarge         over ``max_message_bytes`` or ``max_result_bytes``
     │   ├── EncodeError             a value has no wire form
     │   ├── DecodeError             bytes that no codec can read
     │   │   └── PayloadLost         offloaded bytes that are missing or damaged
@@ -338,9 +338,17 @@ class ReleaseJob(ControlSignal):
 
 
 class RejectJob(ControlSignal):
-    """Send the job to the dead letters now, without further attempts."""
+    """Send the job to the dead letters now, without further attempts.
 
-    def __init__(self, reason: str = "", *, error: BaseException | None = None) -> None:
+    ``RejectJob(error)`` is short for ``RejectJob(error=error)``.
+    """
+
+    def __init__(
+        self, reason: str | BaseException = "", *, error: BaseException | None = None
+    ) -> None:
+        if isinstance(reason, BaseException):
+            error = reason if error is None else error
+            reason = ""
         super().__init__(reason)
         self.reason = reason
         self.error = error

@@ -3,30 +3,27 @@
 from __future__ import annotations
 
 import traceback
-from typing import Any
 
 from .records import Failure
+from .text import storable
 
-__all__ = ["describe", "forget_frames"]
+__all__ = ["describe", "forget_frames", "text_of"]
 
 MAX_TRACEBACK = 64 * 1024
 MAX_MESSAGE = 16 * 1024
 MAX_ARGUMENT = 1000
+MAX_ARGUMENTS = 100
 
 
 def describe(error: BaseException) -> Failure:
     """What a store keeps of an exception that was caught. Its text always fits into a store: it is
     valid Unicode and of limited size."""
     kind = type(error)
-    name = f"{kind.__module__}.{kind.__qualname__}"
-    frames = error.__traceback__
-    inner = frames.tb_next if frames else None  # leave the frame that caught it out
-    text = "".join(traceback.format_exception(kind, error, inner or frames))
     return Failure(
-        type=name,
-        message=_storable(_text(error), MAX_MESSAGE),
-        traceback=_storable(text, MAX_TRACEBACK),
-        args=_reprs(error.args),
+        type=storable(f"{kind.__module__}.{kind.__qualname__}", MAX_ARGUMENT),
+        message=storable(text_of(error), MAX_MESSAGE),
+        traceback=storable(_traceback(error), MAX_TRACEBACK),
+        args=_reprs(error),
     )
 
 
@@ -40,31 +37,41 @@ def forget_frames(error: BaseException) -> None:
     left, seen = [error], {id(error)}
     while left:
         each = left.pop()
-        each.__traceback__ = None
-        behind = (each.__cause__, each.__context__, *getattr(each, "exceptions", ()))
+        BaseException.with_traceback(each, None)  # also of a frozen dataclass
+        behind = (each.__cause__, each.__context__, *_members(each))
         for other in behind:
             if isinstance(other, BaseException) and id(other) not in seen:
                 seen.add(id(other))
                 left.append(other)
 
 
-def _storable(text: str, limit: int) -> str:
-    """Text without the halves of surrogate pairs (undecodable file names have them), which no
-    store takes, and without its middle where it is too long."""
-    if len(text) > limit:
-        text = f"{text[: limit // 2]}\n…\n{text[-limit // 2 :]}"
-    return text.encode("utf-8", "backslashreplace").decode()
-
-
-def _text(error: BaseException) -> str:
+def _members(error: BaseException) -> tuple[object, ...]:
+    """Those of an exception group. Other classes may use that attribute for anything."""
     try:
-        return str(error)
+        return tuple(getattr(error, "exceptions", ()))
+    except Exception:
+        return ()
+
+
+def text_of(value: object) -> str:
+    """``str(value)``, whatever that raises."""
+    try:
+        return str.__str__(str(value))  # of a subclass of str, a plain one
     except Exception as problem:
         return f"<no text: str() raised {type(problem).__name__}>"
 
 
-def _reprs(values: tuple[Any, ...]) -> tuple[str, ...]:
+def _traceback(error: BaseException) -> str:
+    frames = error.__traceback__
+    inner = (frames.tb_next if frames else None) or frames  # leave the frame that caught it out
     try:
-        return tuple(_storable(repr(value), MAX_ARGUMENT) for value in values)
+        return "".join(traceback.format_exception(type(error), error, inner))
+    except Exception:  # an attribute of the exception raised
+        return "".join(traceback.format_tb(inner))
+
+
+def _reprs(error: BaseException) -> tuple[str, ...]:
+    try:
+        return tuple(storable(repr(value), MAX_ARGUMENT) for value in error.args[:MAX_ARGUMENTS])
     except Exception:
         return ()  # a __repr__ of the user's failed; the message has to do

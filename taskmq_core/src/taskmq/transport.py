@@ -87,9 +87,10 @@ Details that all stores decide alike:
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Mapping, Sequence
 from enum import Enum
-from typing import Protocol, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 import msgspec
 
@@ -110,6 +111,7 @@ from .records import (
     Reclaimed,
     WorkerRecord,
 )
+from .text import storable
 
 __all__ = [
     "Ack",
@@ -131,6 +133,7 @@ __all__ = [
     "Producer",
     "QueueControl",
     "Release",
+    "ReopenSpec",
     "Reservation",
     "Reserver",
     "RetryLater",
@@ -141,12 +144,38 @@ __all__ = [
     "Transport",
     "WorkerRegistry",
     "WorkflowControl",
+    "reopen_specs",
 ]
 
 MAX_YIELDS = 100
 """A delivery released this often unstarted is kept by its holder: nobody starves."""
 MOST_READIED = 1000
 """So many `Exchange.readied` at most: an answer does not grow with a fan-out."""
+
+
+MAX_TEXT = 1000
+"""Characters of a settlement's reason or detail that are stored."""
+
+
+def _check_delay(settlement: RetryLater | Nack | Defer) -> None:
+    delay: object = settlement.delay
+    if not isinstance(delay, (int, float)) or not math.isfinite(delay):
+        raise ValueError(f"delay must be a finite number of seconds, got {delay!r}")
+    if type(delay) is not float:
+        msgspec.structs.force_setattr(settlement, "delay", float(delay))
+
+
+def _check_failure(failure: object) -> None:
+    if not isinstance(failure, Failure):
+        raise TypeError(f"failure must be a Failure (see failures.describe), got {failure!r}")
+
+
+def _clean_text(settlement: msgspec.Struct, field: str) -> None:
+    """A store keeps what it is given: anything but valid text would make the record unreadable."""
+    text = getattr(settlement, field)
+    if not isinstance(text, str):
+        raise TypeError(f"{field} must be a str, got {text!r}")
+    msgspec.structs.force_setattr(settlement, field, storable(text, MAX_TEXT))
 
 
 class Delivery(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -220,6 +249,12 @@ class RetryLater(msgspec.Struct, frozen=True):
     failure: Failure
     envelope: Sealed | None = None
 
+    def __post_init__(self) -> None:
+        _check_delay(self)
+        _check_failure(self.failure)
+        if not isinstance(self.envelope, (Sealed, type(None))):
+            raise TypeError(f"envelope must be a Sealed, got {self.envelope!r}")
+
 
 class Nack(msgspec.Struct, frozen=True):
     """Given back after a start that came to nothing; the delivery stays counted as a reclaim."""
@@ -228,6 +263,10 @@ class Nack(msgspec.Struct, frozen=True):
     delay: float = 0.0
     detail: str = ""
 
+    def __post_init__(self) -> None:
+        _check_delay(self)
+        _clean_text(self, "detail")
+
 
 class DeadLetter(msgspec.Struct, frozen=True):
     """Failed for good. Dependents are skipped, in the same step."""
@@ -235,6 +274,10 @@ class DeadLetter(msgspec.Struct, frozen=True):
     delivery: Delivery
     reason: str
     failure: Failure
+
+    def __post_init__(self) -> None:
+        _clean_text(self, "reason")
+        _check_failure(self.failure)
 
 
 class Defer(msgspec.Struct, frozen=True):
@@ -249,6 +292,11 @@ class Defer(msgspec.Struct, frozen=True):
     delay: float
     park: str | None = None
     park_ttl: float | None = None
+
+    def __post_init__(self) -> None:
+        _check_delay(self)
+        if self.park is not None:
+            _clean_text(self, "park")
 
 
 class Release(msgspec.Struct, frozen=True):
@@ -594,3 +642,16 @@ class Transport(
 
     def close(self) -> None:
         """Release connections; nothing is lost. Closing twice is allowed."""
+
+
+ReopenSpec = tuple[str, Any]
+"""``module:function`` and its one argument, in plain values: it opens a store a second time."""
+
+
+def reopen_specs(transport: object) -> list[ReopenSpec]:
+    """How another process opens the stores that hold this transport's leases.
+
+    A transport says so with an optional method of this name. Without it the list is empty.
+    """
+    specs = getattr(transport, "reopen_specs", None)
+    return [] if specs is None else list(specs())

@@ -5,6 +5,7 @@ hooks that decide nothing (`on_success`, `on_failure`, `on_retry`, `on_lost`) ar
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -16,6 +17,7 @@ from .errors import (
     ControlSignal,
     EncodeError,
     JobCancelled,
+    MessageTooLarge,
     PayloadUnavailable,
     RejectJob,
     ReleaseJob,
@@ -23,7 +25,7 @@ from .errors import (
     TaskmqError,
     WorkerLost,
 )
-from .failures import describe, forget_frames
+from .failures import describe, forget_frames, text_of
 from .retry import DEFAULT_RETRY, Retry, policy_of_job
 from .states import JobState
 from .transport import (
@@ -68,6 +70,8 @@ class Verdicts:
         self._app = app
         self._clock = app.clock
         self._codecs = app.codecs
+        is_offloaded = app.offload is not None and app.config.offload_above is not None
+        self._max_result_bytes = math.inf if is_offloaded else app.config.max_result_bytes
 
     def on_result(
         self,
@@ -94,6 +98,14 @@ class Verdicts:
         except EncodeError as error:  # running again would not help
             call_hook(task, "on_failure", context, error)
             return DeadLetter(delivery, "unencodable_result", describe(error))
+        if payload is not None and len(payload.data) > self._max_result_bytes:
+            too_large = MessageTooLarge(
+                f"the result of {task.name} is {len(payload.data):,} bytes, over the limit of "
+                f"{self._max_result_bytes:,} (max_result_bytes); return a reference to the data, "
+                "or set payload_store and offload_above"
+            )
+            call_hook(task, "on_failure", context, too_large)
+            return DeadLetter(delivery, "result_too_large", describe(too_large))
         if task.hooks:
             call_hook(task, "on_success", context, result)
         return Ack(delivery, payload, spawn)
@@ -113,6 +125,9 @@ class Verdicts:
             if isinstance(error, ControlSignal):
                 return self._on_signal(error, delivery, envelope, task, context)
             return self._on_error(error, delivery, envelope, task, context)
+        except Exception as problem:  # a malformed signal, or a retry policy that raised
+            call_hook(task, "on_failure", context, problem)
+            return DeadLetter(delivery, "error", describe(problem))
         finally:
             forget_frames(error)
 
@@ -130,8 +145,9 @@ class Verdicts:
             return Revoke(delivery)
         if isinstance(signal, ReleaseJob):
             return Defer(delivery, signal.delay)
-        reason = signal.reason if isinstance(signal, RejectJob) and signal.reason else "rejected"
-        cause = getattr(signal, "error", None) or signal
+        given = signal.reason if isinstance(signal, RejectJob) else None
+        reason = text_of(given or "rejected")
+        cause = _cause_of(signal)
         call_hook(task, "on_failure", context, cause)
         return DeadLetter(delivery, reason, describe(cause))
 
@@ -149,7 +165,7 @@ class Verdicts:
             delay = signal.delay or 0.0
         elif delay is not None and signal.delay is not None:
             delay = signal.delay
-        cause = signal.error or signal
+        cause = _cause_of(signal)
         if delay is None or (envelope.ack == "on_completion" and not signal.unlimited):
             call_hook(task, "on_failure", context, cause)
             return DeadLetter(delivery, "max_attempts", describe(cause))
@@ -212,8 +228,19 @@ class Verdicts:
         if result is None:
             return NULL
         if type(result) is Payload:  # the task has encoded it
+            if type(result.data) is not bytes or not _is_codec_name(result.codec):
+                raise EncodeError("a Payload needs the name of a codec, and bytes")
             return result
         return self._codecs.encode(result, envelope.codec)
+
+
+def _is_codec_name(name: object) -> bool:
+    return type(name) is str and name.isprintable() and name != ""
+
+
+def _cause_of(signal: ControlSignal) -> BaseException:
+    error = getattr(signal, "error", None)
+    return error if isinstance(error, BaseException) else signal
 
 
 def call_hook(task: Task[..., Any], hook: str, context: TaskContext, value: Any) -> None:

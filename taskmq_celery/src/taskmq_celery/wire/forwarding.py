@@ -23,10 +23,12 @@ from taskmq.transport import (
     Exchange,
     LeaseStatus,
     Listener,
+    ReopenSpec,
     Reservation,
     Settled,
     Settlement,
     Transport,
+    reopen_specs,
 )
 
 __all__ = ["ForwardingTransport"]
@@ -41,6 +43,9 @@ class ForwardingTransport:
     @property
     def capabilities(self) -> Capabilities:
         return self.inner.capabilities
+
+    def reopen_specs(self) -> list[ReopenSpec]:
+        return reopen_specs(self.inner)
 
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         return self.inner.enqueue(sealed)

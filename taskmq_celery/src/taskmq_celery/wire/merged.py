@@ -27,10 +27,12 @@ from taskmq.transport import (
     Exchange,
     LeaseStatus,
     Listener,
+    ReopenSpec,
     Reservation,
     Settled,
     Settlement,
     Transport,
+    reopen_specs,
 )
 
 from .forwarding import ForwardingTransport
@@ -112,6 +114,10 @@ class MergedTransport(ForwardingTransport):
         self._others = [_Secondary(transport) for transport in others]
         self._owners: dict[tuple[str, int, float], _Secondary] = {}
         self._turn = 0
+
+    def reopen_specs(self) -> list[ReopenSpec]:
+        stores = (self.inner, *(other.transport for other in self._others))
+        return [spec for store in stores for spec in reopen_specs(store)]
 
     def exchange(
         self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None

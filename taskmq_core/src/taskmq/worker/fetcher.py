@@ -11,9 +11,8 @@ from taskmq.app import App
 from taskmq.envelope import load
 from taskmq.errors import (
     MalformedEnvelope,
-    SchemaMismatch,
-    StoreCorrupt,
     TransportError,
+    TransportUnavailable,
     UnsupportedVersion,
 )
 from taskmq.events import JobDropped, TransportFailed
@@ -31,6 +30,7 @@ from taskmq.transport import (
 )
 
 from .backoff import FIRST, Backoff
+from .isolation import FATAL, settle_separately, split_by_size
 from .lease import LeaseKeeper
 from .pace import REAL, Pace
 from .pulse import Place, Pulse
@@ -42,9 +42,6 @@ from .timelimits import TimeLimits
 __all__ = ["Fetcher"]
 
 logger = logging.getLogger("taskmq.worker")
-
-HOPELESS = (StoreCorrupt, SchemaMismatch)
-"""Waiting does not mend these: they end the worker."""
 
 
 class Fetcher:
@@ -85,6 +82,8 @@ class Fetcher:
         self._monotonic = pace.monotonic
         self._backoff = Backoff(pace.draw)
         self._down_since = 0.0
+        self.refusal: tuple[float, str] | None = None
+        """Since when (``pace.monotonic()``) and why a reachable store takes no settlement."""
         self._unstarted: set[int] = set()  # deliveries that were revoked before they started
 
     def consume(self, queues: Mapping[str, int]) -> None:
@@ -101,8 +100,10 @@ class Fetcher:
         """Send what is unsent and reserve up to ``limit`` (``None``: reserve nothing, look at
         nothing). ``None`` if the store did not answer. Raises `StoreCorrupt`, `SchemaMismatch`.
         """
-        settlements = self.sending = self.unsent
-        self.unsent = []
+        settlements, self.unsent = self.unsent, []
+        if self._backoff.failures:
+            settlements, self.unsent = split_by_size(settlements)
+        self.sending = settlements
         if settlements:
             self._quotas.let_go(settlement.delivery for settlement in settlements)
             self._keeper.let_go(settlements)
@@ -110,16 +111,17 @@ class Fetcher:
         began = self._monotonic()
         try:
             answer = self._call(settlements, reservation)
-        except HOPELESS:
+        except FATAL:
             raise
-        except TransportError as error:
+        except TransportUnavailable as error:
+            self.refusal = None
             self._keep(settlements)
             self._failed(error, began)
             return None
         except Exception as error:
-            logger.exception("the store failed in a way that it should not")
-            self._one_by_one(settlements)
-            self._failed(error, began)
+            if not isinstance(error, TransportError):
+                logger.exception("the store failed in a way that it should not")
+            self._isolate(settlements, error, began)
             return None
         if self._backoff.failures:
             self._recovered()
@@ -244,21 +246,20 @@ class Fetcher:
             self._backoff.failures,
         )
         self._backoff.reset()
+        self.refusal = None
         self.resume_at = 0.0
 
-    def _one_by_one(self, settlements: list[Settlement]) -> None:
-        """One settlement that breaks the store must not take the others with it for ever.
-
-        A culprit is dropped here; its job is taken back when the lease ends, and becomes a dead
-        letter when that has happened too often.
-        """
-        for settlement in settlements:
-            try:
-                self._account([settlement], self._transport.settle([settlement]))
-            except TransportError:  # each one is an attempt of its own
-                self._keep([settlement])
-            except Exception:
-                logger.exception("job %s cannot be settled", settlement.delivery.job_id)
+    def _isolate(self, settlements: list[Settlement], error: Exception, began: float) -> None:
+        """After an error that is no outage: one settlement must not hold up the others."""
+        isolated = settle_separately(self._transport, settlements)
+        if isolated.done:
+            self._account(isolated.done, isolated.answers)
+        if isolated.left:
+            self._keep(isolated.left)
+        since = self.refusal[0] if self.refusal else began
+        self.refusal = (since, str(error)) if isolated.left else None
+        if isolated.left or not isolated.done:
+            self._failed(error, began)
 
 
 def dropped_by(settlement: Settlement) -> Dropped | None:

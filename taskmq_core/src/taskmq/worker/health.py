@@ -11,7 +11,8 @@ __all__ = ["Health"]
 class Health:
     """``live``: restarting it would not help. ``ready``: it takes jobs. ``status``: both in words.
 
-    A worker whose store does not answer is live and not ready; one that stops as well.
+    A worker whose store does not answer is live and not ready; one that stops as well. One whose
+    store answers but refuses its settlements is not ready, and after a while not live.
     """
 
     live: bool

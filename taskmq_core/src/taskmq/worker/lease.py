@@ -31,7 +31,7 @@ class LeaseKeeper:
     job was revoked finds ``context.cancelled`` true (and ``context.lease_lost``, if it is that).
     ``recall`` is called, in the keeper's thread, with such deliveries and why each must not start
     any more, so that those that have not started never do. ``terminate``, where there is one, ends
-    a running job by its id.
+    a running job by its id. ``publish`` is given all that is held, whenever that grows.
     """
 
     def __init__(
@@ -43,6 +43,7 @@ class LeaseKeeper:
         running: Mapping[str, RunningJob],
         recall: Callable[[Sequence[tuple[Delivery, Recall]]], None],
         terminate: Callable[[str], None] | None = None,
+        publish: Callable[[Iterable[Delivery]], None] | None = None,
     ) -> None:
         self._transport = transport
         self._lease = lease
@@ -50,6 +51,9 @@ class LeaseKeeper:
         self._running = running
         self._recall = recall
         self._terminate = terminate
+        self._publish = publish
+        self._held_since: dict[int, tuple[Delivery, float]] = {}  # monotonic; kept by `renew`
+        self._renewed_at = clock.monotonic()
         # By identity: hashing a delivery costs more, and two of one job may be held at once.
         self._held: dict[int, Delivery] = {}
         self.recalls: dict[int, tuple[Delivery, Recall]] = {}
@@ -62,6 +66,8 @@ class LeaseKeeper:
         """Keep these from now on."""
         with self._lock:
             self._held.update({id(delivery): delivery for delivery in deliveries})
+            if self._publish is not None:
+                self._publish(self._held.values())
 
     def let_go(self, settlements: Iterable[Settlement]) -> None:
         """Keep these no longer. To be called before they are settled: a renewal that comes too
@@ -101,9 +107,7 @@ class LeaseKeeper:
 
     def renew(self) -> None:
         """Extend what has used up a good part of its lease. To be called every `RENEW_EVERY`."""
-        young = self._clock.now() + self._lease * (1 - RENEW_AT)
-        with self._lock:
-            due = [d for d in self._held.values() if d.lease_until <= young]
+        due = self._due()
         if not due:
             return
         try:
@@ -116,6 +120,23 @@ class LeaseKeeper:
         self._failing = False
         if any(status is not LeaseStatus.HELD for status in statuses):
             self._part_with(zip(due, statuses, strict=True))
+
+    def _due(self) -> list[Delivery]:
+        """A lease's age is a monotonic duration: this host's clock may be behind the store's.
+
+        The wall clock can only bring a renewal forward, as after a suspend of this host.
+        """
+        now, before = self._clock.monotonic(), self._held_since
+        with self._lock:
+            self._held_since = {
+                key: before.get(key) or (delivery, self._renewed_at)
+                for key, delivery in self._held.items()
+            }
+        self._renewed_at = now
+        old = now - self._lease * RENEW_AT
+        ending = self._clock.now() + self._lease * (1 - RENEW_AT)
+        held = self._held_since.values()
+        return [one for one, since in held if since <= old or one.lease_until <= ending]
 
     def check(self) -> None:
         """Find out what was revoked, or lost, of what is held for some time: since the last call.

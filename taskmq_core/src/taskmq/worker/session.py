@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 
 from taskmq.app import App
+from taskmq.clock import SystemClock
 from taskmq.config import Config
 from taskmq.dedup import Dedup
 from taskmq.errors import ConfigError
@@ -34,6 +35,7 @@ from .neighbours import Neighbours
 from .pace import REAL, Pace
 from .pauses import Pauses
 from .recall import Recall
+from .sidecar import LeaseSidecar
 from .taken import Take, Taken
 from .throttle import Throttle
 from .ticker import Ticker
@@ -92,6 +94,7 @@ class Session:
         self._running: Mapping[str, RunningJob] = (
             self._executor.running if elsewhere is None else elsewhere
         )
+        self._sidecar = LeaseSidecar(transport, config.lease)
         self.keeper = LeaseKeeper(
             transport,
             lease=config.lease,
@@ -99,6 +102,7 @@ class Session:
             running=self._running,
             recall=inbox.recall,
             terminate=self.pool.terminate if _controls_slots(self.pool) else None,
+            publish=None if self.pool.has_children else self._sidecar.publish,
         )
         self.fetcher = Fetcher(
             app,
@@ -142,6 +146,7 @@ class Session:
         self._neighbours = Neighbours(transport, self.heartbeat, inbox.notice, inbox.drop)
         self._ticker = Ticker()
         self._ticker.every(config.lease * RENEW_EVERY, self.keeper.renew)
+        self._ticker.every(config.lease * RENEW_EVERY, self._sidecar.beat)
         self._ticker.every(CHECK_INTERVAL, self.keeper.check)
         self._ticker.every(CHECK_INTERVAL, Pauses(transport, self.pool, self.keeper).look)
         self._ticker.every(CHECK_INTERVAL, self._neighbours.look)
@@ -194,6 +199,8 @@ class Session:
         self.pool.prepare()
         self._lookout.start()
         if not self.pool.has_children:
+            if isinstance(self._setting.app.clock, SystemClock):
+                self._sidecar.start()
             reset_signals_in_forks(tasks_only=True)
             self._call("on_child_start")
         self._neighbours.arrive()
@@ -245,6 +252,10 @@ class Session:
         stuck = self.loop.pulse.stuck(stuck_after)
         if stuck:
             return Health(live=False, ready=False, status=f"stuck: {stuck}")
+        if (refusal := self.fetcher.refusal) is not None:
+            since, why = refusal
+            live = time.monotonic() - since <= stuck_after
+            return Health(live=live, ready=False, status=f"cannot settle jobs: {why}")
         if self._inbox.stop:
             return Health(live=True, ready=False, status="stopping")
         if not self.heartbeat.registered:
@@ -263,6 +274,7 @@ class Session:
         self.pool.stop(timeout)
         self.watchdog.stop()
         self._ticker.stop()
+        self._sidecar.stop()
         self._lookout.stop()
 
     def _execute(self, delivery: Delivery) -> Outcome:

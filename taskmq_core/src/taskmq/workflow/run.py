@@ -8,7 +8,7 @@ from typing import Any
 from taskmq import plans
 from taskmq.app import App
 from taskmq.checks import nearest
-from taskmq.control import whoami
+from taskmq.control import author, note
 from taskmq.demands import refuse_pause
 from taskmq.errors import ConfigError, UnknownWorkflow
 from taskmq.ids import new_id, origin_of
@@ -126,8 +126,8 @@ class WorkflowRun:
         True
         """
         refuse_pause(self.app.store_name, self.app.transport.capabilities)
-        by = whoami() if by is None else by
-        return self.app.transport.pause_workflow(self.id, by=by, reason=reason)
+        reason = note("reason", reason)
+        return self.app.transport.pause_workflow(self.id, by=author(by), reason=reason)
 
     def resume(self) -> bool:
         """End a pause: all of it has its place back, and waiting workers take it at once. False if

@@ -28,11 +28,13 @@ from taskmq.transport import (
     Exchange,
     LeaseStatus,
     Listener,
+    ReopenSpec,
     Reservation,
     Settled,
     Settlement,
     TransactionalProducer,
     Transport,
+    reopen_specs,
 )
 
 from . import fork
@@ -141,6 +143,10 @@ class AmqpTransport:
 
     def settle(self, settlements: Sequence[Settlement]) -> Sequence[Settled]:
         return self.exchange(settlements).settled
+
+    def reopen_specs(self) -> list[ReopenSpec]:
+        """See `taskmq.transport.reopen_specs`."""
+        return reopen_specs(self.state)
 
     def extend(self, deliveries: Sequence[Delivery], lease: float) -> list[LeaseStatus]:
         return self.state.extend(deliveries, lease)

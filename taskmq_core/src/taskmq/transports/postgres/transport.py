@@ -29,6 +29,7 @@ from taskmq.transport import (
     Exchange,
     LeaseStatus,
     Listener,
+    ReopenSpec,
     Reservation,
     Settled,
     Settlement,
@@ -82,6 +83,11 @@ def from_url(url: str, *, clock: Clock) -> PostgresTransport:
     return PostgresTransport(parse(url), clock)
 
 
+def reopen(options: dict[str, Any]) -> PostgresTransport:
+    """See `taskmq.transport.reopen_specs`."""
+    return PostgresTransport(Options(**options), SystemClock())
+
+
 class PostgresTransport:
     """A `taskmq.transport.Transport` on a schema of a PostgreSQL database.
 
@@ -96,6 +102,10 @@ class PostgresTransport:
         self._exchanger = Exchanger(self.database)
         self._hub = Hub(self.database)
         self._portion = MOST
+
+    def reopen_specs(self) -> list[ReopenSpec]:
+        """See `taskmq.transport.reopen_specs`."""
+        return [(f"{__name__}:reopen", self.database.options)]
 
     @property
     def _now(self) -> float | None:

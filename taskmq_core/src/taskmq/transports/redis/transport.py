@@ -31,6 +31,7 @@ from taskmq.transport import (
     Exchange,
     LeaseStatus,
     Listener,
+    ReopenSpec,
     Reservation,
     Settled,
     Settlement,
@@ -83,6 +84,11 @@ def from_url(url: str, *, clock: Clock) -> RedisTransport:
     return RedisTransport(parse(url), clock)
 
 
+def reopen(options: dict[str, Any]) -> RedisTransport:
+    """See `taskmq.transport.reopen_specs`."""
+    return RedisTransport(msgspec.convert(options, Options), SystemClock())
+
+
 class RedisTransport:
     """A `taskmq.transport.Transport` on a Redis server.
 
@@ -94,11 +100,16 @@ class RedisTransport:
 
     def __init__(self, options: Options, clock: Clock) -> None:
         self._clock = None if isinstance(clock, SystemClock) else clock
+        self._options = options
         self._server = Server(options)
         self._failure_ttl = options.failure_ttl
         self._hub = Hub(self._server)
         self._asked: tuple[Reservation | None, str, bytes] = (None, "", b"")
         """What was reserved last without a settlement, by whom, and how that was said."""
+
+    def reopen_specs(self) -> list[ReopenSpec]:
+        """See `taskmq.transport.reopen_specs`."""
+        return [(f"{__name__}:reopen", self._options)]
 
     def _now(self) -> float | None:
         """The time, where it is not the server's."""

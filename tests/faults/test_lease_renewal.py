@@ -1,0 +1,82 @@
+"""Leases depend neither on the host's clock nor on the GIL."""
+
+import os
+import signal
+import subprocess
+import sys
+
+import psutil
+import pytest
+from tests.waiting import PATIENCE, wait_for
+
+from taskmq import App, Config
+
+LEASE = 10
+"""Seconds: the helper loads its driver within that, on a busy machine too."""
+TASKS = """
+import ctypes, os, time
+from taskmq import App, Config
+
+real_time = time.time
+time.time = lambda: real_time() - float(os.environ["BEHIND"])
+app = App(Config.from_env())
+
+@app.task(name="hold")
+def hold(seconds, with_gil):
+    with open("starts", "a") as file:
+        file.write("x")
+    ctypes.PyDLL(None).sleep(seconds) if with_gil else time.sleep(seconds)
+    return "done"
+"""
+
+
+@pytest.fixture
+def run(request, tmp_path):
+    """Starts a worker, and gives it one job."""
+    store = request.param
+    url = f"sqlite:///{tmp_path}/jobs.db"
+    if store != "sqlite":
+        url = request.getfixturevalue(f"{store}_url")
+    (tmp_path / "tasks.py").write_text(TASKS)
+    workers = []
+
+    def start(*args, behind=0):
+        job = app.task(name="hold")(lambda seconds, with_gil: None).delay(*args)
+        command = [sys.executable, "-m", "taskmq", "-A", "tasks", "worker", "--lease", f"{LEASE}s"]
+        environment = {**os.environ, "TASKMQ_TRANSPORT": url, "BEHIND": str(behind)}
+        workers.append(subprocess.Popen(command, cwd=tmp_path, env=environment))
+        wait_for((tmp_path / "starts").exists)
+        return job, workers[-1]
+
+    with App(Config(transport=url)) as app:
+        yield start
+    for worker in workers:
+        worker.kill()
+        worker.wait()
+
+
+def after_maintenance(job):
+    job.app.transport.maintain()
+    return job.record
+
+
+@pytest.mark.parametrize(
+    ("run", "with_gil", "behind"),
+    [("sqlite", True, 0), ("redis", True, 3600), ("postgres", True, 0), ("redis", False, 3600)],
+    indirect=["run"],
+)
+def test_a_job_longer_than_its_lease_runs_once(run, with_gil, behind):
+    job, _ = run(LEASE + 2, with_gil, behind=behind)
+    wait_for(lambda: after_maintenance(job).finished_at or job.record.reclaims)
+    assert (job.get(PATIENCE), job.record.reclaims) == ("done", 0)
+
+
+@pytest.mark.parametrize("run", ["redis"], indirect=True)
+@pytest.mark.parametrize("number", [signal.SIGSTOP, signal.SIGKILL])
+def test_a_frozen_or_dead_worker_loses_its_lease(run, number):
+    job, worker = run(600, True)
+    (helper,) = psutil.Process(worker.pid).children()
+    worker.send_signal(number)
+    wait_for(lambda: after_maintenance(job).reclaims == 1)
+    worker.kill()
+    wait_for(lambda: not helper.is_running() or helper.status() == psutil.STATUS_ZOMBIE)
