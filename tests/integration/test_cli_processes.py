@@ -264,15 +264,6 @@ def test_a_truncated_database(project: Project) -> None:
     assert "sqlite3" in error_of(ran)
 
 
-def test_a_database_of_another_program(project: Project) -> None:
-    with sqlite3.connect(project.database) as connection:
-        connection.execute("CREATE TABLE customers (name TEXT)")
-    connection.close()
-    ran = project.run("status")
-    assert ran.returncode == 2
-    assert "is the database of another application and was not touched" in error_of(ran)
-
-
 def test_a_locked_database(project: Project) -> None:
     project.submit("tasks.add", "--args", "[1, 2]")
     holder = sqlite3.connect(project.database)

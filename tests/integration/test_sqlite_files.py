@@ -114,19 +114,6 @@ def test_text_file_is_no_store(path: Path) -> None:
     assert path.read_text() == "remember the milk\n" * 100
 
 
-@pytest.mark.parametrize("mode", ["delete", "wal"])
-def test_database_of_another_application_is_left_untouched(path: Path, mode: str) -> None:
-    foreign = sqlite3.connect(path)
-    foreign.execute(f"PRAGMA journal_mode = {mode}")
-    foreign.execute("CREATE TABLE contacts (name)")
-    foreign.commit()
-    foreign.close()
-    before = path.read_bytes()
-    assert "another application" in refusal(path, ConfigError)
-    assert path.read_bytes() == before
-    assert [each.name for each in path.parent.iterdir()] == ["jobs.db"]
-
-
 def test_later_schema_is_refused_and_left_alone(filled: Path) -> None:
     with sqlite3.connect(filled) as database:
         database.execute(f"PRAGMA user_version = {schema.VERSION + 1}")

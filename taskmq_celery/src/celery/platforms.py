@@ -357,6 +357,10 @@ def maybe_drop_privileges(uid: str | int | None = None, gid: str | int | None = 
     """
     if sys.platform == "win32":
         return
+    if not hasattr(os, "geteuid"):  # Windows
+        if uid is not None or gid is not None:
+            raise SecurityError("--uid and --gid need a POSIX system")
+        return
     if os.geteuid() and not os.getuid():
         raise SecurityError("This process can become root again: start it as another user.")
     user = parse_uid(uid) if uid is not None else None

@@ -43,7 +43,7 @@ def local_store(broker: str) -> tuple[str, Mapping[str, str]]:
             CHOOSE,
         )
     node = re.sub(r"[^A-Za-z0-9.-]", "-", platform.node())
-    return f"sqlite:///{quote(str(path))}", {"namespace": f"taskmq-{os.getuid()}-{node}"[:64]}
+    return f"sqlite:///{quote(str(path))}", {"namespace": f"taskmq-{_user_id()}-{node}"[:64]}
 
 
 def existing_file(broker: str) -> Path | None:
@@ -51,7 +51,7 @@ def existing_file(broker: str) -> Path | None:
     for folder in _folders():
         path = folder / _file_name(broker)
         with suppress(OSError):
-            if path.stat().st_uid == os.getuid():  # anyone can write to the temporary folder
+            if path.stat().st_uid == _user_id():  # anyone can write to the temporary folder
                 return path
     return None
 
@@ -77,4 +77,9 @@ def _file_name(broker: str) -> str:
 def _folders() -> list[Path]:
     state = os.environ.get("XDG_STATE_HOME")
     home = [Path(state)] if state else [Path(os.path.expanduser("~/.local/state"))]  # noqa: PTH111  # never raises
-    return [*(one / "taskmq" for one in home), Path(tempfile.gettempdir(), f"taskmq-{os.getuid()}")]
+    return [*(one / "taskmq" for one in home), Path(tempfile.gettempdir(), f"taskmq-{_user_id()}")]
+
+
+def _user_id() -> int:
+    """0 on Windows, where that is every file's owner and each user has a temporary folder."""
+    return os.getuid() if hasattr(os, "getuid") else 0

@@ -14,7 +14,6 @@ from taskmq.envelope import limits_of, load
 from taskmq.errors import MessageError
 from taskmq.hooks import MOST_HELD
 from taskmq.pools.green import LIBRARIES, is_patched
-from taskmq.pools.processes.site import spec_of
 from taskmq.records import Dropped
 from taskmq.transport import Ack, DeadLetter, Delegate, Delivery, Nack, RetryLater, Settlement
 from taskmq.worker import Worker, WorkerHook, WorkerReport
@@ -63,6 +62,13 @@ POOLS = {
 PROCESSES = "processes"
 GREEN_LEASE = {"lease": 900.0}
 """A greenlet renews the leases, so a task that never yields delays the renewal."""
+
+
+def spec_of(app: Any, skip: Collection[str] = ()) -> str:
+    """How a spawned child finds an app; see `taskmq.pools.processes.site.spec_of`."""
+    from taskmq.pools.processes import site  # that package needs Unix
+
+    return site.spec_of(app, skip)
 
 
 def lacks_patches(pool: str) -> bool:

@@ -238,7 +238,11 @@ def _print(text: str, stream: Any) -> None:
     with contextlib.suppress(OSError, ValueError, RuntimeError):
         stream.flush()  # closed, nobody reads it, or the signal came in the middle of a flush
     with contextlib.suppress(OSError, ValueError):
-        os.writev(stream.fileno(), [text.encode(errors="replace")])  # eventlet patches os.write
+        data = text.encode(errors="replace")
+        if hasattr(os, "writev"):  # eventlet patches os.write
+            os.writev(stream.fileno(), [data])
+        else:
+            os.write(stream.fileno(), data)
 
 
 def install_signal_handlers(worker: Worker) -> None:

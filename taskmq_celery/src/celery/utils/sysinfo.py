@@ -130,7 +130,8 @@ def _least(quotas: Iterable[float | None]) -> float | None:
 
 def load_average() -> tuple[float, ...]:
     """The load of the last 1, 5 and 15 minutes."""
-    return tuple(math.ceil(load * 1e2) / 1e2 for load in os.getloadavg())
+    loads = os.getloadavg() if hasattr(os, "getloadavg") else (0.0, 0.0, 0.0)  # Windows
+    return tuple(math.ceil(load * 1e2) / 1e2 for load in loads)
 
 
 class df:  # noqa: N801  # Celery's name

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import datetime
 import os
-import resource
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -462,7 +461,11 @@ class WorkController(Decided):
         }
 
     def rusage(self) -> dict[str, Any]:
-        """What the process has used, by the names that the operating system has."""
+        """What the process has used, by the operating system's names; nothing on Windows."""
+        try:
+            import resource
+        except ImportError:
+            return {}
         used = resource.getrusage(resource.RUSAGE_SELF)
         names = (name for name in dir(used) if name.startswith("ru_"))
         return {name.removeprefix("ru_"): getattr(used, name) for name in names}

@@ -25,6 +25,10 @@ def migrate_schema(arguments: argparse.Namespace) -> int:
         return Exit.OK
     for name in files:
         printer.line(f"{'to run' if arguments.check else 'ran'}: {name}")
+    if found == known:
+        done = "differ: run taskmq migrate-schema" if arguments.check else "were restored"
+        printer.line(f"The tables are up to date; stored functions {done}.")
+        return Exit.FAILED if arguments.check else Exit.OK
     if arguments.check:
         printer.line(f"There is {before}, this taskmq needs {known}: run taskmq migrate-schema.")
         return Exit.FAILED

@@ -6,19 +6,24 @@ What was put in is on disk when `SpoolFile.put` returns.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import sqlite3
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 import msgspec
 
 from taskmq.envelope import Sealed, load
-from taskmq.errors import StoreCorrupt, StoreFull, TransportError, TransportUnavailable
+from taskmq.errors import (
+    SchemaMismatch,
+    StoreCorrupt,
+    StoreFull,
+    TransportError,
+    TransportUnavailable,
+)
 from taskmq.limits import Capacity
 
 __all__ = ["Batch", "Refused", "SpoolFile"]
@@ -158,18 +163,19 @@ class SpoolFile:
     @contextmanager
     def forwarding(self) -> Iterator[bool]:
         """Whether it is up to us: one process at a time forwards, so that the order stays."""
-        try:
-            handle = os.open(f"{self.path}.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        except OSError as error:
-            raise TransportUnavailable(f"spool {self.path}: {error}") from error
-        try:
-            fcntl.flock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            yield False
-        else:
-            yield True
-        finally:
-            os.close(handle)
+        with ExitStack() as stack:
+            try:  # SQLite's lock works on every system, and ends with its process
+                lock = sqlite3.connect(f"{self.path}.lock", timeout=0, isolation_level=None)
+                stack.callback(lock.close)
+                lock.execute("PRAGMA journal_mode = MEMORY")
+                lock.execute("BEGIN IMMEDIATE")
+            except sqlite3.Error as error:
+                if "locked" not in str(error):
+                    raise TransportUnavailable(f"spool {self.path}: {error}") from error
+                is_ours = False
+            else:
+                is_ours = True
+            yield is_ours
 
     def _change(self, statement: str, *values: str) -> int:
         if not self.exists:
@@ -211,6 +217,11 @@ class SpoolFile:
             connection.execute(TABLES)
             connection.execute(f"PRAGMA application_id = {MARK}")
             connection.execute(f"PRAGMA user_version = {VERSION}")
+        elif found[0] == MARK and found[1] > VERSION:
+            raise SchemaMismatch(
+                f"spool {self.path} has format version {found[1]}, this taskmq knows {VERSION}: "
+                "upgrade taskmq here"
+            )
         elif found != (MARK, VERSION):
             raise StoreCorrupt(
                 f"spool {self.path} is no spool of this taskmq: give it a file of its own"

@@ -1,4 +1,4 @@
-"""``select.poll``, or a substitute where it is missing, as under eventlet."""
+"""``select.poll``, or a substitute where it is missing, as under eventlet and on Windows."""
 
 from __future__ import annotations
 
@@ -7,7 +7,10 @@ import select
 from types import BuiltinFunctionType
 from typing import Any
 
-__all__ = ["has_system_poll", "new_poll", "read_nowait"]
+__all__ = ["POLLIN", "POLLOUT", "has_system_poll", "new_poll", "read_nowait"]
+
+POLLIN: int = getattr(select, "POLLIN", 1)
+POLLOUT: int = getattr(select, "POLLOUT", 4)
 
 
 def has_system_poll() -> bool:
@@ -40,13 +43,15 @@ class SelectPoll:
     modify = register
 
     def poll(self, milliseconds: float | None = None) -> list[tuple[int, int]]:
-        kinds = select.POLLIN, select.POLLOUT
+        kinds = POLLIN, POLLOUT
         seconds = None if milliseconds is None or milliseconds < 0 else milliseconds / 1000
-        copies = {os.dup(fd): fd for fd in self._events}  # eventlet allows one waiter for each
+        # eventlet allows one waiter for each descriptor. Windows cannot duplicate a socket's.
+        is_green = not isinstance(select.select, BuiltinFunctionType)
+        copies = {os.dup(fd) if is_green else fd: fd for fd in self._events}
         try:
             read, write = ([c for c in copies if self._events[copies[c]] & kind] for kind in kinds)
             ready: tuple[list[int], ...] = select.select(read, write, [], seconds)[:2]
         finally:
-            for copy in copies:
+            for copy in copies if is_green else ():
                 os.close(copy)
         return [(copies[c], kind) for kind, found in zip(kinds, ready, strict=True) for c in found]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import importlib
 from typing import cast
 from urllib.parse import urlsplit
@@ -40,6 +41,8 @@ def _by_url(url: str) -> OpenStore:
     template = url if PLACEHOLDER in url else _with_placeholder(url)
 
     def open_store(name: str, clock: Clock) -> Transport:
+        if url.startswith("postgres"):  # what a schema may be called
+            name = f"case_{hashlib.sha256(name.encode()).hexdigest()[:16]}"
         return open_transport(template.replace(PLACEHOLDER, name), clock=clock)
 
     return open_store

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import select
 import socket
 import ssl
 from collections.abc import Callable, Iterator
@@ -20,7 +19,7 @@ from kombu.connection import Connection
 
 from taskmq.errors import ConfigError
 from taskmq.patience import left
-from taskmq.transports._poll import new_poll
+from taskmq.transports._poll import POLLIN, new_poll
 
 from .options import GENERIC, Options
 
@@ -249,12 +248,12 @@ class Link:
                     self.drain(0.001)
             return
         waiter = new_poll()
-        waiter.register(bell, select.POLLIN)
-        waiter.register(self._socket, select.POLLIN)
+        waiter.register(bell, POLLIN)
+        waiter.register(self._socket, POLLIN)
         if not self._has_pending() and not waiter.poll(timeout * 1000):
             return
         reader = new_poll()
-        reader.register(self._socket, select.POLLIN)
+        reader.register(self._socket, POLLIN)
         for _ in range(MOST_AT_ONCE):
             if not self._has_pending() and not reader.poll(0):
                 return

@@ -9,9 +9,7 @@ the broker, where others get them.
 
 from __future__ import annotations
 
-import contextlib
 import logging
-import os
 import random
 import threading
 import time
@@ -21,7 +19,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from taskmq.errors import SchemaMismatch, TransportError
-from taskmq.transports._poll import read_nowait
+from taskmq.transports._bell import Bell
 
 from .broker import Broker, Link
 from .errors import translate
@@ -64,23 +62,20 @@ class Consumer:
         self._topology = Topology(broker)
         self._on_arrival = on_arrival
         self._link: Link | None = None
-        self._bell = (-1, -1)
+        self._bell: Bell | None = None
         self.renew()
 
     def renew(self) -> None:
         """Begin anew: at first, and in a child process."""
         if self._link is not None:
             self._link.abandon()
-        for descriptor in self._bell:
-            with contextlib.suppress(OSError):
-                os.close(descriptor)
+        self._close_bell()
         self.shelf = Shelf()
         self.is_up = False
         self._link = None
         self._number = 0  # of the link
         self._tags = Tags()
         self._thread: threading.Thread | None = None
-        self._bell = (-1, -1)
         self._stop = threading.Event()
         self._starting = True  # no connection has come about or failed yet
         self._has_heard = False  # anything on this connection
@@ -163,23 +158,18 @@ class Consumer:
         thread, self._thread = self._thread, None
         if thread is not None:
             thread.join(5.0)
-            reader, writer = self._bell
-            self._bell = (-1, -1)
-            os.close(reader)
-            os.close(writer)
+            self._close_bell()
 
     # -- the thread --------------------------------------------------------------------------
 
     def _start(self) -> None:
-        self._bell = os.pipe()
-        for descriptor in self._bell:
-            os.set_blocking(descriptor, False)
+        self._bell = Bell()
         self._thread = threading.Thread(target=self._run, name="taskmq-amqp", daemon=True)
         self._thread.start()
 
     def _ring(self) -> None:
-        with contextlib.suppress(OSError):  # full: it is rung already; closed: nobody listens
-            os.write(self._bell[1], b"!")
+        if (bell := self._bell) is not None:
+            bell.ring()
 
     def _run(self) -> None:
         pause = FIRST_PAUSE
@@ -212,7 +202,7 @@ class Consumer:
             self._acknowledge(link)
             self._stand_down(link)
             self._consume(link)
-            link.drain_all(self._bell[0], self._idle_time(heartbeat))
+            link.drain_all(self._bell.fileno() if self._bell else -1, self._idle_time(heartbeat))
             if heartbeat and time.monotonic() >= beat_at:
                 link.heartbeat()
                 beat_at = time.monotonic() + heartbeat / 3
@@ -334,5 +324,10 @@ class Consumer:
     # -- the bell ----------------------------------------------------------------------------
 
     def _hear_bell(self) -> None:
-        with contextlib.suppress(OSError):
-            read_nowait(self._bell[0], 65536)
+        if (bell := self._bell) is not None:
+            bell.drain()
+
+    def _close_bell(self) -> None:
+        bell, self._bell = self._bell, None
+        if bell is not None:
+            bell.close()

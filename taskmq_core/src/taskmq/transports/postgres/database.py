@@ -1,7 +1,7 @@
 """The connections to one database: opened when needed, used one call at a time, closed when broken.
 
-A call is one statement in autocommit mode: one round trip, one transaction. No state is left in a
-session, so that a pooler may stand in between. A pool with threads of its own would hide why a
+A call is one statement in autocommit mode: one round trip, one transaction. Behind a pooler no
+state is left in a session. A pool with threads of its own would hide why a
 connection cannot be had, and keep callers waiting for it; see docs/adr.
 """
 
@@ -36,6 +36,7 @@ R = TypeVar("R")
 ATTEMPTS = 8
 """How often a transaction that stood in another's way is repeated."""
 PAUSE = 0.005
+IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR)
 SECONDS_TO_CANCEL = 1.0
 SECONDS_TO_MAKE = 60.0
 """For a schema that is missing, whoever waits for it."""
@@ -45,6 +46,8 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
     """A connection that waits for an answer no longer than its patience, in seconds."""
 
     patience = 5.0
+    needs_begin = False
+    """Whether each statement needs a transaction around it, to choose the isolation level."""
     statements: Statements
     """Which nearly all goes by; what is left to the driver's cursors is the schema and LISTEN."""
 
@@ -79,6 +82,17 @@ def connect(options: Options) -> Connection:
     connection.patience = options.timeout
     connection.statements = Statements(connection, prepare=not options.pooler)
     return connection
+
+
+def _use_read_committed(connection: Connection, options: Options) -> None:
+    """Our functions take a lock and then read, so each statement must see the latest commits."""
+    statements, seconds = connection.statements, left(options.timeout)
+    if not options.pooler:
+        statements.run("SET default_transaction_isolation = 'read committed'", (), seconds)
+        return
+    # Behind a pooler a setting would stay in a session that others get.
+    default = statements.run("SELECT current_setting('default_transaction_isolation')", (), seconds)
+    connection.needs_begin = default != [("read committed",)]
 
 
 class Database:
@@ -173,6 +187,8 @@ class Database:
             except BaseException as error:
                 if spoils_connection(error):
                     self._discard(connection)
+                    if isinstance(error, psycopg.OperationalError):
+                        self._discard_idle()  # they may be half-open too: each would cost a timeout
                 else:
                     self._give_back(connection)
                 raise
@@ -194,6 +210,7 @@ class Database:
             self._discard(connection)
         connection = connect(self.options)
         try:
+            _use_read_committed(connection, self.options)
             self._check(connection)
         except BaseException:
             connection.close()
@@ -219,6 +236,11 @@ class Database:
             self._discard(connection)
         else:
             self._idle.append(connection)
+
+    def _discard_idle(self) -> None:
+        with contextlib.suppress(IndexError):
+            while True:
+                self._discard(self._idle.pop())
 
     def _discard(self, connection: Connection) -> None:
         with contextlib.suppress(psycopg.Error):
@@ -257,4 +279,12 @@ def _close_all(idle: list[Connection]) -> None:
 
 def _execute(connection: Connection, query: str, values: Values, patience: float | None) -> Rows:
     most = connection.patience if patience is None else patience
-    return connection.statements.run(query, values, left(most))
+    run = connection.statements.run
+    if not connection.needs_begin:
+        return run(query, values, left(most))
+    run("BEGIN ISOLATION LEVEL READ COMMITTED", (), left(most))
+    try:
+        return run(query, values, left(most))
+    finally:
+        if connection.pgconn.transaction_status in IN_TRANSACTION:
+            run("COMMIT", (), left(most))  # of a failed transaction, a rollback

@@ -21,6 +21,8 @@ ONCE_MORE_ALONE = "TQ000"
 
 CONFLICTS = ("40001", "40P01", "55P03")  # serialization, deadlock, lock not available
 EXPLANATIONS: dict[str, tuple[type[TransportError], str]] = {
+    "22P05": (TransportError, "has an encoding that lacks a character of this name or key; use a "
+              "UTF8 database"),
     "25006": (TransportUnavailable, "is read-only (a standby?); name the primary, or several hosts"
               " and target_session_attrs=read-write"),
     "28": (TransportUnavailable, "refuses this user; check the name, the password and pg_hba.conf"),

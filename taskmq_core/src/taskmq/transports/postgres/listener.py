@@ -9,8 +9,6 @@ databases: at intervals that grow while no job is got.
 
 from __future__ import annotations
 
-import contextlib
-import os
 import select
 import threading
 import time
@@ -20,7 +18,8 @@ import msgspec
 import psycopg
 
 from taskmq.errors import TransportError
-from taskmq.transports._poll import new_poll, read_nowait
+from taskmq.transports._bell import Bell
+from taskmq.transports._poll import POLLIN, new_poll
 from taskmq.transports._tokens import TokenListener
 
 from . import fork
@@ -110,7 +109,7 @@ class Hub:
         self._topics: set[str] = set()
         self._heard = threading.Event()  # the thread has done what was asked last
         self._thread: threading.Thread | None = None
-        self._nudge: tuple[int, int] | None = None
+        self._nudge: Bell | None = None
         self._closed = False
         self.is_listening = False
 
@@ -157,48 +156,44 @@ class Hub:
         self._heard.clear()
         with self._lock:
             if self._thread is None:
-                self._nudge = os.pipe()
-                os.set_blocking(self._nudge[0], False)
-                os.set_blocking(self._nudge[1], False)
+                self._nudge = Bell()
                 self._thread = threading.Thread(
-                    target=self._run, args=self._nudge, name="taskmq-listen", daemon=True
+                    target=self._run, args=[self._nudge], name="taskmq-listen", daemon=True
                 )
                 self._thread.start()
         self._poke()
         self._heard.wait(SECONDS_TO_SUBSCRIBE)
 
     def _poke(self) -> None:
-        if self._nudge is not None:
-            with contextlib.suppress(OSError):
-                os.write(self._nudge[1], b"!")
+        if (bell := self._nudge) is not None:
+            bell.ring()
 
-    def _run(self, reader: int, writer: int) -> None:
+    def _run(self, bell: Bell) -> None:
         pause = FIRST_PAUSE
         while not self._closed:
             try:
                 with connect(self._database.options) as connection:
                     connection.add_notify_handler(self._on_notify)
                     pause = FIRST_PAUSE
-                    self._serve(connection, reader)
+                    self._serve(connection, bell)
             except (psycopg.Error, OSError):
                 self.is_listening = False
                 self._heard.set()
                 self._wake_all()
                 if not self._closed:
-                    select.select([reader], [], [], pause)
-                    _drain(reader)
+                    select.select([bell], [], [], pause)
+                    bell.drain()
                 pause = min(2 * pause, LONGEST_PAUSE)
         self._nudge = None
-        os.close(reader)
-        os.close(writer)
+        bell.close()
 
-    def _serve(self, connection: Connection, reader: int) -> None:
+    def _serve(self, connection: Connection, bell: Bell) -> None:
         heard: set[str] = set()
         poll = new_poll()
-        poll.register(connection.fileno(), select.POLLIN)
-        poll.register(reader, select.POLLIN)
+        poll.register(connection.fileno(), POLLIN)
+        poll.register(bell, POLLIN)
         while not self._closed:
-            _drain(reader)
+            bell.drain()
             for topic in self._topics - heard:
                 self._hear(connection, topic)
                 heard.add(topic)
@@ -252,10 +247,5 @@ class Hub:
         used here goes by looking, until a new one is made."""
         nudge = self._nudge
         self._begin()
-        for descriptor in nudge or ():
-            os.close(descriptor)
-
-
-def _drain(reader: int) -> None:
-    with contextlib.suppress(OSError):
-        read_nowait(reader, 4096)
+        if nudge is not None:
+            nudge.close()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
 import psycopg
@@ -14,6 +14,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from taskmq.checks import nearest
 from taskmq.errors import ConfigError
+from taskmq.urls import without_passwords
 
 __all__ = ["Options", "parse"]
 
@@ -33,7 +34,7 @@ CONNECT_TIMEOUT = 5
 class Options:
     """Where the store is and how it is used."""
 
-    conninfo: str
+    conninfo: str = field(repr=False)
     """For libpq. It may hold a password: never printed."""
     where: str
     """For people: user, hosts and database."""
@@ -73,9 +74,12 @@ def parse(url: str) -> Options:
         hosts = str(values.get("host") or values.get("hostaddr") or "").count(",") + 1
         shared = max(2, CONNECT_TIMEOUT // hosts)  # so that there is time for the last one
         usual = {**DEFAULTS, **_user_timeout(ours), "connect_timeout": str(shared)}
-        conninfo = make_conninfo("", **{**usual, **values})
+        conninfo = make_conninfo("", **{**usual, **values, "client_encoding": "UTF8"})
     except psycopg.Error as error:
-        raise ConfigError(f"postgresql:// URL: {str(error).strip()}") from None
+        said = without_passwords(str(error).strip())  # libpq quotes what it cannot read
+        if parts.password:
+            said = said.replace(parts.password, "***")
+        raise ConfigError(f"postgresql:// URL: {said}") from None
     return Options(
         conninfo=conninfo,
         where=_where(values),

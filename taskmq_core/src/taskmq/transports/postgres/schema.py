@@ -1,13 +1,15 @@
 """The schema in the database: made, brought up to date, and checked.
 
 Tables change by numbered migrations (``sql/NNNN_name.sql``), which must not keep workers waiting;
-functions (``sql/functions``) are replaced as a whole with each of them. A store says which version
+functions (``sql/functions``) are replaced as a whole with each of them, and whenever ``taskmq
+migrate-schema`` finds one missing or different. A store says which version
 it has, and the oldest version of taskmq's schema whose programs can still use it.
 """
 
 from __future__ import annotations
 
 import re
+from typing import Any
 
 import psycopg
 from psycopg import sql
@@ -28,6 +30,9 @@ FUNCTIONS = (
 OLDEST_USER = 1
 """Programs with an older schema version than this cannot use a store of ours."""
 NAME = re.compile(r"\btaskmq\.|'taskmq'")
+DEFINITION = re.compile(
+    r"^CREATE OR REPLACE FUNCTION taskmq\.(\w+)\(.*?\$\$(.*?)\$\$", re.MULTILINE | re.DOTALL
+)
 
 MIGRATIONS = {1: "0001_tables.sql"}
 """By the version that they make."""
@@ -70,9 +75,13 @@ def migrate(connection: psycopg.Connection[tuple[int, int]], options: Options) -
     name = options.schema
     ran: list[str] = []
     with connection.transaction():
+        connection.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
         connection.execute("SELECT pg_advisory_xact_lock(hashtext(%s), 3)", (name,))
         found = _found(connection, name)
         if found is not None and found[0] >= VERSION:
+            ran = _stale_functions(connection, name) if found[0] == VERSION else []
+            for file in ran:
+                connection.execute(for_schema(read_text(PACKAGE, f"sql/{file}"), name))
             return ran
         if found is None:
             if not _exists(connection, name):
@@ -86,7 +95,9 @@ def migrate(connection: psycopg.Connection[tuple[int, int]], options: Options) -
             )
         for number, file in MIGRATIONS.items():
             if found is None or number > found[0]:
-                connection.execute(for_schema(read_text(PACKAGE, f"sql/{file}"), name))
+                # A comment has a character that not every database's encoding has.
+                script = read_text(PACKAGE, f"sql/{file}").encode("ascii", "replace").decode()
+                connection.execute(for_schema(script, name))
                 ran.append(file)
         for file in FUNCTIONS:
             connection.execute(for_schema(read_text(PACKAGE, f"sql/functions/{file}.sql"), name))
@@ -114,10 +125,26 @@ def migrate_schema(
             version = None if found is None else found[0]
             if check_only:
                 missing = [file for number, file in MIGRATIONS.items() if number > (version or 0)]
+                if version == VERSION:
+                    missing = _stale_functions(connection, options.schema)
                 return version, VERSION, missing
             return version, VERSION, migrate(connection, options)
     except psycopg.Error as error:
         raise translate(error, options) from error
+
+
+def _stale_functions(connection: psycopg.Connection[Any], schema: str) -> list[str]:
+    """The files with a function that is missing in the schema, or stored with another body."""
+    query = "SELECT proname::text, prosrc FROM pg_proc WHERE pronamespace = %s::regnamespace"
+    stored = set(connection.execute(query, (f'"{schema}"',)).fetchall())
+    return [
+        file
+        for file in (f"functions/{name}.sql" for name in FUNCTIONS)
+        if any(
+            (name, for_schema(body, schema)) not in stored
+            for name, body in DEFINITION.findall(read_text(PACKAGE, f"sql/{file}"))
+        )
+    ]
 
 
 def _found(connection: psycopg.Connection[tuple[int, int]], schema: str) -> tuple[int, int] | None:

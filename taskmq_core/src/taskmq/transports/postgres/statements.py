@@ -8,7 +8,6 @@ prepared before, at the rows as they are fetched. Our statements say their types
 from __future__ import annotations
 
 import re
-import select
 import time
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
@@ -20,7 +19,7 @@ from psycopg.errors import error_from_result
 from psycopg.pq import ConnStatus, ExecStatus, Format
 from psycopg.pq.abc import PGconn, PGresult
 
-from taskmq.transports._poll import new_poll
+from taskmq.transports._poll import POLLIN, POLLOUT, new_poll
 
 __all__ = ["Rows", "Statements", "Values"]
 
@@ -33,7 +32,6 @@ MOST_PREPARED = 100
 PREPARED_FROM = 3
 """The use from which on it is: to prepare one is a round trip of its own."""
 FINE = (ExecStatus.TUPLES_OK, ExecStatus.COMMAND_OK)
-INPUT = select.POLLIN
 NUL = "PostgreSQL's texts hold no NUL (0x00)"
 
 
@@ -49,7 +47,7 @@ class Statements:
         self._names: dict[str, bytes] = {}
         self._patience = self._deadline = 0.0
         self._poll = new_poll()
-        self._poll.register(connection.fileno(), INPUT)
+        self._poll.register(connection.fileno(), POLLIN)
 
     def is_quiet(self) -> bool:
         """Whether nothing came while it was idle: if something did, it is the end."""
@@ -115,13 +113,13 @@ class Statements:
     def _send_on(self) -> None:
         """More than fits into the socket at once. The server may have something to say, too."""
         poll, socket = self._poll, self._server.socket
-        poll.modify(socket, INPUT | select.POLLOUT)
+        poll.modify(socket, POLLIN | POLLOUT)
         try:
             while self._server.flush():
-                if self._wait() & ~select.POLLOUT:
+                if self._wait() & ~POLLOUT:
                     self._server.consume_input()
         finally:
-            poll.modify(socket, INPUT)
+            poll.modify(socket, POLLIN)
 
     def _wait(self) -> int:
         """What the socket is ready for."""

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
-import select
 import socket
 from collections import deque
 from collections.abc import Sequence
@@ -30,7 +30,7 @@ from redis.sentinel import (
 )
 
 from taskmq.patience import left, within
-from taskmq.transports._poll import new_poll
+from taskmq.transports._poll import POLLIN, new_poll
 
 from .failover import FailoverLink
 from .options import Address, Options
@@ -89,8 +89,10 @@ class ServerLink:
         except ResponseError:
             self._idle.append(line)
             raise
-        except BaseException:
+        except BaseException as error:
             line.close()
+            if isinstance(error, (redis.TimeoutError, TimeoutError)):
+                self.close()  # the idle ones may be half-open too: each would cost a timeout
             raise
         self._idle.append(line)
         return answer
@@ -100,8 +102,9 @@ class ServerLink:
 
     def close(self) -> None:
         if self._pid == os.getpid():
-            while self._idle:
-                self._idle.pop().close()
+            with contextlib.suppress(IndexError):
+                while True:
+                    self._idle.pop().close()
 
     def _take(self) -> Line | None:
         if self._pid != os.getpid():
@@ -218,7 +221,7 @@ class Line:
         self._connection = connection
         self._socket = cast("socket.socket", connection._sock)
         self._poll = new_poll()
-        self._poll.register(self._socket, select.POLLIN)
+        self._poll.register(self._socket, POLLIN)
         self._granted: float | None = None
 
     def ask(self, command: Sequence[bytes | str], seconds: float) -> Any:

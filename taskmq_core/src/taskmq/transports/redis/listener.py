@@ -29,7 +29,8 @@ from redis.connection import AbstractConnection
 
 from taskmq.errors import TransportError, TransportUnavailable
 from taskmq.records import JobRecord
-from taskmq.transports._poll import has_system_poll, new_poll, read_nowait
+from taskmq.transports._bell import Bell
+from taskmq.transports._poll import POLLIN, has_system_poll, new_poll, read_nowait
 from taskmq.transports._tokens import TokenListener
 
 from .errors import FAILURES
@@ -104,30 +105,6 @@ class RedisListener(TokenListener):
 
     def close(self) -> None:
         self._hub.stop(self)
-
-
-class Bell:
-    """Ends another thread's wait for events, which watches it."""
-
-    def __init__(self) -> None:
-        self._listening, self._ringing = socket.socketpair()
-        self._listening.setblocking(False)
-        self._ringing.setblocking(False)
-
-    def fileno(self) -> int:
-        return self._listening.fileno()
-
-    def ring(self) -> None:
-        with contextlib.suppress(OSError):
-            self._ringing.send(b"!")
-
-    def drain(self) -> None:
-        with contextlib.suppress(OSError):
-            self._listening.recv(4096)
-
-    def close(self) -> None:
-        self._listening.close()
-        self._ringing.close()
 
 
 class Hub:
@@ -216,8 +193,8 @@ class Hub:
                 self._lent = True
                 self._ring()
         poll, bell_rings = new_poll(), bell.fileno()
-        poll.register(source, select.POLLIN)
-        poll.register(bell_rings, select.POLLIN)
+        poll.register(source, POLLIN)
+        poll.register(bell_rings, POLLIN)
         try:
             while self._lent and not is_done():
                 left = until - time.monotonic()
@@ -377,7 +354,7 @@ class Hub:
 
     def _rest(self, bell: Bell, seconds: float) -> None:
         poll = new_poll()
-        poll.register(bell, select.POLLIN)
+        poll.register(bell, POLLIN)
         poll.poll(seconds * 1000)
         bell.drain()
 
@@ -386,8 +363,8 @@ class Hub:
         for a message that need not be: a thread that has slept takes fifty times as long for it."""
         source = _socket_of(connection)
         poll, bell_rings = new_poll(), bell.fileno()
-        poll.register(source, select.POLLIN)
-        poll.register(bell_rings, select.POLLIN)
+        poll.register(source, POLLIN)
+        poll.register(bell_rings, POLLIN)
         self._heard, asked_at = time.monotonic(), FOREVER
         with self._changed:
             self._pushes, self._source, self._broken = Pushes(), source, None
@@ -399,7 +376,7 @@ class Hub:
             lent, wait = self._lent, max(0.0, due - time.monotonic())
             if lent and len(self._all) > 1:
                 wait = min(wait, LENT)
-            poll.modify(source, GONE if lent else select.POLLIN)
+            poll.modify(source, GONE if lent else POLLIN)
             ready = [each for each, _ in poll.poll(wait * 1000)]
             if self._broken is not None:
                 raise self._broken
@@ -483,6 +460,8 @@ def _received(source: socket.socket) -> bytes:
             data = source.recv(READ_AT_ONCE)
             while source.pending():  # poll does not see that
                 data += source.recv(READ_AT_ONCE)
+        elif not has_system_poll():  # then one thread reads, and it has seen that there is data
+            data = source.recv(READ_AT_ONCE)
         else:  # at once: a socket with a time limit waits for its whole length
             data = read_nowait(source.fileno(), READ_AT_ONCE)
     except BlockingIOError:

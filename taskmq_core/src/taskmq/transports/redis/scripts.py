@@ -48,6 +48,15 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "write": READING,
 }
 """Each script, and the files that come before its own."""
+WHEN_FULL = frozenset(
+    {"acquire", "delete", "extend", "maintain", "pause", "pause_workflow", "purge", "reclaim"}
+    | {"register", "resume", "resume_workflow", "revoke", "unpark", "write"}
+)
+"""The scripts that run at ``maxmemory`` too, as `exchange.lua` does: workers and operators need
+them to drain the server."""
+BEGIN_WRITING = "redis.call('DEL', KEYS[2])"
+"""A full server refuses what needs memory, unless the script has written before. This write needs
+none: its key never exists."""
 
 
 @dataclass(frozen=True)
@@ -64,6 +73,8 @@ def script(name: str) -> Script:
     """The script of a command."""
     parts = COMMANDS[name]
     texts = [_module(part) if part in MODULES else _read(part) for part in parts]
+    if name in WHEN_FULL:
+        texts.append(BEGIN_WRITING)
     source = "\n".join([*texts, _read(name)])
     return Script(name, source, hashlib.sha1(source.encode(), usedforsecurity=False).hexdigest())
 

@@ -22,6 +22,7 @@ from taskmq.errors import ConfigError, TransportError, TransportUnavailable
 from . import fork, schema
 from .errors import is_busy, spoils_connection, translate
 from .options import Options
+from .shared_database import prefixed
 
 __all__ = ["Database"]
 
@@ -70,6 +71,11 @@ class Database:
         # Also at the interpreter's exit, so that the log is written back and removed.
         self._finalizer = weakref.finalize(self, _close_all, (self._writer, self._reader))
         self._writer.run(_nothing)
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether the file is an application's database; see `shared_database`."""
+        return self._writer.is_shared
 
     @property
     def log_path(self) -> Path:
@@ -150,6 +156,7 @@ class _Slot:
         self._closed = False
         self._connection: sqlite3.Connection | None = None
         self.generation = 0
+        self.is_shared = False
         self._file: tuple[int, int] | None = None
         self.checked_at = 0.0
         """When it was opened, or its file looked at."""
@@ -217,7 +224,9 @@ class _Slot:
         try:
             if suspicious:
                 schema.check_pages(connection, options.path)
-            schema.prepare(connection, options.path, patience=options.busy_timeout)
+            self.is_shared = schema.is_shared(connection, options.path)
+            prepare = schema.prepare_shared if self.is_shared else schema.prepare
+            prepare(connection, options.path, patience=options.busy_timeout)
             for setting in (*SETTINGS, f"PRAGMA synchronous = {options.synchronous}"):
                 connection.execute(setting)
             for setting in self._settings:
@@ -228,7 +237,7 @@ class _Slot:
         except BaseException:
             connection.close()
             raise
-        self._connection = connection
+        self._connection = prefixed(connection) if self.is_shared else connection
         self.generation += 1
 
     def _check_file(self) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sqlite3
 from pathlib import Path
 
@@ -113,7 +112,9 @@ def _unexpected(error: sqlite3.Error, path: Path) -> TransportError:
 
 
 def _disk_is_full(path: Path) -> bool:
+    import shutil  # it loads three compression libraries
+
     try:
-        return os.statvfs(path.parent).f_bavail == 0
+        return shutil.disk_usage(path.parent).free == 0
     except OSError:
         return False

@@ -10,16 +10,13 @@ second, in case the file system does not notify. Where nothing can notify, the l
 
 from __future__ import annotations
 
-import contextlib
-import os
-import select
-import sys
 import threading
 import time
 from collections.abc import Callable
 
 from taskmq.errors import TransportError
-from taskmq.transports._poll import new_poll, read_nowait
+from taskmq.transports._bell import Bell
+from taskmq.transports._poll import POLLIN, new_poll
 
 from . import fork
 from .database import Database
@@ -31,7 +28,6 @@ FIRST_INTERVAL = 0.001
 LONGEST_INTERVAL = 1.0
 LONGEST_INTERVAL_UNNOTIFIED = 0.05
 
-ONE = (1).to_bytes(8, sys.byteorder)
 
 Version = tuple[int, int]
 
@@ -136,11 +132,11 @@ class SqliteListener:
         self._woken = False
         self._closed = False
         self._version: Version | None = None
-        self._reader, self._writer = _signal()
+        self._bell = Bell()
         self.waiting = False
 
     def clear(self) -> None:
-        self._drain()
+        self._bell.drain()
         self._woken = False
         self._hub.collect(self)
         self._version = self._hub.version()
@@ -162,8 +158,7 @@ class SqliteListener:
 
     def nudge(self) -> None:
         """Have the waiting thread look again."""
-        with contextlib.suppress(OSError):  # full: it is nudged already; closed: nobody waits
-            os.write(self._writer, ONE)
+        self._bell.ring()
 
     def close(self) -> None:
         if not self._closed:
@@ -174,13 +169,10 @@ class SqliteListener:
     def renew(self) -> None:
         """In a child process: a signal of its own."""
         self.close_signal()
-        self._reader, self._writer = _signal()
+        self._bell = Bell()
 
     def close_signal(self) -> None:
-        descriptors = {self._reader, self._writer}
-        self._reader = self._writer = -1  # a late wake() must not write to somebody else's file
-        for descriptor in descriptors:
-            os.close(descriptor)
+        self._bell.close()
 
     def _wait(self, deadline: float | None) -> bool:
         interval = FIRST_INTERVAL
@@ -205,28 +197,13 @@ class SqliteListener:
     def _poll(self, seconds: float) -> bool:
         """Wait for a hint or a nudge; whether there was one."""
         poll = new_poll()
-        poll.register(self._reader, select.POLLIN)
+        poll.register(self._bell, POLLIN)
         hints = self._hub.descriptor
         if hints is not None:
-            poll.register(hints, select.POLLIN)
+            poll.register(hints, POLLIN)
         ready = [descriptor for descriptor, _ in poll.poll(seconds * 1000)]
         if hints in ready:
             self._hub.collect(self)
-        if self._reader in ready:
-            self._drain()
+        if self._bell.fileno() in ready:
+            self._bell.drain()
         return bool(ready)
-
-    def _drain(self) -> None:
-        with contextlib.suppress(OSError):  # empty, or closed meanwhile
-            read_nowait(self._reader, 4096)
-
-
-def _signal() -> tuple[int, int]:
-    """A descriptor that becomes readable, and the one to write to for that."""
-    if sys.platform == "linux":
-        both = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-        return both, both
-    reader, writer = os.pipe()
-    os.set_blocking(reader, False)
-    os.set_blocking(writer, False)
-    return reader, writer

@@ -30,27 +30,14 @@ from .database import Database
 from .enqueue import row_of
 from .options import Options
 from .schema import file_size_by_header
+from .shared_database import TABLES
 from .statements import ENQUEUE
 from .statements import SALVAGE as SQL
 
 __all__ = ["main", "salvage"]
 
 NUMBERED = ("jobs", "envelopes", "patterns", "results", "turns")
-OTHERS = (
-    "edges",
-    "inputs",
-    "losses",
-    "nodes",
-    "keys",
-    "rates",
-    "lines",
-    "served",
-    "workers",
-    "leases",
-    "paused",
-    "paused_workflows",
-    "documents",
-)
+OTHERS = tuple(table for table in TABLES if table not in NUMBERED)
 BEYOND_EVERY_SEQ = 1 << 48
 
 

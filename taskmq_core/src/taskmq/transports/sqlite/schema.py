@@ -12,6 +12,7 @@ from taskmq.errors import ConfigError, SchemaMismatch, StoreCorrupt, TransportUn
 from taskmq.transports._files import read_text
 
 from .errors import is_busy, salvage
+from .shared_database import prefixed
 
 __all__ = [
     "APPLICATION_ID",
@@ -19,7 +20,9 @@ __all__ = [
     "check_file",
     "check_pages",
     "file_size_by_header",
+    "is_shared",
     "prepare",
+    "prepare_shared",
 ]
 
 APPLICATION_ID = int.from_bytes(b"tskq", "big")
@@ -42,7 +45,7 @@ _inspecting = threading.Lock()
 
 
 def check_file(path: Path) -> bool:
-    """Look at a file from outside, and refuse what is not ours before anything touches it.
+    """Look at a file from outside, and refuse what is no database before anything touches it.
 
     True if something looks wrong and is worth a closer check. Raises `ConfigError`,
     `TransportUnavailable` or `StoreCorrupt`. https://www.sqlite.org/fileformat.html
@@ -66,10 +69,7 @@ def check_file(path: Path) -> bool:
     if len(header) < HEADER_BYTES:
         raise StoreCorrupt(f"{path} is cut off after {size} bytes; {salvage(path)}")
     if int.from_bytes(header[68:72], "big") != APPLICATION_ID:
-        raise ConfigError(
-            f"{path} is the database of another application and was not touched; give the store "
-            "a file of its own"
-        )
+        return False  # an application's database, which is its own to check
     return size < _size_by_header(header) or size % 512 != 0
 
 
@@ -100,8 +100,11 @@ def _read_header(path: Path) -> bytes:
         found = path.stat()
         key = found.st_dev, found.st_ino
         if key not in _kept_open:
-            _kept_open[key] = os.open(path, os.O_RDONLY)
-        return os.pread(_kept_open[key], HEADER_BYTES, 0)
+            _kept_open[key] = os.open(path, os.O_RDONLY | getattr(os, "O_BINARY", 0))
+        if hasattr(os, "pread"):  # a fork shares the file's position
+            return os.pread(_kept_open[key], HEADER_BYTES, 0)
+        os.lseek(_kept_open[key], 0, os.SEEK_SET)
+        return os.read(_kept_open[key], HEADER_BYTES)
 
 
 def _check_access(path: Path) -> None:
@@ -137,13 +140,16 @@ def check_pages(connection: sqlite3.Connection, path: Path) -> None:
 
 def _is_current(connection: sqlite3.Connection, path: Path) -> bool:
     """Whether the schema is ours and of this version. Raises `SchemaMismatch` for a later one."""
-    (found,) = connection.execute("PRAGMA user_version").fetchone()
+    return _is_known(connection.execute("PRAGMA user_version").fetchone()[0], path)
+
+
+def _is_known(found: int, path: Path) -> bool:
     if found > VERSION:
         raise SchemaMismatch(
             f"{path} has schema version {found}, this taskmq knows {VERSION}: it was used by a "
             "later version; upgrade taskmq here"
         )
-    return bool(found == VERSION)
+    return found == VERSION
 
 
 def prepare(connection: sqlite3.Connection, path: Path, *, patience: float) -> None:
@@ -172,13 +178,47 @@ def prepare(connection: sqlite3.Connection, path: Path, *, patience: float) -> N
 def _migrate(connection: sqlite3.Connection, path: Path) -> None:
     if _is_current(connection, path):
         return  # another process was faster
-    (found,) = connection.execute("PRAGMA user_version").fetchone()
+    _run_migrations(connection, connection.execute("PRAGMA user_version").fetchone()[0])
+    connection.execute(f"PRAGMA application_id = {APPLICATION_ID}")
+    connection.execute(f"PRAGMA user_version = {VERSION}")
+
+
+def _run_migrations(connection: sqlite3.Connection, found: int) -> None:
     for number, name in MIGRATIONS.items():
         if number > found:
             for statement in statements(read_text(PACKAGE, f"sql/{name}")):
                 connection.execute(statement)
-    connection.execute(f"PRAGMA application_id = {APPLICATION_ID}")
-    connection.execute(f"PRAGMA user_version = {VERSION}")
+
+
+def is_shared(connection: sqlite3.Connection, path: Path) -> bool:
+    """Whether the file is an application's database. Raises `StoreCorrupt` for a store of ours
+    that has lost its mark: beside its jobs, a new and empty store would hide them."""
+    mark, objects, ours = connection.execute(
+        "SELECT (SELECT application_id FROM pragma_application_id), count(*), "
+        "count(*) FILTER (WHERE name IN ('jobs_resting', 'jobs_pattern')) FROM sqlite_master"
+    ).fetchone()
+    if mark != APPLICATION_ID and ours == 2:
+        raise StoreCorrupt(f"{path} has our tables but not our mark in its header; {salvage(path)}")
+    return bool(mark != APPLICATION_ID and (mark or objects))
+
+
+def prepare_shared(connection: sqlite3.Connection, path: Path, *, patience: float) -> None:
+    """`prepare` for an application's database. Its tables, ``user_version`` and ``application_id``
+    stay as they are: our version is in the table ``taskmq_meta``."""
+    if not _is_known(_shared_version(connection), path):
+        connection.execute("BEGIN IMMEDIATE")
+        with connection:
+            if not _is_known(found := _shared_version(connection), path):
+                _run_migrations(prefixed(connection), found)
+                connection.execute("CREATE TABLE IF NOT EXISTS taskmq_meta (version INTEGER)")
+                connection.execute("INSERT INTO taskmq_meta VALUES (?)", (VERSION,))
+    _use_log(connection, path, patience)
+
+
+def _shared_version(connection: sqlite3.Connection) -> int:
+    if not connection.execute("SELECT 1 FROM sqlite_master WHERE name = 'taskmq_meta'").fetchone():
+        return 0
+    return int(connection.execute("SELECT max(version) FROM taskmq_meta").fetchone()[0])
 
 
 def statements(script: str) -> list[str]:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from sqlite3 import Connection
+from typing import Any
 
 import msgspec
 
-from taskmq.clock import Clock
+from taskmq.clock import Clock, SystemClock
 from taskmq.documents import Document, DocumentChange
 from taskmq.envelope import Sealed
 from taskmq.records import (
@@ -28,6 +30,7 @@ from taskmq.transport import (
     Exchange,
     LeaseStatus,
     Listener,
+    ReopenSpec,
     Reservation,
     Settled,
     Settlement,
@@ -43,6 +46,7 @@ from .options import Options, parse
 from .reserve import look, reserve
 from .rows import DEAD, FINISHED
 from .settle import check, extend, settle
+from .shared_database import prefixed
 from .statements import ENQUEUE as SQL
 
 __all__ = ["SqliteTransport", "from_url"]
@@ -68,6 +72,11 @@ def from_url(url: str, *, clock: Clock) -> SqliteTransport:
     return SqliteTransport(parse(url), clock)
 
 
+def reopen(options: dict[str, Any]) -> SqliteTransport:
+    """See `taskmq.transport.reopen_specs`."""
+    return SqliteTransport(Options(**{**options, "path": Path(options["path"])}), SystemClock())
+
+
 class SqliteTransport:
     """A `taskmq.transport.Transport` on one SQLite file.
 
@@ -82,6 +91,11 @@ class SqliteTransport:
         self._database = Database(options, clock)
         self._hub = Hub(self._database)
         self._turns = Turns()
+        self._options = options
+
+    def reopen_specs(self) -> list[ReopenSpec]:
+        """See `taskmq.transport.reopen_specs`."""
+        return [(f"{__name__}:reopen", {**vars(self._options), "path": str(self._options.path)})]
 
     # -- producers ---------------------------------------------------------------------------
 
@@ -97,7 +111,8 @@ class SqliteTransport:
 
     def enqueue_within(self, sealed: Sequence[Sealed], connection: object) -> list[Enqueued]:
         with callers_connection(connection, self._database.path) as caller:
-            return enqueue(caller, sealed, self._clock.now()) if sealed else []
+            tables = prefixed(caller) if self._database.is_shared else caller
+            return enqueue(tables, sealed, self._clock.now()) if sealed else []
 
     # -- workers -----------------------------------------------------------------------------
 
@@ -232,7 +247,7 @@ class SqliteTransport:
         report = MaintenanceReport()
         if self._database.read(upkeep.is_due, now):
             report = self._database.write(upkeep.maintain, now, limit)
-        if self._database.read(upkeep.is_mostly_unused):
+        if not self._database.is_shared and self._database.read(upkeep.is_mostly_unused):
             self._database.write(upkeep.shrink)
         return report
 

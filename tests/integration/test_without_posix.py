@@ -1,0 +1,67 @@
+"""Producers and the solo and threads pools, with what Windows lacks hidden from them."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+from tests.waiting import PATIENCE
+
+HIDE = """
+import os, select, signal, socket, sys
+# These choose by sys.platform, which stays as it is.
+import asyncio, billiard.connection, billiard.pool, psycopg, subprocess, tempfile
+for name in ("fcntl", "grp", "pwd", "resource", "termios"):
+    sys.modules[name] = None
+hidden = {
+    os: "eventfd fchown fork getegid geteuid getgid getloadavg getuid killpg memfd_create "
+        "posix_spawn pread readv register_at_fork sched_getaffinity setsid statvfs writev",
+    select: "epoll poll POLLIN POLLOUT POLLRDHUP",
+    signal: "pthread_sigmask setitimer SIGALRM SIGCHLD SIGHUP SIGIO SIGKILL SIGQUIT SIGUSR1",
+}
+for module, names in hidden.items():
+    for name in names.split():
+        delattr(module, name)
+"""
+NATIVE = """
+from taskmq import App, Config
+app = App(Config(transport=URL, spool="spool.db"))
+"""
+CELERY = """
+from celery import Celery
+app = Celery("tasks", broker=URL, backend="rpc://")
+"""
+TASK = """
+@app.task
+def add(x, y):
+    return x + y
+"""
+
+
+@pytest.mark.parametrize(
+    ("command", "store", "pool"),
+    [
+        ("taskmq", "sqlite", "threads"),
+        ("taskmq", "redis", "solo"),
+        ("taskmq", "postgres", "threads"),
+        ("celery", "sqlite", "solo"),
+        ("celery", "redis", "threads"),
+        ("celery", "rabbitmq", "solo"),
+    ],
+)
+def test_a_task_is_sent_and_run(request, tmp_path, command, store, pool):
+    url = "sqlite:///jobs.db" if store == "sqlite" else request.getfixturevalue(f"{store}_url")
+    (tmp_path / "sitecustomize.py").write_text(HIDE)
+    program = NATIVE if command == "taskmq" else CELERY
+    (tmp_path / "tasks.py").write_text(program.replace("URL", repr(url)) + TASK)
+    environment = {**os.environ, "PYTHONPATH": str(tmp_path), "XDG_STATE_HOME": str(tmp_path)}
+    environment = {name: value for name, value in environment.items() if "COVERAGE" not in name}
+    where = {"cwd": tmp_path, "env": environment}
+    worker = [sys.executable, "-m", command, "-A", "tasks", "worker", "--pool", pool]
+    call = f"import os, tasks; print(hasattr(os, 'fork'), tasks.add.delay(1, 2).get({PATIENCE}))"
+    with subprocess.Popen(worker, **where) as process:
+        try:
+            assert subprocess.check_output([sys.executable, "-c", call], **where) == b"False 3\n"
+        finally:
+            process.terminate()
+    assert process.returncode == 0
