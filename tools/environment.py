@@ -19,7 +19,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-VERSIONS = ("3.13", "3.12", "3.11", "3.10")
+VERSIONS = ("3.14", "3.13", "3.12", "3.11", "3.10")
 TOP = Path(__file__).resolve().parent.parent
 REQUIREMENTS = TOP / "requirements-dev.txt"
 LOCK = TOP / "requirements-dev.lock"
@@ -87,7 +87,7 @@ def choose(wanted: "str | None") -> Interpreter:
     if not fitting:
         raise Unusable(
             "no Python {} found (python3 is {}.{}): install one, then run make again".format(
-                wanted or "3.10 to 3.13", *sys.version_info[:2]
+                wanted or "3.10 to 3.14", *sys.version_info[:2]
             )
         )
     for each in fitting:

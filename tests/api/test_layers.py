@@ -106,9 +106,10 @@ def test_the_engine_imports_only_msgspec_outside_its_adapters_and_edges() -> Non
         "taskmq.transports.postgres",
         "taskmq.transports.redis",
     )
-    assert third_party_imports("taskmq", outside=adapters_and_edges) <= {"msgspec"}
+    assert third_party_imports("taskmq", outside=adapters_and_edges) <= {"msgspec", *NEW_STDLIB}
 
 
+NEW_STDLIB = ("annotationlib",)  # Python 3.14
 WITH_EXTRAS = (
     "celery.backends.database",
     "celery.backends.redis",

@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 145, "redis": 128, "postgres": 127}
+MODULES = {"sqlite": 154, "redis": 139, "postgres": 138}
 """Of taskmq, in a worker; five more than there were when this was written."""
 
 

@@ -105,10 +105,10 @@ def test_a_function_without_such_annotations_has_no_converter() -> None:
     assert argument_converter(plain) is None
 
 
-def test_annotations_that_only_a_checker_can_resolve_convert_nothing() -> None:
+def test_an_annotation_that_only_a_checker_can_resolve_does_not_affect_the_others() -> None:
     def later(day: "datetime.date", other: "NotDefinedAnywhere") -> None: ...  # type: ignore[name-defined]  # noqa: F821  # on purpose
 
-    assert argument_converter(later) is None
+    assert converter(later)(["2030-01-02", "x"], {}) == ([DAY, "x"], {})
     assert result_type(later) is None
 
 

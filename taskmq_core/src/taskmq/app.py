@@ -18,7 +18,7 @@ from .call import Call
 from .clock import Clock, SystemClock
 from .codec import Codec, CodecRegistry
 from .config import Config
-from .control import revoke_where, whoami
+from .control import author, note, revoke_where, whoami
 from .deadletters import DeadLetterBox
 from .decorators import BoundTaskDecorator, TaskBase, TaskDecorator, task_of
 from .demands import refuse_jobs, refuse_program, refuse_required
@@ -33,6 +33,7 @@ from .records import JobFilter, JobRecord, PausedQueue
 from .references import OFFLOADED
 from .registry import Registry
 from .result import Result
+from .result_watcher import ResultWatcher
 from .sealing import Sealer
 from .tasks import INCLUDED, CoroutineTask, FunctionTask, Task
 from .transport import Capabilities, Delivery, Enqueued, TransactionalProducer, Transport
@@ -107,6 +108,8 @@ class App:
         self.hooks: list[WorkerHook] = []
         """Told of every worker of this app, before the worker's own hook."""
         self.dead_letters = DeadLetterBox(self)
+        self.result_watcher = ResultWatcher(lambda: self.transport)
+        """Waits for the coroutines that await results."""
         self._base = base
         self._setup = setup
         self._include = list(include)
@@ -444,7 +447,7 @@ class App:
         """
         if not queue:
             raise ConfigError("which queue? its name is empty")
-        return self.transport.pause(queue, by=whoami(), reason=reason)
+        return self.transport.pause(queue, by=whoami(), reason=note("reason", reason))
 
     def resume(self, queue: str) -> bool:
         """End a pause; waiting workers take jobs at once. False if the queue is not paused."""
@@ -476,8 +479,7 @@ class App:
         1204
         """
         wanted = JobFilter(task=task, queue=queue, key=key, workflow=workflow)
-        author = whoami() if by is None else by
-        return revoke_where(self.transport, wanted, terminate=terminate, by=author)
+        return revoke_where(self.transport, wanted, terminate=terminate, by=author(by))
 
     def revoked(
         self,
@@ -549,6 +551,11 @@ class App:
         """Let every use of the store raise a `TransportError` with ``reason``: in a child process
         that has no access to the store of its parent."""
         self._no_transport = reason
+
+    @property
+    def is_eager(self) -> bool:
+        """Whether jobs run in the thread that submits them or waits for them."""
+        return self._eager is not None
 
     def run_eagerly(self, job_id: str) -> bool:
         """In eager mode, run jobs until that one is finished or none is left; otherwise do

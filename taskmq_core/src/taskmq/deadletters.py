@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 __all__ = ["DeadLetterBox"]
 
 PAGE = 500
+MOST_PRUNED = 1000
 
 
 class DeadLetterBox:
@@ -91,6 +93,22 @@ class DeadLetterBox:
     def purge(self, *, queue: str | None = None, task: str | None = None) -> int:
         """Delete dead letters for good; how many there were."""
         return self._app.transport.bury([x.id for x in self.list(queue=queue, task=task)])
+
+    def prune(self, *, ttl: float | None = None, keep: int | None = None) -> int:
+        """Delete dead letters that failed more than ``ttl`` seconds ago, and the oldest jobs beyond
+        the newest ``keep``. Returns how many: `MOST_PRUNED` at most, so a call stays short."""
+        transport = self._app.transport
+        excess = 0 if keep is None else sum(each.dead for each in transport.stats()) - keep
+        cutoff = -math.inf if ttl is None else self._app.clock.now() - ttl
+        doomed = []
+        for number, letter in enumerate(self.list()):
+            if number < excess or (letter.finished_at or math.inf) <= cutoff:
+                doomed.append(letter.id)
+            elif letter.enqueued_at > cutoff:  # so are all behind it, and they failed even later
+                break
+            if len(doomed) == MOST_PRUNED:
+                break
+        return transport.bury(doomed) if doomed else 0
 
     def _replay(self, letters: Sequence[JobRecord], edit: _Edit) -> int:
         now = self._app.clock.now()

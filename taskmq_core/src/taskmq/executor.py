@@ -192,7 +192,9 @@ class Executor:
             return Outcome(DeadLetter(delivery, error.reason, describe(error)))
         except PayloadUnavailable as error:
             return self._put_off(delivery, envelope, error)
-        except DecodeError:
+        except DecodeError as error:
+            if delivery.parked_at is None:
+                logger.warning("job %s of %s cannot run: %s", envelope.id, envelope.task, error)
             return self._park(delivery, "undecodable_arguments", envelope)
         except TypeError:
             return self._park(delivery, "arguments_do_not_fit", envelope)

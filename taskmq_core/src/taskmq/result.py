@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
 from .aside import in_thread
 from .codec import SKIPPED
-from .control import whoami
+from .control import author
 from .conversion import convert
 from .envelope import Envelope, load
 from .errors import (
@@ -18,12 +18,11 @@ from .errors import (
     RemoteError,
     ResultError,
     ResultTimeout,
-    UnknownJob,
 )
 from .ids import timestamp_of
 from .records import JobRecord
+from .result_watcher import timed_out, unknown
 from .states import TERMINAL, JobState
-from .transport import Listener
 
 if TYPE_CHECKING:
     from .app import App
@@ -108,11 +107,11 @@ class Result(Generic[R]):
         return self._value(self._finished(timeout))
 
     async def aget(self, timeout: float | None = None) -> R:
-        """`get` for asyncio callers, through a thread."""
+        """`get` for asyncio callers. One thread waits for all of them."""
         return self._value(await self._afinished(timeout))
 
     async def await_finished(self, timeout: float | None = None) -> JobState:
-        """`wait` for asyncio callers, through a thread."""
+        """`wait` for asyncio callers; like `aget`."""
         return (await self._afinished(timeout)).state
 
     def revoke(self, *, terminate: bool = False, by: str | None = None) -> bool:
@@ -122,8 +121,7 @@ class Result(Generic[R]):
         With ``terminate`` its process is killed if it runs in one that can be: in a child of the
         processes pool. Elsewhere the task is asked, as without.
         """
-        author = whoami() if by is None else by
-        return self.app.transport.revoke([self.id], terminate=terminate, by=author)[0]
+        return self.app.transport.revoke([self.id], terminate=terminate, by=author(by))[0]
 
     def forget(self) -> bool:
         """Delete the finished job and its value from the store; false if there was none."""
@@ -133,14 +131,9 @@ class Result(Generic[R]):
         return _Wait(self, timeout).run()
 
     async def _afinished(self, timeout: float | None) -> JobRecord:
-        import asyncio  # as in `aside`
-
-        wait = _Wait(self, timeout)
-        try:
-            return await in_thread(wait.run)
-        except asyncio.CancelledError:
-            wait.abandon()  # or its thread would hold up the end of the program
-            raise
+        if self.app.is_eager:  # waiting runs the job
+            return await in_thread(self._finished, timeout)
+        return await self.app.result_watcher.finished(self.id, timeout)
 
     def _value(self, record: JobRecord) -> R:
         if record.state is JobState.SKIPPED:
@@ -164,19 +157,11 @@ class Result(Generic[R]):
 
 
 class _Wait:
-    """Waits for the end of one job; another thread may abandon it."""
+    """Waits for the end of one job, in the calling thread."""
 
     def __init__(self, result: Result[Any], timeout: float | None) -> None:
         self._result = result
         self._timeout = timeout
-        self._listener: Listener | None = None
-        self._abandoned = False
-
-    def abandon(self) -> None:
-        """Let `run` return soon, with whatever there is."""
-        self._abandoned = True
-        if self._listener is not None:
-            self._listener.wake()
 
     def run(self) -> JobRecord:
         """The finished job. Raises `ResultTimeout` and `UnknownJob`."""
@@ -202,17 +187,16 @@ class _Wait:
 
     def _listen(self) -> JobRecord:
         deadline = None if self._timeout is None else time.monotonic() + self._timeout
-        self._listener = listener = self._result.app.transport.listen(jobs=[self._result.id])
+        listener = self._result.app.transport.listen(jobs=[self._result.id])
         try:
             while True:
                 listener.clear()
                 record = self._look()
-                if record.state in TERMINAL or self._abandoned:
+                if record.state in TERMINAL:
                     return record
                 left = None if deadline is None else deadline - time.monotonic()
                 if left is not None and left <= 0:
-                    waited = f"after {self._timeout:g} s"
-                    raise ResultTimeout(f"job {record.id} is {record.state} {waited}")
+                    raise timed_out(record, self._timeout)
                 listener.wait(left)
                 ended: JobRecord | None = getattr(listener, "ended", None)
                 if ended is not None:  # a store may tell with the news what a look would find
@@ -223,9 +207,7 @@ class _Wait:
     def _look(self) -> JobRecord:
         record = self._result.record
         if record is None:
-            raise UnknownJob(
-                f"the store knows no job {self._result.id} (never stored, or past its TTL)"
-            )
+            raise unknown(self._result.id)
         return record
 
 

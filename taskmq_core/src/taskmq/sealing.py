@@ -99,7 +99,7 @@ class Sealer:
     ) -> list[Envelope]:
         named = calls[0].with_.codec or calls[0].task.policy.codec
         plain: Sequence[bytes | None] | None = None
-        if named is None or named in BUILT_IN:
+        if (named is None or named in BUILT_IN) and calls[0].task.type_check is None:
             plain = self._codecs.encode_plain([call.args for call in calls])
         envelopes = []
         for call, job_id, args in zip(calls, ids, plain or [None] * len(calls), strict=True):
@@ -117,6 +117,8 @@ class Sealer:
 
     def _arguments(self, call: Call[Any], codec: str | None) -> dict[str, Any]:
         """The fields of an envelope that hold arguments."""
+        if call.task.type_check is not None:
+            call.task.type_check(call.args, call.kwargs, self._codecs, codec)
         if not call.kwargs and (codec is None or codec in BUILT_IN):
             codec, (args,) = self._codecs.encode_many((call.args,), codec)
             return {"codec": codec, "args": Raw(args)}

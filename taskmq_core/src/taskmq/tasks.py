@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import inspect
 import sys
+import warnings
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from functools import cached_property, partial
 from pathlib import Path
@@ -28,10 +29,17 @@ from typing import (
 )
 from weakref import WeakValueDictionary
 
+from .annotations import signature_of
 from .aside import in_thread
 from .call import NO_OPTIONS, Call, Options, When
 from .context import TaskContext, current_task
-from .conversion import ArgumentConverter, argument_converter, result_type
+from .conversion import (
+    ArgumentCheck,
+    ArgumentConverter,
+    argument_check,
+    argument_converter,
+    result_type,
+)
 from .errors import ConfigError, TaskNotBound
 from .flow import Rules, rules_of
 from .policy import TaskPolicy
@@ -56,6 +64,7 @@ R = TypeVar("R")
 
 POLICY = tuple(TaskPolicy.__dataclass_fields__)
 NONE_GIVEN = (None,) * 7
+SUBMIT_OPTIONS = ("queue", "eta", "expires", "timeout", "priority", "key", "headers", "connection")
 INCLUDED: WeakValueDictionary[str, App] = WeakValueDictionary()
 """Modules that an app was made with, and that app: the first, as for the tasks themselves."""
 HOOKS = ("before_start", "on_success", "on_failure", "on_retry", "on_lost", "after_return")
@@ -176,16 +185,19 @@ class Task(Generic[P, R]):
         committed, and never was if it is rolled back.
 
         A task whose own parameter bears one of these names is called as
-        ``task.call(...).options(...).submit()``, which also type-checks its arguments.
+        ``task.call(...).options(...).submit()``, which also type-checks its arguments. Where such
+        a parameter gets no value and the option does, ``submit`` warns.
 
         Raises ``TypeError`` (arguments do not fit), `ConfigError` (a bad option),
         `EncodeError`, `MessageTooLarge`, `IdempotencyConflict`, `TransportError`; nothing was
         stored then.
         """
+        given = (queue, eta, expires, timeout, priority, key, headers)
+        if self._option_parameters:
+            self._warn_of_collisions(args, (*given, connection))
         arity = self._arity
         if kwargs or arity is None or not arity[0] <= len(args) <= arity[1]:
             self.check(args, kwargs)
-        given = (queue, eta, expires, timeout, priority, key, headers)
         options = NO_OPTIONS
         if given != NONE_GIVEN:
             options = Options(
@@ -198,6 +210,26 @@ class Task(Generic[P, R]):
                 headers=headers,
             )
         return self.app.submit(Call(self, args, kwargs, options), connection=connection)
+
+    def _warn_of_collisions(self, args: Sequence[Any], options: Sequence[Any]) -> None:
+        for name, value in zip(SUBMIT_OPTIONS, options, strict=True):
+            if value is not None and len(args) <= self._option_parameters.get(name, -1):
+                warnings.warn(
+                    f"{self.name}.submit({name}=...) sets the job's option {name!r}; the task's "
+                    f"parameter of that name does not get it. Write .call({name}=...).submit() "
+                    f"for the parameter, or .call(...).options({name}=...).submit() for the option",
+                    stacklevel=3,
+                )
+
+    @cached_property
+    def _option_parameters(self) -> dict[str, int]:
+        """The position of each parameter that is named like an option of `submit`."""
+        return {
+            name: sys.maxsize if parameter.kind is parameter.KEYWORD_ONLY else position
+            for position, (name, parameter) in enumerate(self.signature.parameters.items())
+            if name in SUBMIT_OPTIONS
+            and parameter.kind in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY)
+        }
 
     async def asubmit(self, *args: Any, **kwargs: Any) -> Result[R]:
         """`submit` for asyncio callers, through a thread; takes the same arguments."""
@@ -278,7 +310,7 @@ class Task(Generic[P, R]):
     def signature(self) -> inspect.Signature:
         """What the body takes; anything, for a built-in function that does not say."""
         try:
-            return inspect.signature(self.function)
+            return signature_of(self.function)
         except ValueError:
             return inspect.signature(lambda *args, **kwargs: None)
 
@@ -294,6 +326,11 @@ class Task(Generic[P, R]):
     @cached_property
     def converter(self) -> ArgumentConverter | None:
         return argument_converter(self.function)
+
+    @cached_property
+    def type_check(self) -> ArgumentCheck | None:
+        """Refuses an argument whose type its annotation cannot restore; see `argument_check`."""
+        return argument_check(self.function)
 
     @cached_property
     def result_type(self) -> Any | None:
@@ -355,7 +392,7 @@ class FunctionTask(Task[P, R]):
         self.body = self.function = partial(function, self) if bind else function
         if type(self).run not in (FunctionTask.run, CoroutineTask.run):
             self.body = self.run  # that of a base class, which is around the function
-        if bind and not list(inspect.signature(function).parameters):
+        if bind and not list(signature_of(function).parameters):
             raise ConfigError(f"task {self.name!r}: bind=True wants a first parameter (self)")
 
     def run(self, *args: P.args, **kwargs: P.kwargs) -> R:
@@ -369,6 +406,10 @@ class FunctionTask(Task[P, R]):
     @cached_property
     def converter(self) -> ArgumentConverter | None:
         return argument_converter(self.__wrapped__, bound=self.function is not self.__wrapped__)
+
+    @cached_property
+    def type_check(self) -> ArgumentCheck | None:
+        return argument_check(self.__wrapped__, bound=self.function is not self.__wrapped__)
 
     @cached_property
     def result_type(self) -> Any | None:

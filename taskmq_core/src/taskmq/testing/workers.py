@@ -169,7 +169,8 @@ class WorkerDriver:
 
     def _is_anything_ready(self) -> bool:
         """After a crash, or where a task has written to a queue that was new."""
-        return any(stats.ready for stats in self._app.transport.stats())
+        paused = {each.queue for each in self._app.transport.paused()}
+        return any(each.ready and each.queue not in paused for each in self._app.transport.stats())
 
     def _next_due_at(self) -> float | None:
         queues = dict.fromkeys(self._queues(), 1)

@@ -43,6 +43,8 @@ IDLE_MAINTENANCE_INTERVAL = 10.0
 """Also how long a wake-up that got lost on its way can go unnoticed."""
 PLANS_INTERVAL = 1800.0
 """Seconds between two looks for workflows of which nothing is left."""
+RETENTION_INTERVAL = 60.0
+"""Seconds between two looks for dead letters that are not to be kept any longer."""
 AGAIN_AT_ONCE = 0.05
 """Seconds until the next maintenance if the last one left something to do."""
 FOREVER = float("inf")
@@ -113,7 +115,7 @@ class Loop:
         self._moved_at = 0.0  # when the pool last started or finished something, as far as known
         self._stalled = False  # nothing has finished for so long that whatever runs is long
         self._leave_at: float | None = None  # end of the shutdown timeout, once stopping
-        self._maintain_at = 0.0
+        self._maintain_at = self._retention_at = 0.0
         self._plans_at = self._monotonic() + PLANS_INTERVAL
         self._maintained_after = -1  # jobs processed when maintenance was last done
 
@@ -454,7 +456,7 @@ class Loop:
                 self._plans_at = now + PLANS_INTERVAL
                 prune_plans(self._app.transport, self._app.clock.now())
             done = max(report.reclaimed, report.expired, report.purged, report.keys_purged)
-            if done >= 1000:
+            if max(done, self._prune_dead_letters(now)) >= 1000:
                 interval = AGAIN_AT_ONCE
         except TransportError as error:
             logger.debug("no maintenance: %s", error)
@@ -463,3 +465,14 @@ class Loop:
         self.pulse.at(Place.WORKING)
         self._maintain_at = now + interval
         self._look = True
+
+    def _prune_dead_letters(self, now: float) -> int:
+        ttl, keep = self._app.config.dead_letter_ttl, self._app.config.max_dead_letters
+        if (ttl is None and keep is None) or now < self._retention_at:
+            return 0
+        count = self._app.dead_letters.prune(ttl=ttl, keep=keep)
+        if count:
+            logger.info("deleted %d dead letters (dead_letter_ttl, max_dead_letters)", count)
+        else:
+            self._retention_at = now + RETENTION_INTERVAL
+        return count
