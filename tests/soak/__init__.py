@@ -1,0 +1,1 @@
+"""A long run of mixed jobs under faults: ``make soak``."""
