@@ -1,14 +1,14 @@
 # Everything a developer runs. `make` alone lists the targets; each makes or refreshes .venv first.
 
-PYTHON ?= $(firstword $(foreach name,python3 python3.13 python3.12 python3.11 python3.10,$(shell command -v $(name))))
+PYTHON ?= $(firstword $(foreach name,python3 python3.14 python3.13 python3.12 python3.11 python3.10,$(shell command -v $(name))))
 BIN := .venv/bin
 WORKSPACE := celery taskmq-celery taskmq-migrate taskmq-py
-# Further arguments for pytest, as in: make test ARGS="-m 'not slow'"
+# Further arguments for pytest, as in: make test ARGS="-k lease"
 ARGS ?=
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env lock upgrade servers demo test test-all installs compat compat-ci swap swap-ci lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo test test-full test-all installs soak compat compat-ci swap swap-ci lint contracts typecheck format coverage bench dist clean
 
 # $(call step,what is done,command,what to say when it fails)
 step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
@@ -35,14 +35,20 @@ servers: env ## install the servers that tests use (as root), or say which are m
 demo: env ## watch an unmodified Celery program work on the engine, without any server
 	@$(BIN)/python demo/run.py
 
-test: lint contracts typecheck servers ## check everything: style, layers, types, tests, coverage
-	$(call step,tests,$(BIN)/python tools/run_tests.py $(ARGS),a test failed or coverage fell below its floor (see above))
+test: lint contracts typecheck servers ## check style, layers and types, and run the tests
+	$(call step,tests,$(BIN)/python tools/run_tests.py $(ARGS),a test failed (see above))
 
-test-all: env servers ## run the tests on every Python from 3.10 to 3.13 found here
+test-full: lint contracts typecheck servers ## the same with the longest tests, and with coverage
+	$(call step,tests,$(BIN)/python tools/run_tests.py --full $(ARGS),a test failed or coverage fell below its floor (see above))
+
+test-all: env servers ## run the tests on every Python from 3.10 to 3.14 found here
 	@$(BIN)/python tools/test_all.py $(ARGS)
 
 installs: env ## install over Celery and roll back, with every installer, source and Celery release
 	@ALL_INSTALLS=1 $(BIN)/pytest tests/install $(ARGS)
+
+soak: env servers ## 20 minutes of mixed jobs with kills, restarts and clock skew, on three stores at once
+	@$(BIN)/python -m tests.soak $(ARGS)
 
 compat: env servers ## other people's test suites on the shim and on the real Celery, and the report
 	@cd compat-suite && ../$(BIN)/python -m compat all $(ARGS)

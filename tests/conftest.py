@@ -11,6 +11,7 @@ everything has to be installed.
 """
 
 import contextlib
+import functools
 import os
 import signal
 from collections import Counter
@@ -73,6 +74,17 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(marker)
         if folder in UNTRACED:
             item.add_marker("no_cover")
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if item.nodeid in extended() or item.nodeid.partition("[")[0] in extended():
+        item.add_marker("extended")
+
+
+@functools.cache
+def extended() -> frozenset[str]:
+    path = HERE / "extended.txt"
+    return frozenset(path.read_text().splitlines() if path.exists() else ())
 
 
 def long_ones(item: pytest.Item) -> str | None:

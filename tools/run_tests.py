@@ -1,6 +1,8 @@
-"""Runs the tests with coverage, side by side; what fails there is run once more, alone.
+"""Runs the tests side by side; what fails there is run once more, alone.
 
-    .venv/bin/python tools/run_tests.py [arguments for pytest]
+    .venv/bin/python tools/run_tests.py [--full] [arguments for pytest]
+
+``--full`` adds the tests of tests/extended.txt, and measures coverage.
 
 Many tests kill real processes and wait for real servers, on a machine that all of them share. A
 test that fails in that crowd and passes by itself is named at the end as flaky, which is a defect
@@ -19,8 +21,8 @@ from pathlib import Path
 
 TOP = Path(__file__).resolve().parent.parent
 PYTEST = [sys.executable, "-m", "pytest"]
-SIDE_BY_SIDE = ["-n", str((os.cpu_count() or 1) + 1), "--dist", "worksteal"]
-"""A third of the time a test waits, for a process, a server or an instant: one more than there are
+SIDE_BY_SIDE = ["-n", str((os.cpu_count() or 1) + 2), "--dist", "worksteal"]
+"""Much of the time a test waits, for a process, a server or an instant: two more than there are
 processors keeps those busy. Each starts in another part of the tests, so that those that wait much
 (faults) run beside those that compute; who has no more takes from the others."""
 FEW = 10
@@ -40,9 +42,11 @@ def run(arguments: list[str], cache: Path) -> int:
 
 
 def main(arguments: list[str]) -> int:
+    is_full = arguments[:1] == ["--full"]
+    scope = ["--cov", "--cov-report=term"] if is_full else ["-m", "not extended"]
     with tempfile.TemporaryDirectory(prefix="taskmq-tests-") as folder:
         cache = Path(folder)
-        status = run([*SIDE_BY_SIDE, "--cov", "--cov-report=term", *arguments], cache)
+        status = run([*SIDE_BY_SIDE, *scope, *arguments[is_full:]], cache)
         again = failed(cache)
         if status != TESTS_FAILED or not 0 < len(again) <= FEW:
             return status
@@ -51,6 +55,8 @@ def main(arguments: list[str]) -> int:
             return TESTS_FAILED
         for test in again:
             print(f"FLAKY {test}: failed among the others, passed alone")
+    if not is_full:
+        return 0
     return subprocess.call([sys.executable, "-m", "coverage", "report", "--format=total"], cwd=TOP)
 
 
