@@ -222,11 +222,16 @@ def cli(hurt: Scene, *command: str | int) -> str:
     return server.cli(*command)
 
 
+def subscribers(scene: Scene) -> int:
+    return len(cli(scene, "CLIENT", "LIST", "TYPE", "pubsub").splitlines())
+
+
 def test_client_kill(hurt: Scene, measured: Measured) -> None:
     """Connections that command and those that listen, with a job in flight. A producer may never
     notice: an idle connection that has ended is not used."""
     with hurt.outage("client-kill", measured) as producer, hurt.crew.in_flight(producer, "kill"):
         for _ in range(3):
+            wait_for(lambda: subscribers(hurt) >= len(hurt.crew.processes), "the subscriptions")
             acknowledged = len(producer.acknowledged)
             assert int(cli(hurt, "CLIENT", "KILL", "TYPE", "pubsub")) >= len(hurt.crew.processes)
             assert int(cli(hurt, "CLIENT", "KILL", "TYPE", "normal")) >= len(hurt.crew.processes)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
+import weakref
 
 __all__ = ["Bell"]
 
@@ -18,6 +19,8 @@ class Bell:
         self._listening, self._ringing = socket.socketpair()
         self._listening.setblocking(False)
         self._ringing.setblocking(False)
+        for end in (self._listening, self._ringing):  # a listener may be dropped without a close
+            weakref.finalize(self, end.close).atexit = False
 
     def fileno(self) -> int:
         return self._listening.fileno()
