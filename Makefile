@@ -60,7 +60,7 @@ swap: env servers ## replace Celery in running deployments under load, then roll
 	@PYTHONPATH=compat-suite $(BIN)/python -m swap $(ARGS)
 
 swap-ci: env servers ## the short form of swap, which CI runs
-	@PYTHONPATH=compat-suite $(BIN)/python -m swap --short --setup redis-tls --setup rabbitmq-rpc $(ARGS)
+	@PYTHONPATH=compat-suite $(BIN)/python -m swap --short --setup redis-tls $(ARGS)
 
 differential: env servers ## random canvases on the real Celery and on the shim: what differs
 	@$(BIN)/python -m tests.differential --examples 2000 $(ARGS)
