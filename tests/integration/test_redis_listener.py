@@ -216,6 +216,9 @@ def test_a_thread_that_reads_for_itself_is_woken(
         thread.join(PATIENCE)
         assert answers == [True]
         wait_for(lambda: listener.attends, "it can read again")
+        wait_for(lambda: listener.channels <= listener._hub._confirmed, "its subscription")
+        with listener._hub._reading:  # the confirmation wakes it once more
+            pass
     listener.close()
 
 
