@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
 
 from taskmq.documents import Document, DocumentChange
-from taskmq.envelope import Sealed
+from taskmq.envelope import Envelope, Sealed
 from taskmq.records import (
     JobFilter,
     JobRecord,
@@ -31,7 +35,12 @@ from taskmq.transport import (
     reopen_specs,
 )
 
-__all__ = ["ForwardingTransport"]
+__all__ = ["ForwardingTransport", "with_fields"]
+
+
+def with_fields(delivery: Delivery, envelope: Envelope, **fields: Any) -> Delivery:
+    """A delivery to pass on with a changed envelope. The stored job stays as it is."""
+    return replace(delivery, envelope=msgspec.json.encode(replace(envelope, **fields)))
 
 
 class ForwardingTransport:

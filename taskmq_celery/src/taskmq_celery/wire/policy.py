@@ -6,7 +6,6 @@ import logging
 from collections.abc import Sequence
 from typing import Any
 
-import msgspec
 from billiard.exceptions import WorkerLostError
 from kombu.exceptions import ContentDisallowed
 from msgspec.structs import replace
@@ -28,7 +27,7 @@ from taskmq_celery.codec import JsonCodec, accepts_codec
 from taskmq_celery.message import BODY, MESSAGE
 from taskmq_celery.premature import premature
 
-from .forwarding import ForwardingTransport
+from .forwarding import ForwardingTransport, with_fields
 from .mode import is_signed, wire_of
 
 __all__ = ["WorkerPolicy", "acks_failure", "at_most_once_tasks"]
@@ -122,11 +121,11 @@ class WorkerPolicy(ForwardingTransport):
         if envelope.task not in self._at_most_once:
             limit = self._lost_run_limits.get(envelope.task, envelope.max_deliveries)
             is_lower = limit < envelope.max_deliveries
-            return _changed(delivery, envelope, max_deliveries=limit) if is_lower else delivery
+            return with_fields(delivery, envelope, max_deliveries=limit) if is_lower else delivery
         # A broker redelivers only what was not acknowledged, and so had not started.
         if delivery.reclaims and not (self._broker_acks and MESSAGE in envelope.headers):
             return _lost(delivery, "its worker was lost")
-        return _changed(delivery, envelope, ack="on_receipt")
+        return with_fields(delivery, envelope, ack="on_receipt")
 
     def _accepts(self, envelope: Envelope) -> bool:
         conf, is_task = self._app.conf, envelope.task in self._app._tasks
@@ -135,11 +134,6 @@ class WorkerPolicy(ForwardingTransport):
         if not is_task:  # a workflow's helper job, or an unknown task
             return not is_signed(conf)
         return BODY in envelope.headers  # checked when it is decoded
-
-
-def _changed(delivery: Delivery, envelope: Envelope, **fields: Any) -> Delivery:
-    """The delivery as the executor is to see it. The stored job stays as it is."""
-    return replace(delivery, envelope=msgspec.json.encode(replace(envelope, **fields)))
 
 
 def _lost(delivery: Delivery, detail: str) -> DeadLetter:

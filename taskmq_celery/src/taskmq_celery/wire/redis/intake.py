@@ -28,7 +28,7 @@ from taskmq.transport import (
 from taskmq.transports.redis.inbound import InboundStore, wrapped_message
 from taskmq_celery.message import ID, KEY, MESSAGE
 from taskmq_celery.revoking import REVOKED_HEADER
-from taskmq_celery.wire.forwarding import ForwardingTransport
+from taskmq_celery.wire.forwarding import ForwardingTransport, with_fields
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
 
 from .kombu_channel import KombuChannel
@@ -161,10 +161,12 @@ class Intake(ForwardingTransport):
             return DeadLetter(delivery, "malformed", describe(error))
         envelope = sealed.envelope
         if ID in envelope.headers and is_revoked(self._store, envelope.headers[ID], now):
-            return _changed(delivery, envelope, headers={**envelope.headers, REVOKED_HEADER: True})
+            return with_fields(
+                delivery, envelope, headers={**envelope.headers, REVOKED_HEADER: True}
+            )
         key = message.properties.get(KEY)
         if key and not self._claim_beat_run(str(key), envelope):
-            return Ack(_changed(delivery, envelope, result_ttl=0.0))
+            return Ack(with_fields(delivery, envelope, result_ttl=0.0))
         if envelope.eta is not None and envelope.eta > now and delivery.attempt == 1:
             return Defer(delivery, envelope.eta - now)
         return replace(delivery, envelope=sealed.data)
@@ -172,10 +174,6 @@ class Intake(ForwardingTransport):
     def _claim_beat_run(self, key: str, envelope: Envelope) -> bool:
         """Two beats may send the same run of an entry: only the first task id gets to run."""
         return self._store.claim(key, envelope.headers.get(ID, envelope.id), BEAT_KEY_TTL)
-
-
-def _changed(delivery: Delivery, envelope: Envelope, **fields: Any) -> Delivery:
-    return replace(delivery, envelope=msgspec.json.encode(replace(envelope, **fields)))
 
 
 def _leaves_no_record(settlement: Settlement) -> bool:
