@@ -10,7 +10,7 @@ import pytest
 from taskmq import App, Config, ConfigError
 from taskmq.documents import DocumentChange
 from taskmq.envelope import load
-from taskmq.errors import TransportUnavailable, UnknownSchedule
+from taskmq.errors import SchemaMismatch, TransportUnavailable, UnknownSchedule
 from taskmq.records import JobFilter
 from taskmq.schedule import Schedule, at, cron, every
 from taskmq.scheduler import DUE_AT, SCHEDULE, Scheduler, Schedules
@@ -302,3 +302,20 @@ def test_two_schedules_cannot_share_a_name(app: App) -> None:
         app.schedule(cron("note", "@daily"))
     with pytest.raises(ConfigError, match="'eta' is the scheduler's own"):
         every("note", seconds=1, options={"eta": 5})
+
+
+@pytest.mark.parametrize("kind", ["schedule", "schedule-journal"])
+def test_a_newer_format_is_refused_and_left_as_it_is(app, kind):
+    app.schedule(every("note", seconds=60))
+    run_all(app, 61, Scheduler(app))
+    (stored,) = app.transport.documents(kind)
+    assert stored.data.startswith(b'{"format":1,')
+    newer = b'{"format":2,"shape":"unknown"}'
+    change = DocumentChange(
+        kind=kind, name=stored.name, data=newer, revision="r", expected=stored.revision
+    )
+    app.transport.write([change])
+    app.clock.advance(TTL + 60)
+    with pytest.raises(SchemaMismatch, match=r"format version 2.*upgrade taskmq"):
+        Scheduler(app).step()
+    assert [document.data for document in app.transport.documents(kind)] == [newer]

@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 
 from taskmq.documents import DocumentChange
+from taskmq.errors import SchemaMismatch
 from taskmq.ids import new_id
 from taskmq.transport import Documents
 
@@ -22,11 +23,20 @@ from .wire.mode import wire_of
 __all__ = ["Journal", "Run"]
 
 KIND = "celery-beat"
+FORMAT = 1
+"""The format version of a stored run. A run without one has version 1."""
 
 
 class _Note(msgspec.Struct, array_like=True):
     at: float
     count: int
+    format: int = FORMAT
+
+
+class _Header(msgspec.Struct, array_like=True):
+    at: Any
+    count: Any
+    format: int = 1
 
 
 _pack, _unpack = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(_Note).decode
@@ -102,5 +112,11 @@ class Journal:
 
 
 def _run(document: Any) -> Run:
+    version = msgspec.msgpack.decode(document.data, type=_Header).format
+    if version > FORMAT:
+        raise SchemaMismatch(
+            f"the beat state of {document.name!r} is stored in format version {version}, and this "
+            f"taskmq reads up to version {FORMAT}: upgrade taskmq"
+        )
     note = _unpack(document.data)
     return Run(note.at, note.count, document.revision)

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -14,6 +15,10 @@ from kombu.exceptions import OperationalError
 
 from celery.beat import PersistentScheduler
 from celery.schedules import crontab
+from taskmq.documents import DocumentChange
+from taskmq.errors import SchemaMismatch
+from taskmq_celery.beating import KIND, Journal
+from taskmq_celery.engine import engine_for
 
 EVERY_MINUTE = crontab()
 
@@ -177,3 +182,21 @@ def test_whoever_ticks_and_whenever(
             last = now.at.timestamp() // 60
             expected += 1
     assert beats[0].app.control.purge() == expected
+
+
+def test_released_beat_state_is_read_and_a_newer_format_is_refused(make_beat, store):
+    beat = make_beat(store, EVERY_MINUTE)
+    journal, entry = Journal(beat.app), beat.schedule["a"]
+
+    def write(fields, revision, expected):
+        data, name = msgspec.msgpack.encode(fields), journal.name_of(entry)
+        change = DocumentChange(
+            kind=KIND, name=name, data=data, revision=revision, expected=expected
+        )
+        assert engine_for(beat.app).transport.write([change]) == [True]
+
+    write([5.0, 7], "released", None)
+    assert journal.read(entry)[0].count == 7
+    write(["unknown", {}, 2], "newer", "released")
+    with pytest.raises(SchemaMismatch, match=r"format version 2.*upgrade taskmq"):
+        journal.read(entry)

@@ -9,7 +9,7 @@ from typing import Literal
 import msgspec
 
 from taskmq.documents import Document, DocumentChange
-from taskmq.errors import TaskmqError
+from taskmq.errors import SchemaMismatch, TaskmqError
 from taskmq.ids import new_id
 from taskmq.schedule import Schedule
 from taskmq.transport import Documents
@@ -20,6 +20,8 @@ __all__ = ["Book", "Entry", "Journal", "Page", "Run"]
 
 SCHEDULES = "schedule"
 JOURNALS = "schedule-journal"
+FORMAT = 1
+"""The format version of both kinds of document. A document without one has version 1."""
 
 _encode = msgspec.json.Encoder().encode
 
@@ -70,8 +72,7 @@ class Journal(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Page(msgspec.Struct, kw_only=True):
-    """One document: an entry that cannot be read (of a later version, perhaps) says why in
-    ``broken``."""
+    """One document: an entry that cannot be read says why in ``broken``."""
 
     name: str
     revision: str
@@ -79,8 +80,13 @@ class Page(msgspec.Struct, kw_only=True):
     broken: str = ""
 
 
+class _Header(msgspec.Struct):
+    format: int = 1
+
+
 class Book:
-    """Reads and writes them. All methods raise `TransportError`."""
+    """Reads and writes schedules and their journals. All methods raise `TransportError`, and
+    `SchemaMismatch` for a document that a newer taskmq wrote."""
 
     def __init__(self, store: Documents) -> None:
         self._store = store
@@ -103,6 +109,7 @@ class Book:
         """How far each has come, with the revision; ``None`` for one that cannot be read."""
         found: dict[str, tuple[Journal | None, str]] = {}
         for document in self._store.documents(JOURNALS, names):
+            _check_format(document)
             journal = None
             with contextlib.suppress(msgspec.DecodeError, UnicodeDecodeError):
                 journal = msgspec.json.decode(document.data, type=Journal)
@@ -123,7 +130,20 @@ class Book:
         self.note((name, None, each.revision) for each in self._store.documents(JOURNALS, [name]))
 
 
+def _check_format(document: Document) -> None:
+    try:
+        version = msgspec.json.decode(document.data, type=_Header).format
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return  # Damaged, which the caller reports.
+    if version > FORMAT:
+        raise SchemaMismatch(
+            f"schedule {document.name!r} is stored in format version {version}, and this taskmq "
+            f"reads up to version {FORMAT}: upgrade taskmq"
+        )
+
+
 def _page(document: Document) -> Page:
+    _check_format(document)
     try:
         entry = msgspec.json.decode(document.data, type=Entry)
     except (msgspec.DecodeError, UnicodeDecodeError, TaskmqError) as error:
@@ -135,5 +155,5 @@ def _page(document: Document) -> Page:
 def _change(
     kind: str, name: str, value: Entry | Journal | None, expected: str | None
 ) -> DocumentChange:
-    data = None if value is None else _encode(value)
+    data = None if value is None else b'{"format":%d,' % FORMAT + _encode(value)[1:]
     return DocumentChange(kind=kind, name=name, data=data, revision=new_id(), expected=expected)

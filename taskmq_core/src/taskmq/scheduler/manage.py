@@ -9,7 +9,7 @@ import msgspec
 
 from taskmq.app import App
 from taskmq.checks import nearest
-from taskmq.control import whoami
+from taskmq.control import author
 from taskmq.errors import ConfigError, UnknownSchedule
 from taskmq.schedule import Schedule
 
@@ -88,7 +88,7 @@ class Schedules:
         or if the task does not take its arguments. One that a program defines is not replaced."""
         self._app.load()
         template, now = template_of(self._app, schedule), self._app.clock.now()
-        author = whoami() if by is None else by
+        who = author(by)
         for _ in range(TRIES):
             pages = self._book.pages([schedule.name])
             old = pages[0].entry if pages else None
@@ -103,7 +103,7 @@ class Schedules:
                 schedule=schedule,
                 template=template,
                 origin="added",
-                by=author,
+                by=who,
                 at=now,
                 since=old.since if old is not None and old.schedule.rule == schedule.rule else now,
                 paused_by=old.paused_by if old is not None else "",
@@ -128,13 +128,13 @@ class Schedules:
     def pause(self, name: str, *, by: str | None = None) -> bool:
         """Let nothing of it be enqueued; false if it is paused already. What is due meanwhile is
         a misfire when it is resumed."""
-        now, author = self._app.clock.now(), whoami() if by is None else by
+        now, who = self._app.clock.now(), author(by)
         return self._change(
             name,
             lambda entry: (
                 None
                 if entry.paused_at is not None
-                else msgspec.structs.replace(entry, paused_by=author, paused_at=now)
+                else msgspec.structs.replace(entry, paused_by=who, paused_at=now)
             ),
         )
 
