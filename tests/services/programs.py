@@ -1,7 +1,8 @@
-"""Where Debian puts the programs of servers, on PATH or not."""
+"""Find the programs of servers: in $TEST_SERVERS if it is set, else where Debian puts them."""
 
 from __future__ import annotations
 
+import os
 import shutil
 from pathlib import Path
 
@@ -25,6 +26,10 @@ def find_program(program: str) -> Path:
     RabbitMQ's own scripts come before those on PATH, which change the user; of several versions of
     PostgreSQL the newest is taken.
     """
+    for folder in filter(None, os.environ.get("TEST_SERVERS", "").split(os.pathsep)):
+        for name in (program, program.replace("redis-", "valkey-")):
+            if Path(folder, name).exists():
+                return Path(folder, name)
     versions = [each for each in POSTGRESQL.glob("*/bin") if each.parent.name.isdecimal()]
     newest_first = sorted(versions, key=lambda each: int(each.parent.name), reverse=True)
     for folder in (RABBITMQ, *newest_first):

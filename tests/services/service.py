@@ -106,7 +106,9 @@ class Service:
         """For the server and its clients: without anybody's settings for them, in English."""
         inherited = os.environ.items()
         clean = {name: value for name, value in inherited if not name.startswith(SETTINGS)}
-        return clean | {"LC_ALL": "C.UTF-8"}
+        # RabbitMQ's scripts look for the matching Erlang on PATH.
+        path = os.pathsep.join(filter(None, (clean.get("TEST_SERVERS"), clean.get("PATH"))))
+        return clean | {"LC_ALL": "C.UTF-8", "PATH": path}
 
     def answers(self) -> bool:
         """Whether a client could work now; an `OSError` says no as well."""
