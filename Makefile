@@ -5,10 +5,12 @@ BIN := .venv/bin
 WORKSPACE := celery taskmq-celery taskmq-migrate taskmq-py
 # Further arguments for pytest, as in: make test ARGS="-k lease"
 ARGS ?=
+# Tests often wait for a process or a server, so two more workers than CPUs keep the CPUs busy.
+PARALLEL = -n $$(( $$(getconf _NPROCESSORS_ONLN) + 2 )) --dist worksteal
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env lock upgrade servers demo test test-full test-all installs soak compat compat-ci swap swap-ci lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo test test-full test-all matrix installs soak compat compat-ci swap swap-ci lint contracts typecheck format coverage bench dist clean
 
 # $(call step,what is done,command,what to say when it fails)
 step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
@@ -36,13 +38,16 @@ demo: env ## watch an unmodified Celery program work on the engine, without any 
 	@$(BIN)/python demo/run.py
 
 test: lint contracts typecheck servers ## check style, layers and types, and run the tests
-	$(call step,tests,$(BIN)/python tools/run_tests.py $(ARGS),a test failed (see above))
+	$(call step,tests,$(BIN)/pytest $(PARALLEL) -m "not extended" $(ARGS),a test failed (see above))
 
 test-full: lint contracts typecheck servers ## the same with the longest tests, and with coverage
-	$(call step,tests,$(BIN)/python tools/run_tests.py --full $(ARGS),a test failed or coverage fell below its floor (see above))
+	$(call step,tests,$(BIN)/pytest $(PARALLEL) --cov --cov-report=term $(ARGS),a test failed or coverage fell below its floor (see above))
 
 test-all: env servers ## run the tests on every Python from 3.10 to 3.14 found here
 	@$(BIN)/python tools/test_all.py $(ARGS)
+
+matrix: env servers ## the conformance suite on the oldest and newest drivers and on current servers
+	@$(BIN)/python tools/test_matrix.py $(ARGS)
 
 installs: env ## install over Celery and roll back, with every installer, source and Celery release
 	@ALL_INSTALLS=1 $(BIN)/pytest tests/install $(ARGS)
