@@ -11,6 +11,7 @@ from functools import cached_property, partial
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
+from .adoption import INCLUDED, announce, set_adopter
 from .aside import in_thread
 from .backpressure import enqueue_or_wait
 from .builtin import builtin_tasks
@@ -26,6 +27,7 @@ from .eager import EagerRunner, LeapingClock
 from .envelope import Envelope, Sealed
 from .errors import ConfigError, SoftTimeLimit, TransportError
 from .events import Emitter, EventSink, JobSubmitted, JsonLinesSink
+from .foreign import ForeignJobs, celery_jobs
 from .hooks import WorkerHook
 from .patience import within
 from .plugins import PREFIX, Plugins
@@ -35,7 +37,7 @@ from .registry import Registry
 from .result import Result
 from .result_watcher import ResultWatcher
 from .sealing import Sealer
-from .tasks import INCLUDED, CoroutineTask, FunctionTask, Task
+from .tasks import CoroutineTask, FunctionTask, Task
 from .transport import Capabilities, Delivery, Enqueued, TransactionalProducer, Transport
 
 if TYPE_CHECKING:
@@ -60,10 +62,11 @@ class App:
 
     Nothing is opened before the first job is submitted or looked at. ``include`` names modules
     with tasks made by the app-less ``@task``; `load` imports them, which a worker does when it
-    starts, and such a task finds this app when it is submitted. ``setup`` is called before that,
-    once: for what those modules need, such as ``django.setup``. ``base`` is the base of functions
-    that `task` makes tasks of, where that names none. ``transport`` is an open store to use instead
-    of ``config.transport``, ``payloads`` a payload store instead of ``config.payload_store``.
+    starts, and such a task finds this app when it is submitted. With ``adopt=True`` the app also
+    takes every app-less task of the process that no other app includes. ``setup`` is called
+    once, before the modules are imported: for what they need, such as ``django.setup``. ``base``
+    is the default base class of the tasks that `task` makes. ``transport`` is an open store to use
+    instead of ``config.transport``, ``payloads`` one instead of ``config.payload_store``.
     Without ``config``, the environment is read (`Config.from_env`). Raises `ConfigError`.
     """
 
@@ -90,6 +93,7 @@ class App:
         config: Config | None = None,
         *,
         include: Sequence[str] = (),
+        adopt: bool = False,
         setup: Callable[[], object] | None = None,
         base: TaskBase | None = None,
         transport: Transport | None = None,
@@ -110,6 +114,9 @@ class App:
         self.dead_letters = DeadLetterBox(self)
         self.result_watcher = ResultWatcher(lambda: self.transport)
         """Waits for the coroutines that await results."""
+        self.foreign: ForeignJobs | None = None
+        """Runs what Celery left behind; `load` sets it if ``config.drain_celery`` is on."""
+        self._wants_foreign = self.config.drain_celery and not self.config.eager
         self._base = base
         self._setup = setup
         self._include = list(include)
@@ -135,6 +142,8 @@ class App:
         if transport is not None:
             refuse_required(self.config.require, self.store_name, transport.capabilities)
         self.write_events(self.config.events)
+        if adopt:
+            set_adopter(self)
 
     def _make_offload(self, payloads: PayloadStore | None) -> Offload | None:
         url, above = self.config.payload_store, self.config.offload_above
@@ -263,6 +272,11 @@ class App:
         for task in self.tasks:
             if task.policy.codec is not None:
                 self.codecs.want(task.policy.codec)
+        if self._wants_foreign:
+            self._wants_foreign = False
+            self.foreign = celery_jobs(self)
+            if self.foreign and not self._given and self.config.transport.startswith("redis"):
+                self.close()  # An open store does not read Celery's queues.
 
     def queues(self) -> tuple[str, ...]:
         """Every queue that the app knows of: the default one, the declared, those of its tasks."""
@@ -514,7 +528,9 @@ class App:
     def _open(self) -> Transport:
         if self._eager is not None:
             return self._eager.open()
-        transport = self.plugins.open_transport(self.config.transport, clock=self.clock)
+        transport = None if self.foreign is None else self.foreign.open_transport()
+        if transport is None:
+            transport = self.plugins.open_transport(self.config.transport, clock=self.clock)
         try:
             refuse_required(self.config.require, self.store_name, transport.capabilities)
         except ConfigError:
@@ -640,7 +656,9 @@ def task(
     """
 
     def make(body: Callable[..., Any]) -> FunctionTask[..., Any]:
-        return task_of(body, name=name, options=policy, bind=bind, base=base)
+        made = task_of(body, name=name, options=policy, bind=bind, base=base)
+        announce(made)
+        return made
 
     return make if function is None else make(function)
 

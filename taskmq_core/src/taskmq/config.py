@@ -69,7 +69,7 @@ DURATIONS = (
     *("result_ttl", "key_ttl", "dedup_ttl", "park_ttl", "dead_letter_ttl"),
 )
 SIZES = ("max_memory_per_child", "max_message_bytes", "max_result_bytes", "offload_above")
-URLS = ("transport", "payload_store")
+URLS = ("transport", "payload_store", "celery_result_backend")
 
 
 def _only_known_fields(cls: type[T]) -> type[T]:
@@ -195,6 +195,11 @@ class Config:
     ``stdout``, ``stderr``; or the sink that is told of them, ``plugin:NAME``."""
     eager: bool = False
     """Run jobs in the calling thread when they are submitted. For tests of task logic."""
+    drain_celery: bool = False
+    """Workers also run the Celery messages and canvases that wait in the same Redis, through
+    taskmq's ``celery`` package. For the time after an app was converted."""
+    celery_result_backend: str | None = None
+    """With ``drain_celery``: the ``result_backend`` that those messages expect."""
     plugins: tuple[str, ...] = ()
     """Modules with plugins that are loaded with the app (`taskmq.plugins`)."""
     require: tuple[str, ...] = ()
@@ -434,6 +439,8 @@ _CHECKS: dict[str, Check] = {
     "log_format": one_of("json", "pretty"),
     "events": _built_in_or_plugin("none", "stdout", "stderr"),
     "eager": boolean,
+    "drain_celery": boolean,
+    "celery_result_backend": optional(name_of),
     "plugins": _names,
     "require": _capabilities,
 }

@@ -173,7 +173,7 @@ class Executor:
         if envelope.expires_at is not None and self._clock.now() >= envelope.expires_at:
             self._drop(delivery, "expired", envelope)
             return Outcome(Expire(delivery))
-        task = self._find(envelope.task)
+        task = self._find(envelope.task) if self._app.foreign is None else self._task_of(envelope)
         if task is None:
             return self._park(delivery, "unknown_task", envelope)
         try:
@@ -200,6 +200,10 @@ class Executor:
             return self._park(delivery, "arguments_do_not_fit", envelope)
         return then(delivery, envelope, task, args, kwargs)
 
+    def _task_of(self, envelope: Envelope) -> Task[..., Any] | None:
+        foreign = self._app.foreign
+        return (foreign and foreign.task_for(envelope)) or self._find(envelope.task)
+
     def conclude(
         self, delivery: Delivery, cause: Interrupted | JobCancelled, runtime: float
     ) -> Outcome:
@@ -209,7 +213,7 @@ class Executor:
             envelope = load(delivery.envelope)
         except (MalformedEnvelope, UnsupportedVersion):
             return Outcome(Nack(delivery, detail=str(cause)), runtime)
-        task = self._find(envelope.task)
+        task = self._task_of(envelope)
         if task is None:
             return Outcome(Nack(delivery, detail=str(cause)), runtime)
         context = TaskContext(self._app, delivery, envelope, worker=self._worker, clock=self._clock)

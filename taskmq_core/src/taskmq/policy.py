@@ -41,6 +41,9 @@ class TaskPolicy:
     ``"user:{user_id}"``; ``concurrency_key`` alone means one at a time. Jobs of a queue that have a
     ``fair_key`` take turns by it. ``dedup`` is such a template too: of jobs with the same key, one
     runs, and others are skipped until ``dedup_ttl`` seconds after it succeeded.
+
+    With ``convert=False`` annotations are ignored: arguments and results arrive as the codec
+    decodes them.
     """
 
     queue: str | None = None
@@ -62,6 +65,7 @@ class TaskPolicy:
     fair_key: str | None = None
     dedup: str | None = None
     dedup_ttl: float | None = None
+    convert: bool = True
 
     def __post_init__(self) -> None:
         for name, check in _CHECKS.items():
@@ -98,4 +102,5 @@ _CHECKS: dict[str, Check] = {
     "fair_key": optional(check_template),
     "dedup": optional(check_template),
     "dedup_ttl": optional(positive),
+    "convert": boolean,
 }

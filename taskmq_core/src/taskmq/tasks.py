@@ -27,8 +27,8 @@ from typing import (
     ParamSpec,
     TypeVar,
 )
-from weakref import WeakValueDictionary
 
+from .adoption import find_app
 from .annotations import signature_of
 from .aside import in_thread
 from .call import NO_OPTIONS, Call, Options, When
@@ -65,8 +65,6 @@ R = TypeVar("R")
 POLICY = tuple(TaskPolicy.__dataclass_fields__)
 NONE_GIVEN = (None,) * 7
 SUBMIT_OPTIONS = ("queue", "eta", "expires", "timeout", "priority", "key", "headers", "connection")
-INCLUDED: WeakValueDictionary[str, App] = WeakValueDictionary()
-"""Modules that an app was made with, and that app: the first, as for the tasks themselves."""
 HOOKS = ("before_start", "on_success", "on_failure", "on_retry", "on_lost", "after_return")
 
 
@@ -105,6 +103,7 @@ class Task(Generic[P, R]):
     fair_key: ClassVar[str | None] = None
     dedup: ClassVar[str | None] = None
     dedup_ttl: ClassVar[float | None] = None
+    convert: ClassVar[bool] = True
 
     def __init__(self) -> None:
         if not self.name:
@@ -269,10 +268,7 @@ class Task(Generic[P, R]):
         """The app this task belongs to. A task of a module that an app was made with (``include=``)
         finds that app by itself. Raises `TaskNotBound` before it was registered."""
         if self._app is None:
-            module = getattr(self, "__wrapped__", type(self)).__module__
-            including = INCLUDED.get(module)
-            if including is not None:
-                including.include(module)
+            find_app(self)
         if self._app is None:
             raise TaskNotBound(
                 f"task {self.name!r} belongs to no app yet: pass its module in App(include=[...]) "
@@ -291,6 +287,11 @@ class Task(Generic[P, R]):
             raise ConfigError(f"task {self.name!r} belongs to another app already")
         _ = self.flow  # which raises if it does not fit the signature
         self._app = app
+
+    @property
+    def has_app(self) -> bool:
+        """Whether an app has registered the task."""
+        return self._app is not None
 
     def is_free_for(self, app: App) -> bool:
         """Whether the task belongs to ``app`` already, or to none."""
@@ -325,16 +326,16 @@ class Task(Generic[P, R]):
 
     @cached_property
     def converter(self) -> ArgumentConverter | None:
-        return argument_converter(self.function)
+        return argument_converter(self.function) if self.policy.convert else None
 
     @cached_property
     def type_check(self) -> ArgumentCheck | None:
         """Refuses an argument whose type its annotation cannot restore; see `argument_check`."""
-        return argument_check(self.function)
+        return argument_check(self.function) if self.policy.convert else None
 
     @cached_property
     def result_type(self) -> Any | None:
-        return result_type(self.function)
+        return result_type(self.function) if self.policy.convert else None
 
     @cached_property
     def flow(self) -> Rules | None:
@@ -387,6 +388,7 @@ class FunctionTask(Task[P, R]):
         vars(self).update({name: getattr(self.policy, name) for name in POLICY})
         self._app = None
         self.__doc__ = function.__doc__
+        self.__name__ = getattr(function, "__name__", self.name)
         self.__wrapped__ = function
         # Shadow the cached properties: for a function they are known now.
         self.body = self.function = partial(function, self) if bind else function
@@ -405,15 +407,19 @@ class FunctionTask(Task[P, R]):
 
     @cached_property
     def converter(self) -> ArgumentConverter | None:
+        if not self.policy.convert:
+            return None
         return argument_converter(self.__wrapped__, bound=self.function is not self.__wrapped__)
 
     @cached_property
     def type_check(self) -> ArgumentCheck | None:
+        if not self.policy.convert:
+            return None
         return argument_check(self.__wrapped__, bound=self.function is not self.__wrapped__)
 
     @cached_property
     def result_type(self) -> Any | None:
-        return result_type(self.__wrapped__)
+        return result_type(self.__wrapped__) if self.policy.convert else None
 
 
 class CoroutineTask(FunctionTask[P, R]):
