@@ -1,106 +1,92 @@
-"""Statements by libpq's own calls: values of any kind, what is prepared, answers that are late."""
+"""Statements through psycopg: value types, prepared statements, timeouts and lost connections."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import subprocess
+import sys
 from contextlib import closing
 
 import psycopg
 import pytest
-from psycopg.pq import TransactionStatus
+from tests.waiting import PATIENCE, wait_for
 
-from taskmq.transports.postgres.statements import MOST_PREPARED, Statements
+from taskmq.errors import TransportError, TransportUnavailable
+from taskmq.transports.postgres.database import Database
+from taskmq.transports.postgres.options import parse
 
-PREPARED = "SELECT count(*) FROM pg_prepared_statements"
+PREPARED = "SELECT count(*) FROM pg_prepared_statements WHERE statement = 'SELECT $1::int'"
+SLEEPING = """
+SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND wait_event = 'PgSleep'
+"""
+GREEN_PROGRAM = """
+import sys, psycopg
+{patch}
+import threading, time
+from taskmq.transports.postgres.database import Database
+from taskmq.transports.postgres.options import parse
+
+database = Database(parse(sys.argv[1] + "?timeout=20"))
+with psycopg.connect(sys.argv[1], autocommit=True) as holder:
+    holder.execute("SELECT pg_advisory_lock(7)")
+    query = "SELECT 'unblocked' FROM pg_advisory_xact_lock(7)"
+    blocked = threading.Thread(target=lambda: print(database.call(query)[0][0]))
+    blocked.start()
+    while not database.call("SELECT 1 FROM pg_locks WHERE objid = 7 AND NOT granted"):
+        time.sleep(0.01)
+blocked.join()
+"""
 
 
 @pytest.fixture
-def connection(postgres_url: str) -> Iterator[psycopg.Connection[tuple[object, ...]]]:
-    with closing(psycopg.connect(postgres_url, autocommit=True)) as connection:
-        yield connection
+def database(postgres_url):
+    with closing(Database(parse(postgres_url))) as database:
+        yield database
 
 
-@pytest.fixture
-def statements(connection: psycopg.Connection[tuple[object, ...]]) -> Statements:
-    return Statements(connection, prepare=True)
-
-
-def test_values_of_every_kind_come_back(statements: Statements) -> None:
+def test_values_keep_their_types_before_and_after_preparation(database):
     query = (
         "SELECT %s::text, %s::bytea, %s::int, %s::bigint, %s::float8, %s::bool, %s::text[], %s::int"
     )
-    given = ('é "quoted" $1 \\', b"\0\xff", -7, 1 << 40, 0.1, False, '{"a","b"}', None)
+    given = ('é "quoted" $1 %s \\', b"\0\xff", -7, 1 << 40, 0.1, False, '{"a","b"}', None)
     wanted = (*given[:6], ["a", "b"], None)
-    assert [statements.run(query, given, 5.0) for _ in range(3)] == [[wanted]] * 3
+    assert [database.call(query, given) for _ in range(4)] == [[wanted]] * 4
+    larger_than_a_socket_buffer = bytes(range(256)) * (64 << 10)
+    rows = database.call("SELECT %s::bytea", (larger_than_a_socket_buffer,), patience=PATIENCE)
+    assert rows == [(larger_than_a_socket_buffer,)]
 
 
-def test_values_go_by_their_names(statements: Statements) -> None:
-    query = "SELECT %(b)s::int - %(a)s::int, %(b)s::int"
-    assert statements.run(query, {"a": 2, "b": 5, "more": 1}, 5.0) == [(3, 5)]
+@pytest.mark.parametrize(("option", "prepared"), [("", 1), ("?pooler=transaction", 0)])
+def test_repeated_statements_are_prepared_unless_behind_a_pooler(postgres_url, option, prepared):
+    with closing(Database(parse(postgres_url + option))) as database:
+        for number in range(4):
+            assert database.call("SELECT %s::int", (number,)) == [(number,)]
+        assert database.call(PREPARED) == [(prepared,)]
 
 
-def test_many_rows_and_none(statements: Statements) -> None:
-    query = "SELECT n, 'x' FROM generate_series(1, %s::int) AS n"
-    assert statements.run(query, (3,), 5.0) == [(1, "x"), (2, "x"), (3, "x")]
-    assert statements.run(query, (0,), 5.0) == []
-    assert statements.run("CREATE TABLE numbers (n int)", (), 5.0) == []
-
-
-def test_more_than_a_socket_takes_at_once(statements: Statements) -> None:
-    data = bytes(range(256)) * (64 << 10)
-    assert statements.run("SELECT %s::bytea", (data,), 30.0) == [(data,)]
-
-
-def test_a_statement_is_prepared_when_it_is_used_the_third_time(statements: Statements) -> None:
-    for number, prepared in enumerate((0, 0, 2, 2)):  # this one, too
-        assert statements.run("SELECT %s::int", (number,), 5.0) == [(number,)]
-        assert statements.run(PREPARED, (), 5.0) == [(prepared,)]
-
-
-def test_no_more_are_prepared_than_a_connection_may_keep(statements: Statements) -> None:
-    for number in range(MOST_PREPARED + 5):
-        for _ in range(3):
-            assert statements.run(f"SELECT {number}", (), 5.0) == [(number,)]
-    assert statements.run(PREPARED, (), 5.0) == [(MOST_PREPARED,)]
-
-
-def test_behind_a_pooler_nothing_is_prepared(
-    connection: psycopg.Connection[tuple[object, ...]],
-) -> None:
-    statements = Statements(connection, prepare=False)
+def test_a_refused_statement_does_not_affect_the_next(database):
+    session = database.call("SELECT pg_backend_pid()")
     for _ in range(4):
-        assert statements.run(PREPARED, (), 5.0) == [(0,)]
+        with pytest.raises(TransportError, match="division by zero"):
+            database.call("SELECT 1 / %s::int", (0,))
+        assert database.call("SELECT 1 / %s::int", (1,)) == [(1,)]
+    assert database.call("SELECT pg_backend_pid()") == session
+    with pytest.raises(TransportError, match="NUL"):
+        database.call("SELECT %s::text", ("a\0b",))
+    assert database.call("SELECT %s::text", ("ab",)) == [("ab",)]
 
 
-def test_an_error_of_the_server_leaves_the_connection_as_it_was(statements: Statements) -> None:
-    for _ in range(3):
-        with pytest.raises(psycopg.errors.DivisionByZero) as caught:
-            statements.run("SELECT 1 / %s::int", (0,), 5.0)
-        assert caught.value.sqlstate == "22012"
-        assert statements.run("SELECT 1 / %s::int", (1,), 5.0) == [(1,)]
+def test_a_statement_that_times_out_is_cancelled(database):
+    with pytest.raises(TransportUnavailable, match="no answer within"):
+        database.call("SELECT pg_sleep(600)", patience=0.05)
+    wait_for(lambda: database.call(SLEEPING) == [(0,)])
 
 
-def test_text_with_a_nul_is_refused(statements: Statements) -> None:
-    with pytest.raises(psycopg.DataError, match="NUL"):
-        statements.run("SELECT %s::text", ("a\0b",), 5.0)
-    assert statements.run("SELECT %s::text", ("ab",), 5.0) == [("ab",)]
-
-
-def test_an_answer_that_is_late_is_not_waited_for(
-    statements: Statements, connection: psycopg.Connection[tuple[object, ...]]
-) -> None:
-    assert statements.run("SELECT 1", (), 5.0) == [(1,)]
-    with pytest.raises(psycopg.OperationalError, match="no answer within"):
-        statements.run("SELECT pg_sleep(60)", (), 0.05)
-    assert connection.pgconn.transaction_status == TransactionStatus.ACTIVE
-
-
-def test_a_session_that_was_ended_is_noticed(
-    statements: Statements, connection: psycopg.Connection[tuple[object, ...]], postgres_url: str
-) -> None:
-    assert statements.is_quiet()
-    with psycopg.connect(postgres_url, autocommit=True) as other:
-        other.execute("SELECT pg_terminate_backend(%s, 5000)", (connection.info.backend_pid,))
-    assert not statements.is_quiet()
-    with pytest.raises(psycopg.OperationalError):
-        statements.run("SELECT 1", (), 5.0)
+@pytest.mark.parametrize(
+    "patch",
+    ["import gevent.monkey; gevent.monkey.patch_all()", "import eventlet; eventlet.monkey_patch()"],
+    ids=["gevent", "eventlet"],
+)
+def test_other_greenlets_run_while_one_waits_for_the_server(postgres_url, patch):
+    command = [sys.executable, "-c", GREEN_PROGRAM.format(patch=patch), postgres_url]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE, check=False)
+    assert done.stdout == "unblocked\n", done.stderr

@@ -15,21 +15,20 @@ import weakref
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from queue import Empty, SimpleQueue
-from typing import Any, TypeVar, cast
+from typing import TypeVar
 
 import psycopg
-from psycopg.abc import PQGen
 from psycopg.pq import TransactionStatus
 
 from taskmq.errors import SchemaMismatch, TransportUnavailable
 from taskmq.patience import left
 
 from . import fork, schema
+from .connection import Connection, Rows, Values, connect
 from .errors import ONCE_MORE_ALONE, is_conflict, spoils_connection, translate
 from .options import Options
-from .statements import Rows, Statements, Values
 
-__all__ = ["Connection", "Database", "Rows"]
+__all__ = ["Database", "Rows"]
 
 R = TypeVar("R")
 
@@ -42,56 +41,14 @@ SECONDS_TO_MAKE = 60.0
 """For a schema that is missing, whoever waits for it."""
 
 
-class Connection(psycopg.Connection[tuple[Any, ...]]):
-    """A connection that waits for an answer no longer than its patience, in seconds."""
-
-    patience = 5.0
-    needs_begin = False
-    """Whether each statement needs a transaction around it, to choose the isolation level."""
-    statements: Statements
-    """Which nearly all goes by; what is left to the driver's cursors is the schema and LISTEN."""
-
-    def wait(self, gen: PQGen[R], *how: Any, **else_: Any) -> R:
-        return super().wait(_bounded(gen, self.patience), *how, **else_)
-
-
-def _bounded(gen: PQGen[R], patience: float) -> PQGen[R]:
-    """The same conversation with the server, given up when its patience is over. Whoever waits
-    for the socket looks in several times a second, with nothing."""
-    deadline = time.monotonic() + patience
-    try:
-        wanted = next(gen)
-        while True:
-            ready = yield wanted
-            if not ready and time.monotonic() >= deadline:
-                raise psycopg.OperationalError(f"no answer within {patience:g} seconds")
-            wanted = gen.send(ready)
-    except StopIteration as end:
-        return cast("R", end.value)
-
-
-def connect(options: Options) -> Connection:
-    """A new connection. Raises ``psycopg.Error``."""
-    # Each host has its share of what is left; libpq counts whole seconds, and no less than two.
-    connection = Connection.connect(
-        options.conninfo,
-        connect_timeout=max(2, int(left(options.connect_timeout * options.hosts) / options.hosts)),
-        autocommit=True,
-        prepare_threshold=None,
-    )
-    connection.patience = options.timeout
-    connection.statements = Statements(connection, prepare=not options.pooler)
-    return connection
-
-
 def _use_read_committed(connection: Connection, options: Options) -> None:
     """Our functions take a lock and then read, so each statement must see the latest commits."""
-    statements, seconds = connection.statements, left(options.timeout)
+    connection.patience = left(options.timeout)
     if not options.pooler:
-        statements.run("SET default_transaction_isolation = 'read committed'", (), seconds)
+        connection.execute("SET default_transaction_isolation = 'read committed'")
         return
     # Behind a pooler a setting would stay in a session that others get.
-    default = statements.run("SELECT current_setting('default_transaction_isolation')", (), seconds)
+    default = connection.execute("SHOW default_transaction_isolation").fetchall()
     connection.needs_begin = default != [("read committed",)]
 
 
@@ -132,9 +89,10 @@ class Database:
         (the connection was lost).
         """
         statement = self.named(query)
+        timeout = self.options.timeout if patience is None else patience
         for attempt in range(1, ATTEMPTS + 1):
             try:
-                return self._with_connection(_execute, statement, values, patience)
+                return self._with_connection(_execute, statement, values, timeout)
             except psycopg.Error as error:
                 if not is_conflict(error) or attempt == ATTEMPTS:
                     raise translate(error, self.options) from error
@@ -205,7 +163,7 @@ class Database:
                 connection = self._idle.pop()
             except IndexError:  # another thread has the last one
                 break
-            if connection.statements.is_quiet():
+            if not connection.has_input():
                 return connection
             self._discard(connection)
         connection = connect(self.options)
@@ -228,7 +186,6 @@ class Database:
             except SchemaMismatch:
                 connection.patience = max(SECONDS_TO_MAKE, self.options.timeout)
                 schema.check(connection, self.options)
-            connection.patience = self.options.timeout
             self._checked = True
 
     def _give_back(self, connection: Connection) -> None:
@@ -245,7 +202,7 @@ class Database:
     def _discard(self, connection: Connection) -> None:
         with contextlib.suppress(psycopg.Error):
             self.pids.discard(connection.info.backend_pid)
-            if connection.pgconn.transaction_status == TransactionStatus.ACTIVE:
+            if connection.info.transaction_status == TransactionStatus.ACTIVE:
                 # Nobody waits for its answer any more, but others may wait for its locks. Who
                 # has waited long enough does not wait for this too.
                 threading.Thread(
@@ -277,14 +234,14 @@ def _close_all(idle: list[Connection]) -> None:
         idle.pop().close()
 
 
-def _execute(connection: Connection, query: str, values: Values, patience: float | None) -> Rows:
-    most = connection.patience if patience is None else patience
-    run = connection.statements.run
+def _execute(connection: Connection, query: str, values: Values, timeout: float) -> Rows:
     if not connection.needs_begin:
-        return run(query, values, left(most))
-    run("BEGIN ISOLATION LEVEL READ COMMITTED", (), left(most))
+        return connection.run(query, values, left(timeout))
+    connection.patience = left(timeout)
+    connection.execute("BEGIN ISOLATION LEVEL READ COMMITTED")
     try:
-        return run(query, values, left(most))
+        return connection.run(query, values, left(timeout))
     finally:
-        if connection.pgconn.transaction_status in IN_TRANSACTION:
-            run("COMMIT", (), left(most))  # of a failed transaction, a rollback
+        if connection.info.transaction_status in IN_TRANSACTION:
+            connection.patience = left(timeout)
+            connection.execute("COMMIT")  # of a failed transaction, a rollback

@@ -23,7 +23,8 @@ from taskmq.transports._poll import POLLIN, new_poll
 from taskmq.transports._tokens import TokenListener
 
 from . import fork
-from .database import Connection, Database, connect
+from .connection import Connection, connect
+from .database import Database
 
 __all__ = ["Hub", "PostgresListener"]
 

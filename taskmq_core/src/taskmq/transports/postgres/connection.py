@@ -1,0 +1,93 @@
+"""A psycopg connection with a client-side timeout, which the driver does not offer."""
+
+from __future__ import annotations
+
+import select
+import time
+from collections.abc import Mapping, Sequence
+from functools import cached_property
+from typing import Any, TypeVar, cast
+
+import psycopg
+from psycopg.abc import PQGen
+from psycopg.waiting import wait_select
+
+from taskmq.patience import left
+from taskmq.transports._poll import POLLIN, SelectPoll, has_system_poll, new_poll
+
+from .options import Options
+
+__all__ = ["Connection", "Rows", "Values", "connect"]
+
+R = TypeVar("R")
+Rows = list[tuple[Any, ...]]
+Values = Sequence[object] | Mapping[str, object]
+
+PREPARE_THRESHOLD = 2
+"""Executions of a statement before psycopg prepares it, which takes an extra round trip."""
+CHECK_INTERVAL = 0.1
+"""Seconds between two checks of the deadline while the server is silent."""
+
+
+class Connection(psycopg.Connection[tuple[Any, ...]]):
+    """A connection that raises ``psycopg.OperationalError`` when the server does not answer."""
+
+    patience = 5.0
+    """The timeout of each operation, in seconds. The connection is unusable after a timeout."""
+    needs_begin = False
+    """Whether each statement needs a transaction around it, to choose the isolation level."""
+
+    def run(self, statement: str, values: Values, timeout: float) -> Rows:
+        """Execute a query and return its rows. Raises ``psycopg.Error``."""
+        self.patience = timeout
+        return self._shared_cursor.execute(statement, values).fetchall()
+
+    @cached_property
+    def _shared_cursor(self) -> psycopg.Cursor[tuple[Any, ...]]:
+        """A cursor that is reused keeps its adapters when it repeats a statement."""
+        return self.cursor(binary=True)
+
+    def has_input(self) -> bool:
+        """Whether the socket is readable. On an idle connection, the server has closed it."""
+        return bool(self._input_poll.poll(0))
+
+    @cached_property
+    def _input_poll(self) -> select.poll | SelectPoll:
+        poll = new_poll()
+        poll.register(self.fileno(), POLLIN)
+        return poll
+
+    def wait(self, gen: PQGen[R], *args: Any, **kwargs: Any) -> R:
+        gen = _with_timeout(gen, self.patience)
+        if has_system_poll():
+            return super().wait(gen, *args, **kwargs)
+        # psycopg's default would block all greenlets under eventlet, and under gevent when the
+        # driver was imported before the monkey patch.
+        return wait_select(gen, self.fileno(), CHECK_INTERVAL)
+
+
+def _with_timeout(gen: PQGen[R], timeout: float) -> PQGen[R]:
+    """Wrap a driver operation. psycopg resumes it at intervals even if the socket is not ready."""
+    deadline = time.monotonic() + timeout
+    try:
+        wanted = next(gen)
+        while True:
+            ready = yield wanted
+            if not ready and time.monotonic() >= deadline:
+                raise psycopg.OperationalError(f"no answer within {timeout:g} seconds")
+            wanted = gen.send(ready)
+    except StopIteration as end:
+        return cast("R", end.value)
+
+
+def connect(options: Options) -> Connection:
+    """Open a connection in autocommit mode. Raises ``psycopg.Error``."""
+    # Each host has its share of what is left; libpq counts whole seconds, and no less than two.
+    connection = Connection.connect(
+        options.conninfo,
+        connect_timeout=max(2, int(left(options.connect_timeout * options.hosts) / options.hosts)),
+        autocommit=True,
+        prepare_threshold=None if options.pooler else PREPARE_THRESHOLD,
+    )
+    connection.patience = options.timeout
+    return connection
