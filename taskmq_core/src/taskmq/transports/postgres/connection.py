@@ -38,9 +38,10 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
     """Whether each statement needs a transaction around it, to choose the isolation level."""
 
     def run(self, statement: str, values: Values, timeout: float) -> Rows:
-        """Execute a query and return its rows. Raises ``psycopg.Error``."""
+        """Execute a statement and return its rows, if any. Raises ``psycopg.Error``."""
         self.patience = timeout
-        return self._shared_cursor.execute(statement, values).fetchall()
+        cursor = self._shared_cursor.execute(statement, values)
+        return [] if cursor.rownumber is None else cursor.fetchall()
 
     @cached_property
     def _shared_cursor(self) -> psycopg.Cursor[tuple[Any, ...]]:

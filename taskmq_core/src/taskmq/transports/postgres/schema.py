@@ -25,7 +25,8 @@ __all__ = ["VERSION", "check", "for_schema", "migrate", "migrate_schema"]
 PACKAGE = __package__
 FUNCTIONS = (
     "base", "rows", "dependencies", "gates", "fair",
-    "enqueue", "workflows", "settle", "tidy", "claim", "exchange", "reserve", "upkeep",
+    "enqueue", "workflows", "settle", "tidy", "queue_head", "claim", "exchange", "reserve",
+    "upkeep",
 )  # fmt: skip
 OLDEST_USER = 1
 """Programs with an older schema version than this cannot use a store of ours."""

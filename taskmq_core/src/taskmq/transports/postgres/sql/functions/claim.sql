@@ -3,41 +3,38 @@
 -- What there is to do for some queues: for each the highest ready priority; the earliest future
 -- visibility, lease end and expiry of all. Four look-ups in an index for each queue.
 CREATE OR REPLACE FUNCTION taskmq.survey(
-    p_queues text[], OUT tops integer[], OUT visible_at double precision,
+    p_queues text[], p_now double precision, OUT tops integer[], OUT visible_at double precision,
     OUT lease_until double precision, OUT expires_at double precision
 ) LANGUAGE plpgsql AS $$
 DECLARE
     q text;
-    v_at double precision;
+    v_head record;
 BEGIN
     tops := '{}';
     FOREACH q IN ARRAY p_queues LOOP
-        tops := tops || (SELECT jobs.priority::integer FROM taskmq.jobs
-            WHERE jobs.phase = 2 AND jobs.queue = q ORDER BY jobs.priority DESC LIMIT 1);
-        SELECT jobs.visible_at INTO v_at FROM taskmq.jobs
-            WHERE jobs.phase = 3 AND jobs.queue = q ORDER BY jobs.visible_at LIMIT 1;
-        visible_at := least(visible_at, v_at);
-        SELECT due_at INTO v_at FROM taskmq.handouts
-            WHERE queue = q ORDER BY due_at LIMIT 1;
-        lease_until := least(lease_until, v_at);
-        SELECT jobs.expires_at INTO v_at FROM taskmq.jobs
-            WHERE jobs.phase IN (-1, 0, 2, 3) AND jobs.queue = q AND jobs.expires_at IS NOT NULL
-            ORDER BY jobs.expires_at LIMIT 1;
-        expires_at := least(expires_at, v_at);
+        v_head := taskmq.queue_head(q, p_now);
+        tops := tops || v_head.top;
+        visible_at := least(visible_at, v_head.deadlines[1]);
+        lease_until := least(lease_until, v_head.deadlines[2]);
+        expires_at := least(expires_at, v_head.deadlines[3]);
     END LOOP;
 END $$;
 
--- The highest ready priorities of some queues; NULL where the quota is used up.
-CREATE OR REPLACE FUNCTION taskmq.tops(p_queues text[], p_left integer[])
+-- The highest ready priorities of some queues; NULL where the quota is used up. Call `survey` first: it
+-- renews the scan hints.
+CREATE OR REPLACE FUNCTION taskmq.tops(p_queues text[], p_left integer[], p_now double precision)
 RETURNS integer[] LANGUAGE plpgsql AS $$
 DECLARE
-    v_tops integer[] := '{}';
+    v_tops integer[] := array_fill(NULL::integer, ARRAY[cardinality(p_queues)]);
 BEGIN
     FOR i IN 1 .. cardinality(p_queues) LOOP
-        v_tops := v_tops || CASE WHEN coalesce(p_left[i], 1) > 0 THEN (
-            SELECT jobs.priority::integer FROM taskmq.jobs
-            WHERE jobs.phase = 2 AND jobs.queue = p_queues[i] ORDER BY jobs.priority DESC LIMIT 1
-        ) END;
+        CONTINUE WHEN p_left[i] < 1;
+        IF taskmq.scan_hints() ? p_queues[i] THEN
+            v_tops[i] := (taskmq.hinted_queue_head(p_queues[i], p_now, taskmq.scan_hints()->p_queues[i])).top;
+        ELSE
+            v_tops[i] := (SELECT priority FROM taskmq.jobs
+                WHERE phase = 2 AND queue = p_queues[i] ORDER BY priority DESC LIMIT 1);
+        END IF;
     END LOOP;
     RETURN v_tops;
 END $$;
@@ -98,7 +95,8 @@ BEGIN
                 WHERE ctid = ANY (ARRAY(
                     SELECT ctid FROM taskmq.jobs
                     WHERE phase = 2 AND queue = p_queue AND priority = p_level
-                    AND (expires_at IS NULL OR expires_at > p_now) AND limits IS NULL AND rank = 0
+                    AND (rank, seq) >= (0, (SELECT taskmq.scan_floor(p_queue, p_level))) AND rank <= 0
+                    AND (expires_at IS NULL OR expires_at > p_now) AND limits IS NULL
                     AND (p_stopped IS NULL OR workflow IS NULL OR workflow <> ALL (p_stopped))
                     ORDER BY rank, seq LIMIT p_count FOR UPDATE SKIP LOCKED))
                 RETURNING seq, id, queue, priority, token, attempt, deliveries, reclaims, yields,

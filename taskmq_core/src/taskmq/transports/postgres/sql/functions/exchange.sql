@@ -54,6 +54,8 @@ DECLARE
     v_readied json;
     i integer;
     v_best integer;
+    v_by_level boolean;  -- whether each claim takes one priority only
+    v_use_hint boolean := true;
     v_own_clock CONSTANT boolean := p_now IS NULL;
 BEGIN
     p_now := coalesce(p_now, extract(epoch FROM clock_timestamp()));
@@ -67,7 +69,7 @@ BEGIN
         END IF;
         IF p_ids IS NULL AND p_others IS NULL THEN
             -- Look first: a worker that finds nothing does not write, nor wait for one who does.
-            SELECT * INTO v_tops, v_visible_at, v_lease_end, v_expires_at FROM taskmq.survey(p_queues);
+            SELECT * INTO v_tops, v_visible_at, v_lease_end, v_expires_at FROM taskmq.survey(p_queues, p_now);
             SELECT max(top) INTO v_top FROM unnest(v_tops, v_left_of) AS t (top, quota)
             WHERE coalesce(quota, 1) > 0;
             IF coalesce(least(v_visible_at, v_lease_end, v_expires_at) > p_now, true)
@@ -115,7 +117,7 @@ BEGIN
     END IF;
 
     -- Housekeeping.
-    SELECT * INTO v_tops, v_visible_at, v_lease_end, v_expires_at FROM taskmq.survey(p_queues);
+    SELECT * INTO v_tops, v_visible_at, v_lease_end, v_expires_at FROM taskmq.survey(p_queues, p_now);
     IF least(v_visible_at, v_lease_end, v_expires_at) <= p_now THEN
         SELECT * INTO v_changed, v_ended, v_lanes, v_taken_back, v_dropped
         FROM taskmq.reclaim_overdue(p_queues, p_now, v_tidy_limit, v_changed, v_ended, v_lanes);
@@ -133,7 +135,7 @@ BEGIN
             ORDER BY visible_at LIMIT v_tidy_limit FOR UPDATE SKIP LOCKED
         )
         UPDATE taskmq.jobs SET phase = 2 FROM due WHERE jobs.seq = due.seq;
-        SELECT * INTO v_tops, v_visible_at, v_lease_end, v_expires_at FROM taskmq.survey(p_queues);
+        SELECT * INTO v_tops, v_visible_at, v_lease_end, v_expires_at FROM taskmq.survey(p_queues, p_now);
     END IF;
 
     -- Lease jobs, level by level.
@@ -165,9 +167,11 @@ BEGIN
                 RETURN QUERY SELECT * FROM taskmq.handed(v_seqs);
                 v_all := v_all + cardinality(v_seqs);
                 v_left := v_left - cardinality(v_seqs);
-                v_tops := taskmq.tops(p_queues, v_left_of);
+                v_tops := taskmq.tops(p_queues, v_left_of, p_now);
                 EXIT;
             END IF;
+            v_by_level := cardinality(p_queues) > 1
+                OR v_use_hint AND coalesce(taskmq.scan_hints() ? p_queues[1], false);
             v_before := v_all + v_held;
             v_level := array_positions(v_tops, v_top);
             v_taken := array_fill(0, ARRAY[cardinality(p_queues)]);
@@ -191,6 +195,7 @@ BEGIN
                     v_available[i] := (SELECT count(*) FROM (
                         SELECT 1 FROM taskmq.jobs
                         WHERE phase = 2 AND queue = p_queues[i] AND priority = v_top
+                        AND (rank, seq) >= (0, (SELECT taskmq.scan_floor(p_queues[i], v_top)))
                         LIMIT least(v_left, v_left_of[i])) AS found);
                 END LOOP;
                 FOR turn IN 1 .. v_left LOOP
@@ -223,7 +228,7 @@ BEGIN
                 v_handouts := v_handouts || v_handout;
                 IF v_alone THEN
                     SELECT * INTO v_lanes, v_held, v_seqs FROM taskmq.claim_alone(
-                        p_queues[i], CASE WHEN cardinality(p_queues) > 1 THEN v_top END, v_taken[i],
+                        p_queues[i], CASE WHEN v_by_level THEN v_top END, v_taken[i],
                         p_now, v_until, p_worker, v_handout, v_stopped, v_lanes, v_held);
                     RETURN QUERY SELECT * FROM taskmq.handed(v_seqs);
                     v_got := cardinality(v_seqs);
@@ -231,11 +236,11 @@ BEGIN
                 ELSE
                     IF v_stopped IS NOT NULL THEN
                         v_held := taskmq.stop(
-                            p_queues[i], CASE WHEN cardinality(p_queues) > 1 THEN v_top END,
+                            p_queues[i], CASE WHEN v_by_level THEN v_top END,
                             v_stopped, v_held);
                     END IF;
                     RETURN QUERY SELECT * FROM taskmq.claim(
-                        p_queues[i], CASE WHEN cardinality(p_queues) > 1 THEN v_top END, v_taken[i],
+                        p_queues[i], CASE WHEN v_by_level THEN v_top END, v_taken[i],
                         p_now, v_until, p_worker, v_handout, v_stopped);
                     GET DIAGNOSTICS v_got = ROW_COUNT;
                 END IF;
@@ -243,19 +248,22 @@ BEGIN
                 v_left := v_left - v_got;
                 v_left_of[i] := v_left_of[i] - v_got;
             END LOOP;
-            IF cardinality(p_queues) = 1 AND v_left > 0 AND v_held < 5000 AND coalesce(v_left_of[1] > 0, true) THEN
+            IF NOT v_by_level AND v_left > 0 AND v_held < 5000 AND coalesce(v_left_of[1] > 0, true) THEN
                 v_tops := ARRAY[NULL]::integer[];  -- the one queue gave all it had
                 EXIT;
             END IF;
-            v_tops := taskmq.tops(p_queues, v_left_of);
-            EXIT WHEN v_all + v_held = v_before;
+            v_tops := taskmq.tops(p_queues, v_left_of, p_now);
+            IF v_all + v_held = v_before THEN
+                EXIT WHEN NOT v_by_level OR cardinality(p_queues) > 1;
+                v_use_hint := false;  -- the top priority's jobs are locked: scan the whole queue
+            END IF;
         END LOOP;
         EXIT WHEN cardinality(v_lanes) = 0;
         SELECT * INTO v_ready, v_later FROM taskmq.refill(v_lanes, p_now);
         v_lanes := '{}';
         v_changed := v_changed || v_ready || v_later;
         EXIT WHEN cardinality(v_ready) = 0;
-        v_tops := taskmq.tops(p_queues, v_left_of);
+        v_tops := taskmq.tops(p_queues, v_left_of, p_now);
         EXIT WHEN v_left < 1 OR v_held >= 5000;
     END LOOP;
 
@@ -295,7 +303,7 @@ BEGIN
     END IF;
     IF v_gated THEN
         SELECT visible_at, lease_until, expires_at INTO v_visible_at, v_lease_end, v_expires_at
-        FROM taskmq.survey(p_queues);
+        FROM taskmq.survey(p_queues, p_now);
     END IF;
     v_next_due := least(v_visible_at, v_lease_end, CASE WHEN v_all > 0 THEN v_until END);
     IF v_held >= 5000 OR least(v_visible_at, v_lease_end, v_expires_at) <= p_now THEN

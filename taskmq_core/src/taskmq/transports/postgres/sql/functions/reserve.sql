@@ -22,29 +22,20 @@ SET enable_hashjoin = off SET enable_mergejoin = off SET jit = off AS $$
 DECLARE
     v_now CONSTANT double precision := coalesce(p_now, extract(epoch FROM clock_timestamp()));
     v_until CONSTANT double precision := v_now + p_lease;
+    v_head record;
     v_is_plain boolean;
     v_top integer;
     v_next_due double precision;
     v_handout bigint;
     v_got integer := 0;
 BEGIN
-    SELECT
-        NOT (is_special OR coalesce(least(next_due, expires_at) <= v_now, false)), top, next_due
-    INTO v_is_plain, v_top, v_next_due
-    FROM (SELECT
+    v_head := taskmq.queue_head(p_queue, v_now);
+    v_top := v_head.top;
+    v_next_due := least(v_head.deadlines[1], v_head.deadlines[2]);
+    v_is_plain := NOT (
         p_alone OR EXISTS (SELECT 1 FROM taskmq.special) OR EXISTS (SELECT 1 FROM taskmq.paused)
-            AS is_special,
-        (SELECT priority FROM taskmq.jobs WHERE phase = 2 AND queue = p_queue
-            ORDER BY priority DESC LIMIT 1) AS top,
-        least(
-            (SELECT visible_at FROM taskmq.jobs WHERE phase = 3 AND queue = p_queue
-                ORDER BY visible_at LIMIT 1),
-            (SELECT due_at FROM taskmq.handouts WHERE queue = p_queue ORDER BY due_at LIMIT 1)
-        ) AS next_due,
-        (SELECT expires_at FROM taskmq.jobs
-            WHERE phase IN (-1, 0, 2, 3) AND queue = p_queue AND expires_at IS NOT NULL
-            ORDER BY expires_at LIMIT 1) AS expires_at
-    OFFSET 0) AS found;
+        OR coalesce(least(v_next_due, v_head.deadlines[3]) <= v_now, false)
+        OR v_top IS NOT NULL AND coalesce(taskmq.scan_hints() ? p_queue, false));
     IF NOT v_is_plain OR v_top IS NOT NULL AND p_limit > 0
         AND NOT pg_try_advisory_xact_lock_shared(hashtext('taskmq'), 0)
     THEN
