@@ -6,7 +6,6 @@ import subprocess
 import sys
 from contextlib import closing
 
-import psycopg
 import pytest
 from tests.waiting import PATIENCE, wait_for
 
