@@ -199,3 +199,11 @@ def test_listeners_keep_their_promises_there(case: Case, pooler_url: str) -> Non
     outcome = run_case(case, f"{pooler_url}&application_name={{case}}")
     if outcome.error is not None:
         raise outcome.error
+
+
+def test_a_listener_without_topics_ignores_commits(postgres_url: str) -> None:
+    store = from_url(postgres_url, clock=SystemClock())
+    listener = store.listen()
+    store.pause("q", by="test")
+    assert not listener.wait(0.0)
+    store.close()

@@ -64,7 +64,7 @@ class PostgresListener(TokenListener):
         deadline = None if timeout is None else time.monotonic() + timeout
         while True:
             left = None if deadline is None else max(0.0, deadline - time.monotonic())
-            if self._hub.is_listening:
+            if self._hub.is_listening or not any(self.wanted.values()):
                 woken = self._take(left)
             else:
                 woken = self._take(self._interval if left is None else min(left, self._interval))
