@@ -75,6 +75,8 @@ class ModuleFacts:
     """Names at the top level that imports bind."""
     aliases: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """Names at the top level that are another name's value."""
+    imports: tuple[str, ...] = ()
+    """Modules that the file imports by an absolute name, as it spells them."""
     stars: tuple[str, ...] = ()
     """Modules whose names are all imported."""
     results: dict[str, tuple[str, ...]] = field(default_factory=dict)
@@ -340,6 +342,30 @@ class Facts:
             or self.is_app(f"{module.module}.{name}", module.path)
         ]
         return found[0].removeprefix("src.") if len(found) == 1 else None
+
+    def app_import_name(self, path: str) -> str | None:
+        """The dotted name by which the file ``path`` imports the project's only app."""
+        owner, _, name = (self.only_app or "").rpartition(".")
+        module = self.module(owner) if owner else None
+        return None if module is None else f"{self.import_name(module, path)}.{name}"
+
+    def import_name(self, module: ModuleFacts, path: str) -> str:
+        """A module's name without the folders that are on ``sys.path``.
+
+        The imports of the file ``path`` show those folders; otherwise those of other files do.
+        """
+        own = self.modules.get(path)
+        for importer in (*([own] if own else []), *self.modules.values()):
+            for spelled in importer.imports:
+                found = self.module(spelled, importer.path)
+                root = None if found is None else found.module.removesuffix(spelled)
+                if root is not None and module.module.startswith(root):
+                    name = module.module.removeprefix(root)
+                    if importer is own or name.partition(".")[0] == spelled.partition(".")[0]:
+                        return name
+        if module.depth > 1:
+            return ".".join(module.module.split(".")[-module.depth :])
+        return module.module.removeprefix("src.")
 
     @cached_property
     def has_shared_tasks(self) -> bool:

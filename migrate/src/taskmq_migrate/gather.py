@@ -8,7 +8,7 @@ import libcst as cst
 
 from .brokers import brokers_of
 from .facts import ConfigSource, ModuleFacts
-from .names import literal_text
+from .names import dotted, literal_text
 from .pythonfile import PythonFile
 from .routereading import routes_of, task_name_of
 
@@ -49,6 +49,7 @@ class _Gatherer:
             module=self.file.resolver.module,
             bindings=self.bindings,
             aliases=self.aliases,
+            imports=tuple(self._absolute_imports()),
             stars=self.file.stars,
             results=self.results,
             factories=self.factories,
@@ -64,6 +65,13 @@ class _Gatherer:
             zones=self.zones,
             names=frozenset(self.names),
         )
+
+    def _absolute_imports(self) -> Iterable[str]:
+        for node in self.file.nodes(cst.ImportFrom):
+            if not node.relative:
+                yield dotted(node.module)
+        for plain in self.file.nodes(cst.Import):
+            yield from (each.evaluated_name for each in plain.names)
 
     def _full(self, node: cst.CSTNode) -> tuple[str, ...]:
         return tuple(sorted(self.file.resolver.raw(node)))
