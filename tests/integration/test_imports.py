@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 154, "redis": 139, "postgres": 138}
+MODULES = {"sqlite": 162, "redis": 145, "postgres": 144}
 """Of taskmq, in a worker; five more than there were when this was written."""
 
 

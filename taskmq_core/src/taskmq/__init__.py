@@ -30,6 +30,8 @@ from .errors import (
     UnknownJob,
 )
 from .limits import Rate
+from .middleware import Middleware, Run
+from .progress import Progress
 from .result import Result
 from .retry import Retry
 from .states import JobState
@@ -51,6 +53,8 @@ __all__ = [
     "JobSkipped",
     "JobState",
     "MessageTooLarge",
+    "Middleware",
+    "Progress",
     "QueueConfig",
     "Rate",
     "RemoteError",
@@ -58,6 +62,7 @@ __all__ = [
     "ResultError",
     "ResultTimeout",
     "Retry",
+    "Run",
     "SoftTimeLimit",
     "Task",
     "TaskContext",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import logging
 import pkgutil
 import sys
 import threading
@@ -11,6 +12,7 @@ from functools import cached_property, partial
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
+from . import progress
 from .adoption import INCLUDED, announce, set_adopter
 from .aside import in_thread
 from .backpressure import enqueue_or_wait
@@ -29,6 +31,7 @@ from .errors import ConfigError, SoftTimeLimit, TransportError
 from .events import Emitter, EventSink, JobSubmitted, JsonLinesSink
 from .foreign import ForeignJobs, celery_jobs
 from .hooks import WorkerHook
+from .middleware import Middleware, MiddlewareChain
 from .patience import within
 from .plugins import PREFIX, Plugins
 from .records import JobFilter, JobRecord, PausedQueue
@@ -36,6 +39,7 @@ from .references import OFFLOADED
 from .registry import Registry
 from .result import Result
 from .result_watcher import ResultWatcher
+from .routing import Router, Routing
 from .sealing import Sealer
 from .tasks import CoroutineTask, FunctionTask, Task
 from .transport import Capabilities, Delivery, Enqueued, TransactionalProducer, Transport
@@ -46,6 +50,8 @@ if TYPE_CHECKING:
     from .spool import Spool
 
 __all__ = ["App", "task"]
+
+logger = logging.getLogger("taskmq.app")
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -67,6 +73,8 @@ class App:
     once, before the modules are imported: for what they need, such as ``django.setup``. ``base``
     is the default base class of the tasks that `task` makes. ``transport`` is an open store to use
     instead of ``config.transport``, ``payloads`` one instead of ``config.payload_store``.
+    ``middleware`` runs around submits and runs (`Middleware`); ``router`` chooses queues
+    (`taskmq.routing.Router`).
     Without ``config``, the environment is read (`Config.from_env`). Raises `ConfigError`.
     """
 
@@ -99,9 +107,13 @@ class App:
         transport: Transport | None = None,
         clock: Clock | None = None,
         payloads: PayloadStore | None = None,
+        middleware: Iterable[Middleware] = (),
+        router: Router | None = None,
     ) -> None:
         self.config = config or Config.from_env()
         self.clock: Clock = clock or SystemClock()
+        self.middleware = MiddlewareChain(middleware)
+        self.routing = Routing(router)
         self.tasks = Registry(builtin_tasks(self))
         self.plugins = Plugins()
         """What it has from outside: see `load_plugins`."""
@@ -130,6 +142,10 @@ class App:
         self.offload = self._make_offload(payloads)
         """What puts large arguments and results into a payload store, if there is one."""
         self._sealer = Sealer(self.config, self.codecs, self.offload)
+        self.new_id = self._sealer.new_id
+        """Makes a job id in the format of ``config.id_format``."""
+        self.save_progress: Callable[[progress.Report], None] = self._save_progress
+        """Stores a progress report. A child process without a store replaces it."""
         self.spool = self._make_spool()
         """What keeps jobs on this host while the store cannot be reached, if there is one."""
         self._eager: EagerRunner | None = None
@@ -279,9 +295,12 @@ class App:
                 self.close()  # An open store does not read Celery's queues.
 
     def queues(self) -> tuple[str, ...]:
-        """Every queue that the app knows of: the default one, the declared, those of its tasks."""
+        """Every queue that the app knows of: the default one, the declared, those of its tasks and
+        those in the mappings of routers."""
         self.load()
-        named = (task.policy.queue for task in self.tasks if task.policy.queue)
+        named = [task.policy.queue for task in self.tasks if task.policy.queue]
+        if self.routing.active:
+            named += [queue for task in self.tasks for queue in self.routing.queues(task.policy)]
         return tuple(dict.fromkeys((self.config.default_queue, *self.config.queues, *named)))
 
     def register_codec(
@@ -305,6 +324,10 @@ class App:
     def add_sink(self, sink: EventSink) -> None:
         """Send this app's events to ``sink``, beside the others."""
         self.emitter.add(sink)
+
+    def add_middleware(self, middleware: Middleware) -> None:
+        """Run ``middleware`` around submits and runs, inside the middleware added before."""
+        self.middleware.add(middleware)
 
     def add_hook(self, hook: WorkerHook) -> None:
         """Tell ``hook`` of every worker that runs this app's jobs, and of its children."""
@@ -353,9 +376,13 @@ class App:
 
     def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
         """Store one job; see `Task.submit`."""
+        if self.routing.active or self.middleware.wraps_submits:
+            return self._submit_through_middleware([call], connection)[0]
         now = self.clock.now()
         sealed = (self._sealer.seal(call, now),)
         (stored,) = self._store(sealed, now, connection)
+        if self._eager is not None:
+            self._eager.run(self.transport)
         return Result(self, stored.job_id, task=call.task, created=stored.created)
 
     def submit_many(
@@ -363,12 +390,38 @@ class App:
     ) -> list[Result[R]]:
         """Store jobs of any tasks of this app, all or none, in order, in one round trip; with a
         ``connection`` as part of the transaction that is open there."""
+        if self.routing.active or self.middleware.wraps_submits:
+            return self._submit_through_middleware(calls, connection)
         now = self.clock.now()
         stored = self._store(self._sealer.seal_many(calls, now), now, connection)
+        if self._eager is not None:
+            self._eager.run(self.transport)
         return [
             Result(self, one.job_id, call.task, one.created)  # by place: half of the time
             for one, call in zip(stored, calls, strict=True)
         ]
+
+    def before_submit(self, calls: Sequence[Call[Any]]) -> Sequence[Call[Any]]:
+        """Pass calls through the routers and then `MiddlewareChain.before_submit`."""
+        if self.routing.active:
+            calls = [self.routing.apply(call) for call in calls]
+        return self.middleware.before_submit(calls) if self.middleware.wraps_submits else calls
+
+    def _submit_through_middleware(
+        self, calls: Sequence[Call[R]], connection: object | None
+    ) -> list[Result[R]]:
+        calls = self.before_submit(calls)
+        now = self.clock.now()
+        try:
+            stored = self._store(self._sealer.seal_many(calls, now), now, connection)
+        except BaseException as error:
+            self.middleware.on_submit_error(calls, error)
+            raise
+        self.middleware.after_submit(calls, [one.job_id for one in stored])
+        if self._eager is not None:
+            self._eager.run(self.transport)
+        pairs = zip(stored, calls, strict=True)
+        return [Result(self, one.job_id, call.task, one.created) for one, call in pairs]
 
     def _store(
         self, sealed: Sequence[Sealed], now: float, connection: object | None
@@ -389,8 +442,6 @@ class App:
             self._discard_unused(self.offload, sealed, stored)
         if self.emitter.active:
             self._report(sealed, stored, now)
-        if self._eager is not None:
-            self._eager.run(transport)
         return stored
 
     def _enqueue_within(self, sealed: Sequence[Sealed], connection: object) -> list[Enqueued]:
@@ -562,6 +613,12 @@ class App:
             _ = self.offload.store
         has = self.transport.capabilities
         refuse_program(self.tasks, self.config.queues, self.store_name, has)
+
+    def _save_progress(self, report: progress.Report) -> None:
+        try:
+            progress.save(self.transport, report)
+        except TransportError as error:
+            logger.warning("the progress of job %s was not stored: %s", report.job_id, error)
 
     def deny_transport(self, reason: str) -> None:
         """Let every use of the store raise a `TransportError` with ``reason``: in a child process

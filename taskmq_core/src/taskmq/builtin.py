@@ -37,12 +37,14 @@ def builtin_tasks(app: App) -> list[FunctionTask[..., Any]]:
     return tasks
 
 
-def collect(results: list[Any]) -> list[Any]:
+def collect(results: list[Any], **_from_middleware: Any) -> list[Any]:
     """What several jobs gave, as a result."""
     return results
 
 
-def map_items(items: Sequence[Any], task: str, options: dict[str, Any]) -> Any:
+def map_items(
+    items: Sequence[Any], task: str, options: dict[str, Any], **_from_middleware: Any
+) -> Any:
     """Replaces itself by a job of a task for each item; gives the list of their results."""
     context = current_task()
     app, workflow = context.app, context.envelope.workflow or context.id

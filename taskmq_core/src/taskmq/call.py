@@ -39,6 +39,7 @@ __all__ = [
     "Expandable",
     "Extension",
     "Options",
+    "Partial",
     "Pattern",
     "Replacement",
     "When",
@@ -217,6 +218,14 @@ class Call(msgspec.Struct, Generic[R], frozen=True):
         Options.of(options)
         return msgspec.structs.replace(self, with_=replace(self.with_, **options))
 
+    def with_arguments(self, /, *args: Any, **kwargs: Any) -> Call[R]:
+        """A copy with these arguments instead of its own."""
+        return msgspec.structs.replace(self, args=args, kwargs=kwargs)
+
+    def with_headers(self, headers: Mapping[str, Any]) -> Call[R]:
+        """A copy with these headers added to its own."""
+        return self.options(headers={**(self.with_.headers or {}), **headers})
+
     def submit(self, *, connection: object | None = None) -> Result[R]:
         """Store the job; see `taskmq.Task.submit`."""
         return self.task.app.submit(self, connection=connection)
@@ -224,3 +233,24 @@ class Call(msgspec.Struct, Generic[R], frozen=True):
     async def asubmit(self) -> Result[R]:
         """`submit` for asyncio callers, through a thread."""
         return await self.task.app.asubmit(self)
+
+
+@dataclass(frozen=True)
+class Partial(Generic[R]):
+    """A call whose first argument may come from the step before it. Made by `Task.partial`."""
+
+    call: Call[R]
+
+    def options(self, **options: Any) -> Partial[R]:
+        """A copy with these options changed; see `Call.options`."""
+        return Partial(self.call.options(**options))
+
+    def complete(self, *first: Any) -> Call[R]:
+        """The call with these arguments first. Raises ``TypeError`` if they do not fit."""
+        args = (*first, *self.call.args)
+        self.call.task.check(args, dict(self.call.kwargs))
+        return msgspec.structs.replace(self.call, args=args)
+
+    def submit(self, *, connection: object | None = None) -> Result[R]:
+        """Store the job with the arguments that it has."""
+        return self.complete().submit(connection=connection)

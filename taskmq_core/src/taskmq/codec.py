@@ -1,10 +1,11 @@
 """Values to bytes and back, without ever running what the bytes name.
 
-Both built-in serializers write plain JSON, so a producer on one and a worker on the other
+The built-in serializers write JSON, so a producer on one and a worker on another
 understand each other: ``msgspec`` is fast and knows datetimes, UUIDs, decimals, bytes, sets,
 enums, dataclasses and structs; ``json`` is the standard library alone. A type that neither knows
 is registered with an encode and a decode function; such payloads carry the wire name
-``json+types`` and tag each value. Other wire names belong to codecs that an application registers.
+``json+types`` and tag each value. The ``typed`` serializer also tags standard types
+(`taskmq.typed_values`). Other wire names belong to codecs that an application registers.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from typing import Any, Literal, Protocol
 
 import msgspec
 
+from . import typed_values
 from .errors import ConfigError, DecodeError, EncodeError
 from .references import OFFLOADED
 
@@ -41,6 +43,7 @@ SKIPPED = "skipped"
 FINITE = frozenset({str, int, bool, type(None)})
 """Types that have no value which JSON cannot write."""
 TAG, VALUE, PLAIN_DICT = "$type", "value", "$dict"
+QUOTED_TAG = b'"$type":'
 
 
 class Payload(msgspec.Struct, frozen=True, gc=False):
@@ -70,7 +73,7 @@ class CodecRegistry:
 
     def __init__(
         self,
-        serializer: Literal["msgspec", "json"] = "msgspec",
+        serializer: Literal["msgspec", "json", "typed"] = "msgspec",
         discover: Callable[[str], Codec | None] | None = None,
     ) -> None:
         """``discover`` finds a codec that a task or a call names and nobody registered."""
@@ -78,7 +81,8 @@ class CodecRegistry:
         """Gets what a reference stands for out of the payload store, where there is one."""
         self._discover = discover
         self._types: dict[type, tuple[str, Callable[[Any], Any]]] = {}
-        self._decoders: dict[str, Callable[[Any], Any]] = {}
+        self._decoders: dict[str, Callable[[Any], Any]] = dict(typed_values.DECODERS)
+        self._is_typed = serializer == "typed"
         self._codecs: dict[str, Codec] = {}
         if serializer == "json":
             self._plain: Callable[[Any], bytes] = partial(_dump, default=self._no_plain_form)
@@ -164,7 +168,7 @@ class CodecRegistry:
     def encode_plain(self, values: Sequence[Any]) -> list[bytes] | None:
         """Many values as plain JSON, by one call of the encoder. ``None`` if one of them needs
         more than that, or cannot be encoded: `encode_many` takes each, or says what is wrong."""
-        if self._lines is None or self._types:
+        if self._lines is None or self._types or self._is_typed:
             return None
         try:
             lines = self._lines(values).split(b"\n")[:-1]
@@ -215,6 +219,8 @@ class CodecRegistry:
     def _encode_json(self, values: tuple[Any, ...]) -> tuple[str, list[bytes]]:
         """Plain JSON if nothing needs a tag (the fast path, one pass), else the tagged form."""
         try:
+            if self._is_typed:
+                return self._encode_typed(values)
             if self._types and any(self._needs_tag(value) for value in values):
                 raise _NeedsTag
             name, encoded = JSON, list(map(self._plain, values))
@@ -224,6 +230,14 @@ class CodecRegistry:
             if b"null" in data:  # what msgspec writes for NaN: refuse rather than change a value
                 refuse_non_finite(value)
         return name, encoded
+
+    def _encode_typed(self, values: tuple[Any, ...]) -> tuple[str, list[bytes]]:
+        escaped = [self._escape(value) for value in values]
+        encoded = list(map(self._tagged, escaped))
+        for value, data in zip(escaped, encoded, strict=True):
+            if b"null" in data:  # NaN inside a dataclass or struct gets no tag
+                refuse_non_finite(value)
+        return TAGGED if any(QUOTED_TAG in data for data in encoded) else JSON, encoded
 
     def _no_plain_form(self, value: Any) -> Any:
         if type(value) in self._types:
@@ -244,11 +258,17 @@ class CodecRegistry:
         if type(value) in self._types:
             return self._tag(value)
         if isinstance(value, dict):
-            escaped = {key: self._escape(item) for key, item in value.items()}
+            keys = map(typed_values.json_key, value) if self._is_typed else value
+            escaped = dict(zip(keys, map(self._escape, value.values()), strict=True))
             return {TAG: PLAIN_DICT, VALUE: list(escaped.items())} if TAG in value else escaped
         if isinstance(value, (list, tuple, set, frozenset)):
             return [self._escape(item) for item in value]
-        return value
+        if not self._is_typed or type(value) in FINITE:
+            return value
+        if tagged := typed_values.tag_of(value):
+            return {TAG: tagged[0], VALUE: tagged[1]}
+        simple = typed_values.simplified(value)
+        return value if simple is value else self._escape(simple)
 
     def _tag(self, value: Any) -> dict[str, Any]:
         try:

@@ -174,8 +174,11 @@ class Config:
     """How long after its failure workers delete a dead letter. ``None``: never."""
     max_dead_letters: int | None = None
     """How many dead letters workers keep; they delete the oldest jobs first. ``None``: all."""
-    serializer: Literal["msgspec", "json"] = "msgspec"
-    """Both write the same JSON; ``json`` uses the standard library alone."""
+    serializer: Literal["msgspec", "json", "typed"] = "msgspec"
+    """``msgspec`` and ``json`` (the standard library) write the same JSON. With ``typed``, dates,
+    times, decimals, UUIDs and bytes keep their types without annotations."""
+    id_format: Literal["ulid", "uuid"] = "ulid"
+    """The format of new job ids. ``uuid`` is version 7, so both sort by creation time."""
     publish_timeout: float = 5.0
     """How long a store may take to accept jobs before `TransportUnavailable` is raised."""
     spool: str | None = None
@@ -428,7 +431,8 @@ _CHECKS: dict[str, Check] = {
     "park_ttl": positive,
     "dead_letter_ttl": optional(positive),
     "max_dead_letters": optional(count),
-    "serializer": one_of("msgspec", "json"),
+    "serializer": one_of("msgspec", "json", "typed"),
+    "id_format": one_of("ulid", "uuid"),
     "publish_timeout": positive,
     "spool": optional(name_of),
     "max_message_bytes": count,

@@ -9,12 +9,15 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from msgspec.structs import replace
 
-from .call import Call, Expandable, Extension, Replacement
+from .aside import in_thread
+from .call import Call, Expandable, Extension, Partial, Replacement
+from .checks import name_of
 from .clock import Clock
 from .envelope import Dependency, Envelope
-from .errors import JobCancelled, RetryJob, TaskmqError
+from .errors import JobCancelled, MessageTooLarge, RetryJob, TaskmqError
 from .ids import new_id, offspring_id
 from .inputs import inject
+from .progress import Report
 from .retry import DEFAULT_RETRY, policy_of_job
 from .transport import Delivery
 
@@ -168,8 +171,28 @@ class TaskContext:
         """Whether `retry` would ask in vain: the attempts that the policy allows are used up, or
         the job is acknowledged whatever becomes of it. The moment to clean up or tell somebody."""
         policy = policy_of_job(self.app.tasks[self.task].policy.retry, self.envelope.max_attempts)
-        ceiling = (policy or DEFAULT_RETRY).max_attempts
-        return self.attempt >= ceiling or self.envelope.ack == "on_completion"
+        is_last = (policy or DEFAULT_RETRY).is_last(self.attempt)
+        return is_last or self.envelope.ack == "on_completion"
+
+    def progress(self, state: str = "PROGRESS", meta: Any = None) -> None:
+        """Report progress, for `Result.progress`: ``ctx.progress("UPLOADING", {"done": 3})``.
+
+        Each report replaces the previous one. A store outage is logged and does not fail the job.
+        Raises `ConfigError`, `EncodeError` and `MessageTooLarge`.
+        """
+        name_of("the progress state", state)
+        payload, limit = self.app.codecs.encode(meta), self.app.config.max_message_bytes
+        if len(payload.data) > limit:
+            raise MessageTooLarge(
+                f"the progress of {self.task} is {len(payload.data):,} bytes, over the limit of "
+                f"{limit:,} (max_message_bytes); report a summary"
+            )
+        if not self.lease_lost:
+            self.app.save_progress(Report(self.id, state, payload, self.attempt, self.clock.now()))
+
+    async def aprogress(self, state: str = "PROGRESS", meta: Any = None) -> None:
+        """`progress` for ``async def`` tasks, through a thread."""
+        await in_thread(self.progress, state, meta)
 
     def retry(
         self,
@@ -191,11 +214,13 @@ class TaskContext:
         """Submit another task, carrying this one's trace along."""
         return task.call(*args, **kwargs).options(trace=dict(self.trace)).submit()
 
-    def replace(self, work: Expandable | Call[Any]) -> Replacement:
+    def replace(self, work: Expandable | Call[Any] | Partial[Any]) -> Replacement:
         """To be returned: ``return ctx.replace(workflow)``, or a single call. The workflow's jobs
         are stored in the step that settles this one; its result becomes this job's, and whoever
         waits for this job waits for that. If it fails, this job is SKIPPED."""
         workflow = self.envelope.workflow or self.id
+        if isinstance(work, Partial):
+            work = work.complete()
         if isinstance(work, Call):
             alone = replace(work, feeds=True, workflow=workflow, id=work.with_.id or new_id())
             calls, to = [alone], str(alone.id)

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Coroutine, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import msgspec
@@ -25,6 +26,7 @@ from .errors import (
     PayloadLost,
     PayloadUnavailable,
     StoreFull,
+    TaskmqError,
     TransportError,
     TransportUnavailable,
     UnknownTask,
@@ -43,6 +45,7 @@ from .events import (
 )
 from .failures import describe
 from .inputs import inject
+from .middleware import Run
 from .references import OFFLOADED
 from .states import JobState
 from .transport import (
@@ -141,6 +144,7 @@ class Executor:
         self._verdicts = Verdicts(app)
         self._arguments_of = app.arguments_of
         self._emitter = app.emitter
+        self._middleware = app.middleware
         self._offload = app.offload
         self._dedup = dedup or Dedup(app, lease=app.config.lease)
         self._park_ttl = app.config.park_ttl
@@ -185,7 +189,7 @@ class Executor:
                 args, kwargs = inject(delivery, envelope, self._codecs.decode, args, kwargs)
             if task.converter is not None:
                 args, kwargs = task.converter(args, kwargs)
-            if task.hooks:
+            if task.hooks or self._middleware.wraps_runs:
                 task.check(args, kwargs)
         except PayloadLost as error:
             self._drop(delivery, error.reason, envelope)
@@ -223,6 +227,11 @@ class Executor:
         else:
             settlement = self._verdicts.on_raise(cause, delivery, envelope, task, context)
         call_hook(task, "after_return", context, state or state_after(settlement))
+        if self._middleware.wraps_runs:
+            run = Run(context, task, [], {}, error=cause, killed=True)
+            with suppress(TaskmqError):
+                run.args, run.kwargs = context.arguments
+            self._verdicts.after_run(run, settlement, state)
         if self._emitter.active:
             self._report(settlement, delivery, envelope, runtime, reason="revoked")
             if state is not None:  # lost: no verdict on the task
@@ -253,12 +262,15 @@ class Executor:
             if refused is not None:
                 return refused
         context = self._begin(TaskContext, delivery, envelope)
+        run = Run(context, task, list(args), dict(kwargs)) if self._middleware.wraps_runs else None
         token = active_context.set(context)
         started = self._clock.monotonic()
         try:
             if task.hooks:
                 _before(task, context)
-            if envelope.timeout is None or self._interrupt is None:
+            if run is not None:
+                result = self._run_in_middleware(run)
+            elif envelope.timeout is None or self._interrupt is None:
                 result = task.body(*args, **kwargs)
             else:
                 with self._interrupt(envelope.timeout):
@@ -275,16 +287,32 @@ class Executor:
                 if envelope.dedup is not None:
                     self._dedup.give_up(delivery, envelope)
                 return self._park(delivery, "arguments_do_not_fit", envelope)
-            settlement = self._verdicts.on_raise(error, delivery, envelope, task, context)
+            settlement = self._verdicts.on_raise(error, delivery, envelope, task, context, run)
         finally:
             runtime = self._clock.monotonic() - started
             active_context.reset(token)
             self.running.pop(delivery.job_id, None)
         if envelope.dedup is not None:
             self._dedup.close(settlement, envelope, lost=context.lease_lost)
+        if run is not None:
+            self._verdicts.after_run(run, settlement)
         if task.hooks or self._emitter.active:
             self._tell(settlement, delivery, envelope, task, context, runtime)
         return Outcome(settlement, runtime)
+
+    def _run_in_middleware(self, run: Run) -> Any:
+        """The result, or a coroutine for it. A timeout interrupts the task, not the middleware."""
+        task, timeout, interrupt = run.task, run.context.envelope.timeout, self._interrupt
+        if task.is_async:
+            return self._middleware.arun(run, task.body)
+        if timeout is None or interrupt is None:
+            return self._middleware.run(run, task.body)
+
+        def limited(*args: Any, **kwargs: Any) -> Any:
+            with interrupt(timeout):
+                return task.body(*args, **kwargs)
+
+        return self._middleware.run(run, limited)
 
     def _claim(self, delivery: Delivery, envelope: Envelope) -> Outcome | None:
         """What becomes of a job that does not pass the gate of its dedup key."""
@@ -324,16 +352,22 @@ class Executor:
             if refused is not None:
                 return refused
         context = self._begin(CoroutineContext, delivery, envelope)
+        run = None
+        if self._middleware.wraps_runs:
+            run = Run(context, task, list(attempt.args), dict(attempt.kwargs))
         active_context.set(context)
         started = self._clock.monotonic()
         try:
             if task.hooks:
                 _before(task, context)
-            leash.hold(context)
-            try:
-                result = await task.body(*attempt.args, **attempt.kwargs)
-            finally:
-                leash.let_go()
+            if run is not None:
+                result = await self._middleware.arun(run, partial(_leashed, task, context, leash))
+            else:
+                leash.hold(context)
+                try:
+                    result = await task.body(*attempt.args, **attempt.kwargs)
+                finally:
+                    leash.let_go()
             settlement = self._verdicts.on_result(result, delivery, envelope, task, context)
             if self._offload is not None:
                 settlement = await in_thread(self._sent, settlement, envelope)
@@ -345,7 +379,7 @@ class Executor:
                     await in_thread(self._dedup.give_up, delivery, envelope)
                 return self._park(delivery, "arguments_do_not_fit", envelope)
             settlement = self._verdicts.on_raise(
-                leash.explain(error), delivery, envelope, task, context
+                leash.explain(error), delivery, envelope, task, context, run
             )
         finally:
             runtime = self._clock.monotonic() - started
@@ -353,6 +387,8 @@ class Executor:
         if envelope.dedup is not None:
             lost = context.lease_lost
             await in_thread(self._dedup.close, settlement, envelope, lost=lost)
+        if run is not None:
+            self._verdicts.after_run(run, settlement)
         if task.hooks or self._emitter.active:
             self._tell(settlement, delivery, envelope, task, context, runtime)
         return Outcome(settlement, runtime)
@@ -506,6 +542,16 @@ def _did_not_fit(
     except TypeError:
         return True
     return False
+
+
+async def _leashed(
+    task: Task[..., Any], context: CoroutineContext, leash: Leash, /, *args: Any, **kwargs: Any
+) -> Any:
+    leash.hold(context)
+    try:
+        return await task.body(*args, **kwargs)
+    finally:
+        leash.let_go()
 
 
 def _complete(coroutine: Coroutine[Any, Any, Any]) -> Any:

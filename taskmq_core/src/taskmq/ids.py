@@ -1,4 +1,4 @@
-"""Job ids: ULIDs (https://github.com/ulid/spec), 26 characters, sortable by creation time.
+"""Job ids: ULIDs (https://github.com/ulid/spec) or UUIDs of version 7, sortable by creation time.
 
 Behind the milliseconds a process counts, from a random number of 47 bits that it draws when it
 starts, and again in every forked child; the last 32 bits are random for each id. So ids of one
@@ -18,6 +18,8 @@ __all__ = [
     "ULID_LENGTH",
     "new_id",
     "new_ids",
+    "new_uuid",
+    "new_uuids",
     "offspring_id",
     "origin_of",
     "random_bits",
@@ -82,6 +84,25 @@ def new_ids(at: float, count: int) -> list[str]:
             (number & 0x3FFFF) << 32 | bits for number, bits in zip(numbers, chance, strict=True)
         ]
     ]
+
+
+def new_uuid(at: float | None = None) -> str:
+    """A new UUID of version 7 (RFC 9562): milliseconds, 42 bits of the counter, 32 random bits.
+
+    >>> len(new_uuid())
+    36
+    """
+    milliseconds = int((time.time() if at is None else at) * 1000)
+    number = next(_count)
+    high, low = number >> 30 & 0xFFF, number & 0x3FFF_FFFF
+    bits = milliseconds << 80 | 7 << 76 | high << 64 | 2 << 62 | low << 32 | random_bits(32)
+    text = f"{bits:032x}"
+    return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
+
+
+def new_uuids(at: float, count: int) -> list[str]:
+    """``count`` new UUIDs, ascending."""
+    return [new_uuid(at) for _ in range(count)]
 
 
 def _text(n: int) -> str:

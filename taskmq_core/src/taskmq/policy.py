@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import get_args
 
 from .checks import (
@@ -21,6 +21,7 @@ from .envelope import AckPolicy
 from .errors import ConfigError
 from .limits import Rate, RateScope, check_rate, check_template
 from .retry import Retry
+from .routing import Router, check_router
 
 __all__ = ["TaskPolicy"]
 
@@ -43,7 +44,7 @@ class TaskPolicy:
     runs, and others are skipped until ``dedup_ttl`` seconds after it succeeded.
 
     With ``convert=False`` annotations are ignored: arguments and results arrive as the codec
-    decodes them.
+    decodes them. ``router`` is asked before the app's (`taskmq.routing.Router`).
     """
 
     queue: str | None = None
@@ -66,6 +67,7 @@ class TaskPolicy:
     dedup: str | None = None
     dedup_ttl: float | None = None
     convert: bool = True
+    router: Router | None = field(default=None, hash=False)
 
     def __post_init__(self) -> None:
         for name, check in _CHECKS.items():
@@ -103,4 +105,5 @@ _CHECKS: dict[str, Check] = {
     "dedup": optional(check_template),
     "dedup_ttl": optional(positive),
     "convert": boolean,
+    "router": optional(check_router),
 }

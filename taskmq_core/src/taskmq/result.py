@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, cast, overload
 
+from . import progress
 from .aside import in_thread
 from .codec import SKIPPED
 from .control import author
@@ -20,6 +21,7 @@ from .errors import (
     ResultTimeout,
 )
 from .ids import timestamp_of
+from .progress import Progress
 from .records import JobRecord
 from .result_watcher import timed_out, unknown
 from .states import TERMINAL, JobState
@@ -89,6 +91,24 @@ class Result(Generic[R]):
             "revoked_at": record.revoked_at,
         }
 
+    @property
+    def progress(self) -> Progress | None:
+        """The job's last `TaskContext.progress` report. ``None`` if there is none; workers delete
+        it ten minutes or more after the job has finished."""
+        return progress.load(self.app.transport, self.app.codecs, self.id)
+
+    def ready(self) -> bool:
+        """Whether the job has finished, with any outcome. False for an unknown id."""
+        return self.state in TERMINAL
+
+    def successful(self) -> bool:
+        """Whether the job has succeeded."""
+        return self.state is JobState.SUCCEEDED
+
+    def failed(self) -> bool:
+        """Whether the job has failed, or was skipped because a dependency did not succeed."""
+        return self.state in (JobState.FAILED, JobState.SKIPPED)
+
     def wait(self, timeout: float | None = None) -> JobState:
         """Block until the job is finished, whatever the outcome.
 
@@ -97,14 +117,27 @@ class Result(Generic[R]):
         """
         return self._finished(timeout).state
 
-    def get(self, timeout: float | None = None) -> R:
+    @overload
+    def get(self, timeout: float | None = None, *, propagate: Literal[True] = True) -> R: ...
+
+    @overload
+    def get(self, timeout: float | None = None, *, propagate: bool) -> R | ResultError: ...
+
+    def get(self, timeout: float | None = None, *, propagate: bool = True) -> R | ResultError:
         """Block for the return value.
 
         Raises `RemoteError` (failed), `JobExpired`, `JobRevoked`, `JobSkipped`, `UnknownJob`,
         `ResultTimeout` after ``timeout`` seconds, and `ResultError` if the job succeeded but its
-        value was not kept (``store_result=False``).
+        value was not kept (``store_result=False``). With ``propagate=False``, the error of a
+        finished job is returned instead of raised.
         """
-        return self._value(self._finished(timeout))
+        record = self._finished(timeout)
+        try:
+            return self._value(record)
+        except ResultError as error:
+            if propagate:
+                raise
+            return error
 
     async def aget(self, timeout: float | None = None) -> R:
         """`get` for asyncio callers. One thread waits for all of them."""
@@ -125,7 +158,10 @@ class Result(Generic[R]):
 
     def forget(self) -> bool:
         """Delete the finished job and its value from the store; false if there was none."""
-        return self.app.transport.forget([self.id]) == 1
+        forgotten = self.app.transport.forget([self.id]) == 1
+        if forgotten:
+            progress.delete(self.app.transport, self.id)
+        return forgotten
 
     def _finished(self, timeout: float | None) -> JobRecord:
         return _Wait(self, timeout).run()
@@ -151,6 +187,9 @@ class Result(Generic[R]):
         task = self._task or self.app.tasks.find(record.task)
         hint = task.result_type if task else None
         return cast("R", value if hint is None else convert(value, hint))
+
+    def __str__(self) -> str:
+        return self.id
 
     def __repr__(self) -> str:
         return f"<result {self.id}>"

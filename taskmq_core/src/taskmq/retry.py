@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from .checks import Check, boolean, count, not_negative, one_of
+from .checks import Check, count, not_negative, one_of, optional
 from .errors import ConfigError
 
 __all__ = ["DEFAULT_RETRY", "Retry", "policy_of_job"]
@@ -17,22 +17,24 @@ __all__ = ["DEFAULT_RETRY", "Retry", "policy_of_job"]
 class Retry:
     """Retry policy of a task. A task without one is never retried on an exception.
 
-    ``max_attempts`` counts the first run. ``retry_on`` is the whitelist: an exception that is no
+    ``max_attempts`` counts the first run; ``None`` sets no limit.
+    ``retry_on`` is the whitelist: an exception that is no
     instance of it fails the job at once; ``give_up_on`` takes exceptions out of it again. The
     delay before attempt ``n + 1`` is, in seconds, ``base`` (``fixed``), ``base * n`` (``linear``)
     or ``base * factor ** (n - 1)`` (``exp``), at most ``max_delay``; ``jitter`` multiplies it by
-    a random factor between 0.5 and 1.5 so that failures do not come back in step.
+    a random factor between 0.5 and 1.5 so that failures do not come back in step, and
+    ``jitter="full"`` by one between 0 and 1.
 
     >>> Retry(max_attempts=5, backoff="exp", jitter=False).delay_after(3, OSError())
     4.0
     """
 
-    max_attempts: int = 3
+    max_attempts: int | None = 3
     backoff: Literal["fixed", "linear", "exp"] = "exp"
     base: float = 1.0
     factor: float = 2.0
     max_delay: float = 600.0
-    jitter: bool = True
+    jitter: bool | Literal["full"] = True
     retry_on: tuple[type[BaseException], ...] = (Exception,)
     give_up_on: tuple[type[BaseException], ...] = ()
 
@@ -51,10 +53,16 @@ class Retry:
         ``attempt`` is the one that just failed, from 1. ``error=None`` is an explicit request of
         the task: it passes the whitelist, but not the ceiling.
         """
-        if attempt >= self.max_attempts or (error is not None and not self.covers(error)):
+        if self.is_last(attempt) or (error is not None and not self.covers(error)):
             return None
         delay = min(self.max_delay, self._backoff(attempt))
+        if self.jitter == "full":
+            return delay * draw()
         return delay * (0.5 + draw()) if self.jitter else delay
+
+    def is_last(self, attempt: int) -> bool:
+        """Whether ``max_attempts`` allows no attempt after this one."""
+        return self.max_attempts is not None and attempt >= self.max_attempts
 
     def covers(self, error: BaseException) -> bool:
         """Whether ``error`` is one that is worth another attempt."""
@@ -79,13 +87,18 @@ def _exceptions(name: str, value: object) -> None:
             raise ConfigError(f"{name} wants exception classes, got {kind!r}")
 
 
+def _jitter(name: str, value: object) -> None:
+    if not isinstance(value, bool) and value != "full":
+        raise ConfigError(f"{name} must be True, False or 'full', got {value!r}")
+
+
 _CHECKS: dict[str, Check] = {
-    "max_attempts": count,
+    "max_attempts": optional(count),
     "backoff": one_of("fixed", "linear", "exp"),
     "base": not_negative,
     "factor": not_negative,
     "max_delay": not_negative,
-    "jitter": boolean,
+    "jitter": _jitter,
     "retry_on": _exceptions,
     "give_up_on": _exceptions,
 }

@@ -15,7 +15,7 @@ from .dedup import dedup_of
 from .envelope import DAY, VERSION, Envelope, Sealed, embed, extract, seal, seal_alike
 from .errors import DecodeError, MalformedEnvelope
 from .flow import flow_of, goes_by_arguments
-from .ids import new_id, new_ids
+from .ids import new_id, new_ids, new_uuid, new_uuids
 from .references import OFFLOADED
 
 if TYPE_CHECKING:
@@ -38,6 +38,9 @@ class Sealer:
         self._config = config
         self._codecs = codecs
         self._offload = offload
+        uses_uuids = config.id_format == "uuid"
+        self.new_id = new_uuid if uses_uuids else new_id
+        self._new_ids = new_uuids if uses_uuids else new_ids
         self._patterns: dict[str, Pattern] = {}
 
     def seal(self, call: Call[Any], now: float) -> Sealed:
@@ -47,7 +50,7 @@ class Sealer:
         own = self._arguments(call, call.with_.codec or call.task.policy.codec)
         if call.after or call.feeds:
             own["after"], own["feeds"] = call.after, call.feeds
-        job_id = call.id or call.with_.id or new_id(now)
+        job_id = call.id or call.with_.id or self.new_id(now)
         envelope = replace(pattern.envelope, id=job_id, enqueued_at=now, **own)
         if self._offload is not None:
             envelope = self._offload.send(envelope)
@@ -88,7 +91,8 @@ class Sealer:
         own = first.with_.id
         ids = [call.id or own for call in calls]
         if None in ids:
-            ids = [given or new for given, new in zip(ids, new_ids(now, len(ids)), strict=True)]
+            fresh = self._new_ids(now, len(ids))
+            ids = [given or new for given, new in zip(ids, fresh, strict=True)]
         envelopes = self._envelopes(calls, ids, pattern, now)
         if self._offload is not None:
             envelopes = [self._offload.send(envelope) for envelope in envelopes]

@@ -31,7 +31,7 @@ from typing import (
 from .adoption import find_app
 from .annotations import signature_of
 from .aside import in_thread
-from .call import NO_OPTIONS, Call, Options, When
+from .call import NO_OPTIONS, Call, Options, Partial, When
 from .context import TaskContext, current_task
 from .conversion import (
     ArgumentCheck,
@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from .limits import Rate, RateScope
     from .result import Result
     from .retry import Retry
+    from .routing import Router
     from .states import JobState
 
 __all__ = [
@@ -104,6 +105,7 @@ class Task(Generic[P, R]):
     dedup: ClassVar[str | None] = None
     dedup_ttl: ClassVar[float | None] = None
     convert: ClassVar[bool] = True
+    router: ClassVar[Router | None] = None
 
     def __init__(self) -> None:
         if not self.name:
@@ -148,6 +150,11 @@ class Task(Generic[P, R]):
         do not fit."""
         self.check(args, kwargs)
         return Call(self, args, kwargs)
+
+    def partial(self, /, *args: Any, **kwargs: Any) -> Partial[R]:
+        """A step of a chain or chord that gets the previous result as its first argument, before
+        these; see `taskmq.workflow.chain`."""
+        return Partial(Call(self, args, kwargs))
 
     def delay(self, *args: P.args, **kwargs: P.kwargs) -> Result[R]:
         """Submit with the task's own policy.
@@ -287,6 +294,8 @@ class Task(Generic[P, R]):
             raise ConfigError(f"task {self.name!r} belongs to another app already")
         _ = self.flow  # which raises if it does not fit the signature
         self._app = app
+        if self.policy.router is not None:
+            app.routing.active = True
 
     @property
     def has_app(self) -> bool:

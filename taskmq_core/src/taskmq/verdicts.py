@@ -43,6 +43,7 @@ from .transport import (
 if TYPE_CHECKING:
     from .app import App
     from .context import TaskContext
+    from .middleware import Run
     from .tasks import Task
 
 __all__ = ["PUT_OFF", "Killed", "Verdicts", "call_hook", "state_after"]
@@ -117,8 +118,10 @@ class Verdicts:
         envelope: Envelope,
         task: Task[..., Any],
         context: TaskContext,
+        run: Run | None = None,
     ) -> Settlement:
-        """Of a task that raised. What the frames of ``error`` held is let go."""
+        """Of a task that raised. The frames of ``error`` are released, unless a ``run`` takes the
+        error for the middleware."""
         if isinstance(error, Killed):
             error = error.cause.with_traceback(error.__traceback__)
         try:
@@ -129,7 +132,22 @@ class Verdicts:
             call_hook(task, "on_failure", context, problem)
             return DeadLetter(delivery, "error", describe(problem))
         finally:
-            forget_frames(error)
+            if run is None:
+                forget_frames(error)
+            else:
+                run.error = error
+
+    def after_run(self, run: Run, settlement: Settlement, state: JobState | None = None) -> None:
+        """Tell the middleware how an attempt ended, then release the frames of its error."""
+        raised = run.error
+        if isinstance(raised, ControlSignal):
+            run.error = _cause_of(raised)
+        elif raised is None and isinstance(settlement, DeadLetter):  # its result was refused
+            run.error = EncodeError(settlement.failure.message)
+        self._app.middleware.after_run(run, state or state_after(settlement))
+        for error in (raised, run.error):
+            if error is not None:
+                forget_frames(error)
 
     def _on_signal(
         self,
@@ -210,6 +228,18 @@ class Verdicts:
         """What a task adds to its workflow. Raises `EncodeError` for what cannot be stored, and
         `PayloadUnavailable`. A full queue refuses none of it: the room that a worker would wait
         for is made by workers."""
+        middleware = self._app.middleware
+        calls = self._app.before_submit(calls)
+        try:
+            sealed = self._seal_accepted(calls)
+        except BaseException as error:
+            middleware.on_submit_error(calls, error)
+            raise
+        if middleware.wraps_submits:
+            middleware.after_submit(calls, [each.envelope.id for each in sealed])
+        return sealed
+
+    def _seal_accepted(self, calls: Sequence[Call[Any]]) -> list[Sealed]:
         now, app = self._clock.now(), self._app
         try:
             has = app.capabilities

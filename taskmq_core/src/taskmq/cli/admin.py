@@ -11,7 +11,7 @@ from taskmq.records import JobFilter, QueueStats
 
 from .apps import open_store
 from .exits import CommandFailed, Exit
-from .job import as_document, show_facts, show_history
+from .job import as_document, progress_of, show_facts, show_history
 from .output import Printer
 from .situation import situation_of
 from .values import counted
@@ -31,7 +31,7 @@ def inspect(arguments: argparse.Namespace) -> int:
     printer = Printer(timezone=app.config.timezone)
     if arguments.json:
         told = [{"code": each.code, "text": each.text} for each in findings]
-        printer.json({"job": as_document(job), "findings": told})
+        printer.json({"job": as_document(job), "progress": progress_of(app, job), "findings": told})
         return Exit.OK
     show_facts(job, printer, app)
     printer.line()

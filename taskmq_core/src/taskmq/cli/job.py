@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from taskmq import App
+from taskmq import App, Progress
 from taskmq.codec import BUILT_IN
 from taskmq.diagnose import in_words
 from taskmq.envelope import Envelope, load
@@ -19,7 +19,7 @@ from .offloaded import shown_envelope, shown_result
 from .output import Printer
 from .values import payload_text, shorten
 
-__all__ = ["as_document", "show_facts", "show_history"]
+__all__ = ["as_document", "progress_of", "show_facts", "show_history"]
 
 
 def show_facts(job: JobRecord, printer: Printer, app: App) -> None:
@@ -58,6 +58,7 @@ def show_facts(job: JobRecord, printer: Printer, app: App) -> None:
             "finished": instant(job.finished_at),
             "lease until": instant(job.lease_until),
             "worker": job.worker,
+            "progress": _progress(app, job),
             "parked": job.parked_reason,
             "dead": job.dead_reason,
             "revoked": _revoked(job, instant),
@@ -95,6 +96,22 @@ def as_document(job: JobRecord) -> dict[str, Any]:
     if result is not None and job.result is not None:
         result["value"] = payload_text(job.result)
     return {**document, "envelope": envelope, "result": result}
+
+
+def progress_of(app: App, job: JobRecord) -> Progress | None:
+    """The job's last report. ``None`` also if this process cannot decode it."""
+    try:
+        return app.result(job.id).progress
+    except MessageError:
+        return None
+
+
+def _progress(app: App, job: JobRecord) -> str:
+    found = progress_of(app, job)
+    if found is None:
+        return ""
+    meta = "" if found.meta is None else app.codecs.encode(found.meta).data.decode()
+    return shorten(f"{found.state} {meta}".rstrip())
 
 
 def _revoked(job: JobRecord, instant: Callable[[float | None], str]) -> str:

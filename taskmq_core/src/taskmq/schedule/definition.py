@@ -84,11 +84,18 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return int.from_bytes(digest, "big") / 2**64 * self.jitter
 
 
-def cron(task: str, expression: str, *, tz: str = "UTC", **fields: Any) -> Schedule:
+def cron(
+    task: str, expression: str, *, tz: str = "UTC", days: Literal["or", "and"] = "or", **fields: Any
+) -> Schedule:
     """A schedule by a cron expression in a zone; see `Cron` and, for ``fields``, `Schedule`.
+    With ``days="and"``, day of month and day of week must both match.
 
     >>> app.schedule(cron("shop.report", "0 9 * * mon-fri", tz="Europe/Paris"))
     """
+    one_of("or", "and")("days", days)
+    parts = expression.split()
+    if days == "and" and len(parts) == 5 and not parts[4].startswith(("*", "+")):
+        expression = " ".join([*parts[:4], f"+{parts[4]}"])
     return _schedule(task, Cron(expression, tz), fields)
 
 

@@ -56,8 +56,9 @@ class Fields:
 
     ``nth`` has pairs of a weekday and the week of the month that it counts in, from 1; `LAST`
     there and in ``days`` is the last one. ``both_days`` says that a date has to fit both day
-    fields, because one of them begins with a star (the rule of Vixie cron); otherwise either is
-    enough. ``follows_clock`` says that minute or hour begin with a star: such an expression means
+    fields, because one of them begins with a star (the rule of Vixie cron) or the day of week with
+    ``+``; otherwise either is enough.
+    ``follows_clock`` says that minute or hour begin with a star: such an expression means
     "every so often", not "at that time".
     """
 
@@ -151,6 +152,8 @@ def _alias(expression: str, text: str) -> str:
 
 def _fields(minute: str, hour: str, day: str, month: str, weekday: str) -> Fields:
     """Raises `ValueError` with what is wrong."""
+    both_days = day.startswith("*") or weekday.startswith(("*", "+"))
+    weekday = weekday.removeprefix("+")
     days = {LAST if item == "l" else item for item in _items(DAY, day, plain={"l"})}
     weekdays: set[int] = set()
     nth: set[tuple[int, int]] = set()
@@ -167,7 +170,7 @@ def _fields(minute: str, hour: str, day: str, month: str, weekday: str) -> Field
         months=frozenset(_numbers(MONTH, month)),
         weekdays=frozenset(weekdays),
         nth=frozenset(nth),
-        both_days=day.startswith("*") or weekday.startswith("*"),
+        both_days=both_days,
         follows_clock=minute.startswith("*") or hour.startswith("*"),
     )
 

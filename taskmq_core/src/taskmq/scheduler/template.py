@@ -3,19 +3,29 @@
 from __future__ import annotations
 
 from datetime import datetime, timezone
+from typing import Any, NamedTuple
 
 import msgspec
 
 from taskmq.app import App
+from taskmq.call import Call
 from taskmq.demands import refuse_jobs
 from taskmq.envelope import Envelope, Sealed
-from taskmq.errors import ConfigError
-from taskmq.ids import new_id
+from taskmq.errors import ConfigError, TaskmqError, TransportError
 from taskmq.limits import Capacity
 from taskmq.references import OFFLOADED
 from taskmq.schedule import Schedule
 
-__all__ = ["DUE_AT", "SCHEDULE", "Template", "extra_job_of", "job_of", "template_of"]
+__all__ = [
+    "DUE_AT",
+    "SCHEDULE",
+    "RunRefused",
+    "ScheduledJob",
+    "Template",
+    "extra_job_of",
+    "job_of",
+    "template_of",
+]
 
 UTC = timezone.utc
 SCHEDULE = "taskmq-schedule"
@@ -35,14 +45,27 @@ class Template(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     capacity: Capacity | None = None
 
 
+class ScheduledJob(NamedTuple):
+    """One run of a schedule. ``calls`` holds its call if middleware has seen it."""
+
+    sealed: Sealed
+    calls: tuple[Call[Any], ...] = ()
+
+
+class RunRefused(TaskmqError):
+    """A router or middleware raised for one run of a schedule."""
+
+
 def template_of(app: App, schedule: Schedule) -> Template:
     """Raises `UnknownTask`, `MessageError`, and `ConfigError` where options or arguments do not
     fit, or the store cannot do what the task needs."""
-    task = app.tasks[schedule.task]
+    call = _call_of(app, schedule)
     try:
-        call = task.call(*schedule.args, **schedule.kwargs).options(**schedule.options)
-    except TypeError as error:
-        raise ConfigError(f"the arguments do not fit: {error}") from None
+        call = app.routing.apply(call)
+    except TaskmqError:
+        raise
+    except Exception as error:
+        raise ConfigError(f"its router raised {error!r}") from error
     sealed = app.seal(call, 0.0)
     refuse_jobs([sealed], app.store_name, app.transport.capabilities)
     envelope = app.fetch(sealed.envelope)
@@ -54,10 +77,22 @@ def template_of(app: App, schedule: Schedule) -> Template:
     )
 
 
-def job_of(app: App, schedule: Schedule, template: Template, due: datetime, now: float) -> Sealed:
-    """The run of an instant, enqueued at ``now``. Raises `MessageError`, `PayloadUnavailable`."""
-    return _sealed(
+def _call_of(app: App, schedule: Schedule) -> Call[Any]:
+    task = app.tasks[schedule.task]
+    try:
+        return task.call(*schedule.args, **schedule.kwargs).options(**schedule.options)
+    except TypeError as error:
+        raise ConfigError(f"the arguments do not fit: {error}") from None
+
+
+def job_of(
+    app: App, schedule: Schedule, template: Template, due: datetime, now: float
+) -> ScheduledJob:
+    """The run of an instant, enqueued at ``now``. Raises `MessageError`, `PayloadUnavailable`
+    and `RunRefused`."""
+    return _job(
         app,
+        schedule,
         template,
         now,
         key=f"schedule:{schedule.name}:{due.astimezone(UTC).isoformat()}",
@@ -66,20 +101,48 @@ def job_of(app: App, schedule: Schedule, template: Template, due: datetime, now:
     )
 
 
-def extra_job_of(app: App, schedule: Schedule, template: Template, now: float) -> Sealed:
+def extra_job_of(app: App, schedule: Schedule, template: Template, now: float) -> ScheduledJob:
     """A run that is due at no instant of the schedule. Raises as `job_of` does."""
-    return _sealed(app, template, now, headers=_headers(schedule, template, now))
+    return _job(app, schedule, template, now, headers=_headers(schedule, template, now))
 
 
 def _headers(schedule: Schedule, template: Template, due_at: float) -> dict[str, object]:
     return {**template.envelope.headers, SCHEDULE: schedule.name, DUE_AT: due_at}
 
 
+def _job(
+    app: App,
+    schedule: Schedule,
+    template: Template,
+    now: float,
+    **fields: Any,
+) -> ScheduledJob:
+    """Middleware needs a call, so it sees only the runs of tasks that this process has."""
+    if not app.middleware.wraps_submits or schedule.task not in app.tasks:
+        return ScheduledJob(_sealed(app, template, now, **fields))
+    options = {name: value for name, value in fields.items() if value is not None}
+    if "eta" in options:
+        options["eta"] = datetime.fromtimestamp(options["eta"], UTC)
+    call = _call_of(app, schedule).options(**options)
+    try:
+        (call,) = app.before_submit([call])
+    except TransportError:
+        raise
+    except Exception as error:
+        raise RunRefused(f"a run of schedule {schedule.name!r} was refused: {error!r}") from error
+    call = call.options(key=fields.get("key", call.with_.key), key_ttl=KEY_TTL)
+    try:
+        return ScheduledJob(app.seal(call, now), (call,))
+    except BaseException as error:
+        app.middleware.on_submit_error([call], error)
+        raise
+
+
 def _sealed(app: App, template: Template, now: float, **fields: object) -> Sealed:
     relative = template.envelope
     expires_at = None if relative.expires_at is None else now + relative.expires_at
     envelope = msgspec.structs.replace(
-        relative, id=new_id(now), enqueued_at=now, expires_at=expires_at, **fields
+        relative, id=app.new_id(now), enqueued_at=now, expires_at=expires_at, **fields
     )
     sealed = app.seal_envelope(envelope)
     return Sealed(sealed.envelope, sealed.data, template.capacity)

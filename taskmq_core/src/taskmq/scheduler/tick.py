@@ -24,7 +24,7 @@ from taskmq.states import TERMINAL
 from taskmq.transport import Enqueued
 
 from .book import Book, Entry, Journal, Page, Run
-from .template import Template, job_of
+from .template import RunRefused, ScheduledJob, Template, job_of
 
 __all__ = ["KEPT", "Tick", "enqueue", "seen_of"]
 
@@ -112,7 +112,7 @@ class Tick:
 
     def _enqueue(self, due: Sequence[_Due], now: float) -> None:
         unfinished = self._unfinished(due)
-        batch: list[tuple[_Due, datetime, Sealed]] = []
+        batch: list[tuple[_Due, datetime, ScheduledJob]] = []
         for one in due:
             ahead = sum(run.job_id in unfinished for run in one.journal.runs)
             for instant in one.instants:
@@ -126,13 +126,18 @@ class Tick:
                     one.journal = msgspec.structs.replace(one.journal, skipped=skipped)
                     continue
                 try:
-                    sealed = job_of(self._app, one.schedule, one.template, instant, now)
+                    job = job_of(self._app, one.schedule, one.template, instant, now)
                 except TransportError:
                     raise
+                except RunRefused as error:
+                    logger.warning("%s", error)
+                    skipped = one.journal.skipped + 1
+                    one.journal = msgspec.structs.replace(one.journal, skipped=skipped)
+                    continue
                 except TaskmqError as error:
                     self._disable(one.page, str(error))
                     break
-                batch.append((one, instant, sealed))
+                batch.append((one, instant, job))
                 ahead += 1
         if not batch:
             return
@@ -148,16 +153,16 @@ class Tick:
                 runs = tuple(each for each in one.journal.runs if each != run)
                 one.journal = msgspec.structs.replace(one.journal, runs=(*runs, run)[-KEPT:])
 
-    def _store(self, batch: Sequence[tuple[_Due, datetime, Sealed]]) -> list[str | None]:
+    def _store(self, batch: Sequence[tuple[_Due, datetime, ScheduledJob]]) -> list[str | None]:
         try:
-            return list(enqueue(self._app, [sealed for *_, sealed in batch]))
+            return list(enqueue(self._app, [job for *_, job in batch], retried=REFUSALS))
         except REFUSALS:
-            return [self._store_one(one, sealed) for one, _, sealed in batch]
+            return [self._store_one(one, job) for one, _, job in batch]
 
-    def _store_one(self, one: _Due, sealed: Sealed) -> str | None:
+    def _store_one(self, one: _Due, job: ScheduledJob) -> str | None:
         """A queue that is full, for instance, must not keep the others from being enqueued."""
         try:
-            return enqueue(self._app, [sealed])[0]
+            return enqueue(self._app, [job])[0]
         except IdempotencyConflict as error:  # it had other arguments when it was enqueued first
             return error.job_id
         except REFUSALS as error:
@@ -208,9 +213,22 @@ class Tick:
                 self._book.forget(name)
 
 
-def enqueue(app: App, sealed: Sequence[Sealed]) -> Sequence[str]:
-    """Store jobs that were sealed already, and tell it; the jobs' ids. Does not wait for room."""
-    stored = app.transport.enqueue(sealed)
+def enqueue(
+    app: App, jobs: Sequence[ScheduledJob], retried: tuple[type[Exception], ...] = ()
+) -> Sequence[str]:
+    """Store jobs that were sealed already, and tell it; the jobs' ids. Does not wait for room.
+    After one of the errors ``retried``, the caller tries again, so middleware is not told."""
+    sealed = [job.sealed for job in jobs]
+    try:
+        stored = app.transport.enqueue(sealed)
+    except retried:
+        raise
+    except BaseException as error:
+        app.middleware.on_submit_error([call for job in jobs for call in job.calls], error)
+        raise
+    for job, known in zip(jobs, stored, strict=True):
+        if job.calls:
+            app.middleware.after_submit(job.calls, [known.job_id])
     if app.emitter.active:
         app.emitter.emit(*map(_submitted, sealed, stored))
     lost = Counter(known.created for known in stored)[False]

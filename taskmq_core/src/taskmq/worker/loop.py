@@ -21,6 +21,7 @@ from taskmq.errors import MalformedEnvelope, TransportError, UnsupportedVersion
 from taskmq.events import JobDeferred, JobReleased
 from taskmq.plans import prune as prune_plans
 from taskmq.pools import Pool, RunningJob
+from taskmq.progress import prune as prune_progress
 from taskmq.transport import MAX_YIELDS, Defer, Delivery, Exchange, Release
 
 from .credit import Credit
@@ -42,7 +43,7 @@ MAINTENANCE_INTERVAL = 5.0
 IDLE_MAINTENANCE_INTERVAL = 10.0
 """Also how long a wake-up that got lost on its way can go unnoticed."""
 PLANS_INTERVAL = 1800.0
-"""Seconds between two looks for workflows of which nothing is left."""
+"""Seconds between two looks for the plans and progress reports of jobs that are gone."""
 RETENTION_INTERVAL = 60.0
 """Seconds between two looks for dead letters that are not to be kept any longer."""
 AGAIN_AT_ONCE = 0.05
@@ -455,6 +456,7 @@ class Loop:
             if now >= self._plans_at:
                 self._plans_at = now + PLANS_INTERVAL
                 prune_plans(self._app.transport, self._app.clock.now())
+                prune_progress(self._app.transport, self._app.clock.now())
             done = max(report.reclaimed, report.expired, report.purged, report.keys_purged)
             if max(done, self._prune_dead_letters(now)) >= 1000:
                 interval = AGAIN_AT_ONCE

@@ -4,13 +4,18 @@ from taskmq.plans import Head, Plan, PlannedNode
 from taskmq.records import LostJob
 
 from .builder import OnFailure, Workflow
+from .composition import Chain, Group, chain, chord, group
 from .declared import InvalidWorkflow, from_data, from_file
+from .group_result import GroupResult
 from .manage import Workflows
 from .node import Node
 from .run import WorkflowRun
 from .status import Leg, NodeStatus, WorkflowState, WorkflowStatus
 
 __all__ = [
+    "Chain",
+    "Group",
+    "GroupResult",
     "Head",
     "InvalidWorkflow",
     "Leg",
@@ -25,6 +30,9 @@ __all__ = [
     "WorkflowState",
     "WorkflowStatus",
     "Workflows",
+    "chain",
+    "chord",
     "from_data",
     "from_file",
+    "group",
 ]

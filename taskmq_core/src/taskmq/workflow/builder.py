@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
 from msgspec.structs import replace
@@ -159,12 +159,14 @@ class Workflow:
 
         return await asyncio.to_thread(self.submit, app)
 
-    def expand(self, workflow: str) -> tuple[list[Call[Any]], str]:
+    def expand(
+        self, workflow: str, make_id: Callable[[], str] = new_id
+    ) -> tuple[list[Call[Any]], str]:
         """Its calls as a part of a workflow with this id, each with an id of its own; and the id
         of the job whose result is the workflow's. (`taskmq.call.Expandable`.)"""
         result = self.result_node()
         self._check_order()
-        ids = {node: node.call.with_.id or new_id() for node in self.nodes}
+        ids = {node: node.call.with_.id or make_id() for node in self.nodes}
         feeding = {slot.source for node in self.nodes for slot in node.slots} | {result}
         fail_fast = self.on_failure == "cancel"
         calls = []

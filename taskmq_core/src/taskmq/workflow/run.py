@@ -11,7 +11,7 @@ from taskmq.checks import nearest
 from taskmq.control import author, note
 from taskmq.demands import refuse_pause
 from taskmq.errors import ConfigError, UnknownWorkflow
-from taskmq.ids import new_id, origin_of
+from taskmq.ids import origin_of
 from taskmq.plans import Plan, PlannedNode
 from taskmq.records import JobRecord
 from taskmq.result import Result
@@ -26,8 +26,8 @@ __all__ = ["Plan", "PlannedNode", "WorkflowRun", "store"]
 def store(workflow: Workflow, app: App) -> WorkflowRun:
     """See `Workflow.submit`. The plan first: should the jobs not be stored, it is of no use, and
     does no harm."""
-    id = new_id()
-    calls, result = workflow.expand(id)
+    id = app.new_id()
+    calls, result = workflow.expand(id, app.new_id)
     places = {node: place for place, node in enumerate(workflow.nodes)}
     plan = Plan(
         id=id,

@@ -17,12 +17,14 @@ import signal
 import socket
 import struct
 import sys
+import threading
 import time
 from collections import deque
 from collections.abc import Sequence
 from types import FrameType
 from typing import NoReturn
 
+from taskmq import progress
 from taskmq.dedup import Dedup
 from taskmq.events import Event, JobStarted
 from taskmq.executor import Executor
@@ -40,6 +42,7 @@ from .wire import (
     Ended,
     Happened,
     Leaving,
+    Progressed,
     Ready,
     Report,
     Started,
@@ -113,6 +116,8 @@ class Child:
         site, app = self._site, self._site.app
         app.emitter.redirect(self if site.events else None)
         if not site.shared:
+            self._sending = threading.Lock()
+            app.save_progress = self._send_progress
             app.deny_transport(
                 f"{site.config.transport} is of the worker's own process: a task in a child of the "
                 "processes pool cannot reach it (use a store that processes can share)"
@@ -192,6 +197,16 @@ class Child:
         self._reports.append(Happened([event for event in events if type(event) in RELAYED]))  # type: ignore[misc]  # just checked
         if any(type(event) is JobStarted for event in events):
             self._flush()  # it would die with a task that is killed
+
+    def _send_progress(self, report: progress.Report) -> None:
+        """Signals wait until the frame is sent: a soft time limit must not cut it in half."""
+        blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
+        try:
+            signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGALRM, signal.SIGIO})
+            with self._sending:
+                self._socket.sendall(encode([Progressed(report)]))
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
 
     def _report(self, report: Report) -> None:
         self._reports.append(report)

@@ -25,6 +25,7 @@ from taskmq.errors import ConfigError, HardTimeLimit, JobCancelled, WorkerLost
 from taskmq.events import Event
 from taskmq.executor import Outcome
 from taskmq.pools.base import Done
+from taskmq.progress import Report
 from taskmq.transport import Ack, Defer, Delivery, Nack
 
 from .aftermath import Aftermath
@@ -34,7 +35,7 @@ from .channel import Channel
 from .charge import Charge, RemoteJob, is_given_up_when_lost
 from .control import Command
 from .measure import Measure
-from .wire import Broken, Ended, Happened, Leaving, Ready, Started, Work, settlement_of
+from .wire import Broken, Ended, Happened, Leaving, Progressed, Ready, Started, Work, settlement_of
 
 __all__ = ["Feeder"]
 
@@ -66,6 +67,7 @@ class Feeder:
         most_jobs: int | None,
         clock: Clock,
         emit: Callable[..., None],
+        save_progress: Callable[[Report], None],
         again: Callable[[], Births],
         overlap: bool,
         hard_limit_grace: float,
@@ -82,6 +84,7 @@ class Feeder:
         self._most_jobs = most_jobs
         self._clock = clock
         self._emit = emit
+        self._save_progress = save_progress
         self._charges: dict[int, Charge] = {}
         self._numbers, self._seqs = itertools.count(1), itertools.count(1)
         self._measure = Measure()
@@ -300,6 +303,8 @@ class Feeder:
                     self._outcomes.append(Outcome(settlement, report.runtime))
             elif isinstance(report, Happened):
                 self._events += report.events
+            elif isinstance(report, Progressed):
+                self._save_progress(report.report)
             else:
                 self._note(charge, report)
         self._show(charge)

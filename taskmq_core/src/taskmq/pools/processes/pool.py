@@ -78,6 +78,7 @@ class ProcessPool:
             most_jobs=config.max_jobs_per_child,
             clock=app.clock,
             emit=app.emitter.emit,
+            save_progress=app.save_progress,
             overlap=app.overlaps_children,
             hard_limit_grace=app.hard_limit_grace,
             again=lambda: Births(site, "spawn" if config.start_method == "spawn" else "forkserver"),

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from taskmq import events
+from taskmq import events, progress
 from taskmq.codec import Payload
 from taskmq.config import Config
 from taskmq.envelope import Sealed, load
@@ -40,6 +40,7 @@ __all__ = [
     "Happened",
     "Hello",
     "Leaving",
+    "Progressed",
     "Ready",
     "Report",
     "Started",
@@ -224,13 +225,19 @@ class Happened(msgspec.Struct, frozen=True, array_like=True, tag="events"):
     events: list[Happening]
 
 
+class Progressed(msgspec.Struct, frozen=True, array_like=True, tag="progress"):
+    """A progress report for the parent to store, from a child that cannot open the store."""
+
+    report: progress.Report
+
+
 class Leaving(msgspec.Struct, frozen=True, array_like=True, tag="leaving"):
     """It takes nothing more and ends now, in order. ``reason`` is for the log."""
 
     reason: str
 
 
-Report = Ready | Broken | Started | Ended | Happened | Leaving
+Report = Ready | Broken | Started | Ended | Happened | Progressed | Leaving
 
 # -- frames ----------------------------------------------------------------------------------------
 

@@ -1,0 +1,209 @@
+"""Middleware: application code that runs around every submit and every run of a task."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    AsyncExitStack,
+    ExitStack,
+    asynccontextmanager,
+    nullcontext,
+)
+from dataclasses import dataclass, field
+from inspect import iscoroutinefunction
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
+
+from .call import Call
+from .context import TaskContext, active_context
+from .errors import ConfigError
+from .states import JobState
+
+if TYPE_CHECKING:
+    from .tasks import Task
+
+__all__ = ["Middleware", "MiddlewareChain", "Run"]
+
+logger = logging.getLogger("taskmq.middleware")
+
+SUBMIT_METHODS = ("before_submit", "after_submit", "on_submit_error")
+RUN_METHODS = ("before_run", "around_run", "around_async_run", "after_run")
+GRAPH_FIELDS = ("id", "after", "run_if", "workflow", "fail_fast", "feeds")
+"""The fields of a `Call` that place it in a workflow. Middleware cannot change them."""
+
+
+@dataclass(eq=False, slots=True)
+class Run:
+    """One attempt of a job. Middleware may change ``args``, ``kwargs`` and ``result``."""
+
+    context: TaskContext
+    task: Task[..., Any]
+    args: list[Any]
+    kwargs: dict[str, Any]
+    result: Any = None
+    error: BaseException | None = None
+    """Set for `Middleware.after_run`: why the attempt failed or is retried."""
+    killed: bool = False
+    """The process of the task died or was killed. Only `Middleware.after_run` sees such a run."""
+    data: dict[Any, Any] = field(default_factory=dict)
+    """For values that middleware keeps from one of its methods to the next."""
+
+
+class Middleware:
+    """Base class of middleware. Override the methods that you need.
+
+    One instance serves all jobs of a process, from several threads. The middleware that was added
+    first is the outermost. Exceptions of ``after_…`` and ``on_…`` methods are logged and ignored.
+    """
+
+    def before_submit(self, call: Call[Any]) -> Call[Any] | None:
+        """Return a changed call, or ``None`` to keep it. Raise to refuse it and its whole batch."""
+        return None
+
+    def after_submit(self, call: Call[Any], job_id: str) -> None:
+        """The job is stored."""
+
+    def on_submit_error(self, call: Call[Any], error: BaseException) -> None:
+        """A call that passed `before_submit` was refused later, or could not be stored."""
+
+    def before_run(self, run: Run) -> None:
+        """Called before the task, in its thread. An exception fails the attempt."""
+
+    def around_run(self, run: Run) -> AbstractContextManager[Any]:
+        """Return a context manager that is entered around the task, sync or async.
+
+        It sees the task's exception. If it suppresses that, ``run.result`` is the job's result.
+        """
+        return nullcontext()
+
+    def around_async_run(self, run: Run) -> AbstractAsyncContextManager[Any]:
+        """Replaces `around_run` for ``async def`` tasks, if setup or teardown has to await."""
+        return _as_async(self.around_run(run))
+
+    def after_run(self, run: Run, state: JobState) -> None:
+        """The attempt is over, and ``state`` is about to be stored."""
+
+
+@asynccontextmanager
+async def _as_async(manager: AbstractContextManager[Any]) -> AsyncIterator[None]:
+    with manager:
+        yield
+
+
+class MiddlewareChain:
+    """The middleware of one app, in order.
+
+    Callers skip the chain while ``wraps_submits`` or ``wraps_runs`` is false.
+    """
+
+    def __init__(self, middleware: Iterable[Middleware] = ()) -> None:
+        self._members: tuple[Middleware, ...] = ()
+        self.wraps_submits = False
+        self.wraps_runs = False
+        for each in middleware:
+            self.add(each)
+
+    def __iter__(self) -> Iterator[Middleware]:
+        return iter(self._members)
+
+    def add(self, middleware: Middleware) -> None:
+        """Append the innermost middleware. Raises `ConfigError`."""
+        given: object = middleware
+        if not isinstance(given, Middleware):
+            raise ConfigError(f"middleware must be an instance of taskmq.Middleware, got {given!r}")
+        for name in (*SUBMIT_METHODS, *RUN_METHODS):
+            if iscoroutinefunction(getattr(middleware, name)):
+                raise ConfigError(
+                    f"{type(middleware).__name__}.{name} must not be a coroutine function; to "
+                    "await, define around_async_run with @contextlib.asynccontextmanager"
+                )
+        self._members += (middleware,)
+        self.wraps_submits |= _overrides(middleware, SUBMIT_METHODS)
+        self.wraps_runs |= _overrides(middleware, RUN_METHODS)
+
+    # -- submitting --------------------------------------------------------------------------
+
+    def before_submit(self, calls: Sequence[Call[Any]]) -> list[Call[Any]]:
+        """The calls to store. Follow it with `after_submit` or `on_submit_error`, unless it raises:
+        a middleware has refused a call then, and the others have been told."""
+        accepted: list[Call[Any]] = []
+        for call in calls:
+            for position, each in enumerate(self._members):
+                try:
+                    call = _changed(call, each.before_submit(call), each)
+                except BaseException as error:
+                    _notify(self._members[:position], "on_submit_error", call, error)
+                    self.on_submit_error(accepted, error)
+                    raise
+            accepted.append(call)
+        return accepted
+
+    def after_submit(self, calls: Sequence[Call[Any]], job_ids: Iterable[str]) -> None:
+        """Report the ids of the stored calls."""
+        for call, job_id in zip(calls, job_ids, strict=True):
+            _notify(self._members, "after_submit", call, job_id)
+
+    def on_submit_error(self, calls: Sequence[Call[Any]], error: BaseException) -> None:
+        """Report that the calls were not stored."""
+        for call in calls:
+            _notify(self._members, "on_submit_error", call, error)
+
+    # -- running -----------------------------------------------------------------------------
+
+    def run(self, run: Run, body: Callable[..., Any]) -> Any:
+        """Call ``body`` with the run's arguments inside all middleware; return the result."""
+        with ExitStack() as stack:
+            for each in self._members:
+                each.before_run(run)
+                stack.enter_context(each.around_run(run))
+            run.result = body(*run.args, **run.kwargs)
+        return run.result
+
+    async def arun(self, run: Run, body: Callable[..., Awaitable[Any]]) -> Any:
+        """`run` for an ``async def`` task."""
+        async with AsyncExitStack() as stack:
+            for each in self._members:
+                each.before_run(run)
+                await stack.enter_async_context(each.around_async_run(run))
+            run.result = await body(*run.args, **run.kwargs)
+        return run.result
+
+    def after_run(self, run: Run, state: JobState) -> None:
+        """Report how the attempt ended. Set ``run.error`` first if it failed."""
+        token = active_context.set(run.context)
+        try:
+            _notify(self._members, "after_run", run, state)
+        finally:
+            active_context.reset(token)
+
+
+def _overrides(middleware: Middleware, methods: Sequence[str]) -> bool:
+    return any(
+        getattr(getattr(middleware, name), "__func__", None) is not getattr(Middleware, name)
+        for name in methods
+    )
+
+
+def _changed(call: Call[Any], returned: object, middleware: Middleware) -> Call[Any]:
+    if returned is None:
+        return call
+    if not isinstance(returned, Call):
+        name = type(middleware).__name__
+        raise ConfigError(f"{name}.before_submit must return a Call or None, got {returned!r}")
+    if call.workflow is None and call.id is None:
+        return returned
+    return replace(returned, **{name: getattr(call, name) for name in GRAPH_FIELDS})
+
+
+def _notify(members: Sequence[Middleware], method: str, *args: Any) -> None:
+    for each in reversed(members):
+        try:
+            getattr(each, method)(*args)
+        except KeyboardInterrupt:
+            raise
+        except BaseException:
+            logger.exception("%s.%s failed", type(each).__name__, method)

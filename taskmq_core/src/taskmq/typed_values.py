@@ -1,0 +1,66 @@
+"""The standard types that ``serializer="typed"`` tags, so that they arrive without annotations."""
+
+from __future__ import annotations
+
+import base64
+import enum
+import json
+import math
+import sys
+from collections.abc import Callable
+from datetime import date, datetime, time
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+
+__all__ = ["DECODERS", "json_key", "simplified", "tag_of"]
+
+_ENCODERS: tuple[tuple[type, str, Callable[[Any], str]], ...] = (
+    (datetime, "$datetime", datetime.isoformat),  # before date, its base class
+    (date, "$date", date.isoformat),
+    (time, "$time", time.isoformat),
+    (Decimal, "$decimal", str),
+    (UUID, "$uuid", str),
+    (bytes, "$bytes", lambda value: base64.b64encode(value).decode()),
+)
+DECODERS: dict[str, Callable[[str], Any]] = {
+    "$datetime": datetime.fromisoformat,
+    "$date": date.fromisoformat,
+    "$time": time.fromisoformat,
+    "$decimal": Decimal,
+    "$uuid": UUID,
+    "$bytes": base64.b64decode,
+    "$float": float,
+}
+
+
+def tag_of(value: object) -> tuple[str, str] | None:
+    """The tag and the text of a value that JSON would change; ``None`` for any other value."""
+    if isinstance(value, float):
+        return None if math.isfinite(value) else ("$float", float.__repr__(value))
+    for kind, tag, encode in _ENCODERS:
+        if isinstance(value, kind):
+            return tag, encode(value)
+    return None
+
+
+def simplified(value: Any) -> Any:
+    """The plain form of a subclass of ``str`` or of a number, of an object with ``__json__`` and of
+    Django's lazy text. Any other value is returned as it is."""
+    if isinstance(value, enum.Enum):
+        return value.value
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, (int, float)):
+        return int(value) if isinstance(value, int) else float(value)
+    if hasattr(value, "__json__"):
+        return value.__json__()
+    lazy = getattr(sys.modules.get("django.utils.functional"), "Promise", ())
+    return str(value) if isinstance(value, lazy) else value
+
+
+def json_key(key: Any) -> Any:
+    """A dict key as the standard library writes it: ``1`` is ``"1"``, ``None`` is ``"null"``."""
+    if key is None or isinstance(key, (int, float)):
+        return json.dumps(key)
+    return key if type(key) is str else simplified(key)

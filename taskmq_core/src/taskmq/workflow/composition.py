@@ -1,0 +1,159 @@
+"""Chains, groups and chords: workflows made from lists of calls."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, TypeAlias, cast
+
+from taskmq.aside import in_thread
+from taskmq.call import Call, Partial
+from taskmq.errors import ConfigError
+from taskmq.result import Result
+
+from .builder import Workflow
+from .group_result import GroupResult
+from .mapping import collect_call
+from .node import Node
+
+if TYPE_CHECKING:
+    from taskmq.app import App
+
+__all__ = ["Chain", "Composition", "Group", "Step", "chain", "chord", "group"]
+
+Step: TypeAlias = "Call[Any] | Partial[Any] | Composition"
+
+
+@dataclass(frozen=True, slots=True)
+class _Output:
+    """What a step hands to the next: its result or results, and the nodes to wait for."""
+
+    value: Node | list[Node] | None = None
+    ends: tuple[Node, ...] = ()
+
+
+@dataclass(frozen=True)
+class Composition:
+    """Steps that are not stored yet. It can be nested, and submitted more than once."""
+
+    steps: tuple[Step, ...]
+
+    def submit(self, app: App | None = None) -> Result[Any] | GroupResult:
+        """Store all jobs as one workflow. Returns the handle of the last step: a `GroupResult` if
+        that is a group or if there are no steps. Raises as `Workflow.submit` does."""
+        flow, value = self._build()
+        if not flow.nodes:
+            return GroupResult([], None)
+        run = flow.submit(app)
+        handles = {
+            node: Result(run.app, planned.id, node.call.task)
+            for node, planned in zip(flow.nodes, run.plan.nodes, strict=True)
+        }
+        if isinstance(value, Node):
+            return handles[value]
+        return GroupResult([handles[node] for node in value or ()], run)
+
+    async def asubmit(self, app: App | None = None) -> Result[Any] | GroupResult:
+        """`submit` for asyncio callers, through a thread."""
+        return await in_thread(self.submit, app)
+
+    def expand(self, workflow: str) -> tuple[list[Call[Any]], str]:
+        """For `TaskContext.replace`; see `Workflow.expand`."""
+        return self._build()[0].expand(workflow)
+
+    def _build(self) -> tuple[Workflow, Node | list[Node] | None]:
+        flow = Workflow(type(self).__name__.lower())
+        output = self._add_to(flow, _Output())
+        if flow.nodes:
+            flow.returns(_one_node(flow, output))
+        return flow, output.value
+
+    def _add_to(self, flow: Workflow, before: _Output) -> _Output:
+        raise NotImplementedError
+
+
+class Chain(Composition):
+    """Steps that run one after the other. Made by `chain` and `chord`."""
+
+    def _add_to(self, flow: Workflow, before: _Output) -> _Output:
+        for step in self.steps:
+            before = _add(flow, step, before)
+        return before
+
+
+class Group(Composition):
+    """Steps that run in parallel. Made by `group`."""
+
+    def submit(self, app: App | None = None) -> GroupResult:
+        return cast("GroupResult", super().submit(app))
+
+    def _add_to(self, flow: Workflow, before: _Output) -> _Output:
+        members: list[Node] = []
+        for step in self.steps:
+            output = _add(flow, step, before)
+            if isinstance(step, Group) and isinstance(output.value, list):
+                members += output.value
+            elif output is not before:  # an empty chain adds nothing
+                members.append(_one_node(flow, output))
+        return _Output(members, tuple(members) or before.ends)
+
+
+def chain(*steps: Step | Iterable[Step]) -> Chain:
+    """Run steps in order. A ``task.partial(…)`` gets the previous result as its first argument; a
+    ``task.call(…)`` only waits. After a failure the remaining steps are skipped.
+
+    >>> chain(fetch.call(url), resize.partial(100), notify.call()).submit().get()
+    """
+    return Chain(_steps_of(steps))
+
+
+def group(*steps: Step | Iterable[Step]) -> Group:
+    """Run steps in parallel. The result is the list of their results, in order, also for one step
+    or none. A group inside a group is flattened.
+
+    >>> group(fetch.call(url) for url in urls).submit().get()
+    """
+    return Group(_steps_of(steps))
+
+
+def chord(header: Step | Iterable[Step], body: Step) -> Chain:
+    """Run a group, then ``body``. A ``task.partial(…)`` gets the list of the group's results.
+
+    >>> chord([fetch.call(url) for url in urls], store.partial()).submit().get()
+    """
+    return chain(group(header), body)
+
+
+def _steps_of(given: Iterable[Any]) -> tuple[Step, ...]:
+    steps: list[Any] = []
+    for each in given:
+        steps += each if isinstance(each, Iterable) and not isinstance(each, str) else [each]
+    for step in steps:
+        if not isinstance(step, (Call, Partial, Composition)):
+            raise ConfigError(
+                f"a step must be task.call(…), task.partial(…), a chain or a group, got {step!r}"
+            )
+    return tuple(steps)
+
+
+def _add(flow: Workflow, step: Step, before: _Output) -> _Output:
+    if isinstance(step, Composition):
+        return step._add_to(flow, before)
+    if isinstance(step, Call):
+        node = flow.add(step, after=before.ends)
+    elif before.value is None:
+        node = flow.add(step.complete())
+    else:
+        node = flow.add(step.complete(before.value), after=() if before.value else before.ends)
+    return _Output(node, (node,))
+
+
+def _one_node(flow: Workflow, output: _Output) -> Node:
+    """The node whose result is the output; for a group, a new node that collects the results."""
+    if isinstance(output.value, Node):
+        return output.value
+    if output.value:
+        return flow.add(collect_call(output.value), name="results")
+    if not flow.nodes:
+        raise ConfigError("a group cannot start with a chain that has only empty groups")
+    return flow.add(collect_call([], beside=flow.nodes[-1]), after=output.ends, name="results")

@@ -1,0 +1,78 @@
+"""The handle of a submitted group."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from typing import Any
+
+from taskmq.ids import new_id
+from taskmq.result import Result
+from taskmq.states import TERMINAL, JobState
+
+from .run import WorkflowRun
+
+__all__ = ["GroupResult"]
+
+
+class GroupResult:
+    """``results`` are the handles of the members, in order. ``run`` is the workflow, and ``id`` is
+    its id. An empty group stores nothing, so its ``run`` is ``None``."""
+
+    def __init__(self, results: list[Result[Any]], run: WorkflowRun | None) -> None:
+        self.results = results
+        self.run = run
+        self.id = new_id() if run is None else run.id
+
+    def __iter__(self) -> Iterator[Result[Any]]:
+        return iter(self.results)
+
+    def __len__(self) -> int:
+        return len(self.results)
+
+    def __getitem__(self, index: int) -> Result[Any]:
+        return self.results[index]
+
+    def __str__(self) -> str:
+        return self.id
+
+    def get(self, timeout: float | None = None, *, propagate: bool = True) -> list[Any]:
+        """Wait for the list of results. ``timeout`` is for the whole group; otherwise it behaves
+        as `Result.get` of each member in turn."""
+        return [each.get(left, propagate=propagate) for each, left in self.with_timeouts(timeout)]
+
+    async def aget(self, timeout: float | None = None) -> list[Any]:
+        """`get` for asyncio callers."""
+        return [await each.aget(left) for each, left in self.with_timeouts(timeout)]
+
+    def with_timeouts(self, timeout: float | None) -> Iterator[tuple[Result[Any], float | None]]:
+        """Each member, with the part of ``timeout`` that is left when the iteration reaches it."""
+        start = time.monotonic()
+        for each in self.results:
+            yield each, None if timeout is None else max(0.0, timeout - time.monotonic() + start)
+
+    def ready(self) -> bool:
+        """Whether all members have finished."""
+        return all(state in TERMINAL for state in self._states())
+
+    def successful(self) -> bool:
+        """Whether all members have succeeded."""
+        return self.completed_count() == len(self.results)
+
+    def failed(self) -> bool:
+        """Whether a member has failed or was skipped."""
+        return any(state in (JobState.FAILED, JobState.SKIPPED) for state in self._states())
+
+    def completed_count(self) -> int:
+        """The number of members that have succeeded."""
+        return self._states().count(JobState.SUCCEEDED)
+
+    def revoke(self, *, terminate: bool = False) -> int:
+        """Revoke all unfinished jobs of the workflow; return their number."""
+        return 0 if self.run is None else self.run.cancel(terminate=terminate)
+
+    def _states(self) -> list[JobState]:
+        if self.run is None or not self.results:
+            return []
+        records = self.run.app.transport.get([each.id for each in self.results])
+        return [record.state if record else JobState.UNKNOWN for record in records]
