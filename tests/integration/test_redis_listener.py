@@ -9,6 +9,7 @@ from multiprocessing import get_context
 from typing import Any
 
 import pytest
+from redis.client import PubSub
 from tests import services
 from tests.waiting import PATIENCE, wait_for
 
@@ -18,6 +19,7 @@ from taskmq.ids import new_id
 from taskmq.transport import Release
 from taskmq.transports.redis import RedisTransport
 from taskmq.transports.redis import listener as listening
+from taskmq.transports.redis.listener import MAX_UNUSED_CHANNELS
 
 from .redis_tools import commands, job, open_store, wanted
 
@@ -111,20 +113,23 @@ def test_a_server_that_went_silent_is_noticed(
     store.close()
 
 
-def test_who_looks_at_the_registry_hears_that_the_connection_lives(
-    store: RedisTransport,
+def test_listing_the_workers_publishes_a_sign_of_life(
+    server: services.Redis, store: RedisTransport, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """So that the server need not be asked, which wakes nobody that waits."""
+    """The message replaces a PING, and wakes no listener."""
+    received: list[Any] = []
+    get_message = PubSub.get_message
+
+    def record(pubsub: PubSub, **options: Any) -> Any:
+        received.append(get_message(pubsub, **options))
+        return received[-1]
+
+    monkeypatch.setattr(PubSub, "get_message", record)
     listener = store.listen(["q"])
     listener.clear()
-    thread, answers = _waits(listener)
-    before = store._hub._heard
     assert store.workers() == []
-    wait_for(lambda: store._hub._heard > before, "a word from the server")
-    assert thread.is_alive()
-    listener.wake()
-    thread.join(PATIENCE)
-    assert answers == [True]
+    wait_for(lambda: any(each and each["type"] == "message" for each in received), "the message")
+    assert not listener.wait(0.05)
     listener.close()
 
 
@@ -163,26 +168,28 @@ def test_own_reservation_wakes_others_only(server: services.Redis, store: RedisT
     other.close()
 
 
-def test_listeners_that_are_closed_leave_no_subscription(
+def test_channels_of_closed_listeners_do_not_pile_up(
     server: services.Redis, store: RedisTransport
 ) -> None:
-    for _ in range(20):
-        store.listen(jobs=["a", "b"]).close()
+    for number in range(100):
+        store.listen(jobs=[f"job-{number}"]).close()
+    wait_for(
+        lambda: len(server.cli("PUBSUB", "CHANNELS", "*:job:*").split()) <= MAX_UNUSED_CHANNELS,
+        "few subscriptions are left",
+    )
+
+
+def test_a_quiet_connection_leaves_all_unused_channels(
+    server: services.Redis, store: RedisTransport, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(listening, "QUIET", 0.05)
+    store.listen(jobs=["a", "b"]).close()
     listener = store.listen(["q"])
     wait_for(
         lambda: server.cli("PUBSUB", "CHANNELS", "*:[qj]*").split() == ["{taskmq}:queue:q"],
         "only the open one is subscribed",
     )
     listener.close()
-
-
-def _waits(listener: Any) -> tuple[threading.Thread, list[bool]]:
-    """A thread that waits for a listener, reading by itself what the server says."""
-    answers: list[bool] = []
-    thread = threading.Thread(target=lambda: answers.append(listener.wait(PATIENCE)))
-    thread.start()
-    wait_for(lambda: listener._hub._attender is listener, "it reads")
-    return thread, answers
 
 
 @pytest.fixture
@@ -193,86 +200,38 @@ def other(server: services.Redis) -> Iterator[RedisTransport]:
     other.close()
 
 
-@pytest.mark.parametrize("ended_by", ["a job", "a wake", "another listener", "the connection"])
-def test_a_thread_that_reads_for_itself_is_woken(
-    ended_by: str, server: services.Redis, store: RedisTransport, other: RedisTransport
+def test_each_listener_is_woken_by_its_own_channels(
+    store: RedisTransport, other: RedisTransport
 ) -> None:
-    listener: Any = store.listen(["q"])
-    for _ in range(3):
-        listener.clear()
-        thread, answers = _waits(listener)
-        if ended_by == "a job":
-            other.enqueue([job()])
-        elif ended_by == "a wake":
-            listener.wake()
-        elif ended_by == "another listener":
-            second = store.listen(["r"])  # from now on both are told by the hub's own thread
-            assert not listener.attends
-            other.enqueue([job(), job("r")])
-            assert second.wait(PATIENCE)
-            second.close()
-        else:
-            server.cli("CLIENT", "KILL", "TYPE", "pubsub")
-        thread.join(PATIENCE)
-        assert answers == [True]
-        wait_for(lambda: listener.attends, "it can read again")
-        wait_for(lambda: listener.channels <= listener._hub._confirmed, "its subscription")
-        with listener._hub._reading:  # the confirmation wakes it once more
-            pass
-    listener.close()
-
-
-def test_a_thread_that_reads_for_itself_keeps_to_its_time(store: RedisTransport) -> None:
-    listener = store.listen(["q"])
-    listener.clear()
-    assert not listener.wait(0.01)
-    assert not listener.wait(0.0)
-    listener.close()
-
-
-@pytest.mark.parametrize("is_busy", [False, True])
-def test_a_patient_listener_is_told_by_whoever_reads(
-    is_busy: bool, store: RedisTransport, other: RedisTransport, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """By the worker's thread, and while that is busy, by the hub's own."""
-    monkeypatch.setattr(listening, "LENT", 0.05)
-    patient, eager = store.listen(kinds=["schedule"]), store.listen(["q"])
-    patient.clear()
-    eager.clear()
-    thread, answers = _waits(eager)
-    if is_busy:
-        eager.wake()
-        thread.join(PATIENCE)
-        assert store._hub._lent
+    documents, queue = store.listen(kinds=["schedule"]), store.listen(["q"])
+    documents.clear()
+    queue.clear()
     change = DocumentChange(kind="schedule", name="s", data=b"{}", revision=new_id(), expected=None)
     other.write([change])
-    assert patient.wait(PATIENCE)
-    eager.wake()
-    thread.join(PATIENCE)
-    assert answers == [True]
-    patient.close()
-    eager.close()
+    assert documents.wait(PATIENCE)
+    assert not queue.wait(0.0)
+    other.enqueue([job()])
+    assert queue.wait(PATIENCE)
 
 
-def test_a_silent_server_is_noticed_while_a_thread_reads_for_itself(
-    start_service: Start, server: services.Redis, monkeypatch: pytest.MonkeyPatch
+def test_a_half_open_subscription_is_replaced(
+    start_service: Start,
+    server: services.Redis,
+    other: RedisTransport,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     proxy, store = open_behind_a_proxy(start_service, server, monkeypatch)
     listener = store.listen(["q"])
     listener.clear()
-    thread, answers = _waits(listener)
-    assert not listener.wait(1.0), "a server that answers is not silent"
-    proxy.black_hole()
-    thread.join(PATIENCE)
-    assert answers == [True]
-    proxy.heal()
-    listener.close()
+    proxy.strand()
+    other.enqueue([job()])  # its message is lost
+    assert listener.wait(PATIENCE)
+    wait_for(lambda: subscribers(server) == 2, "a new subscription beside the stranded one")
+    assert _hears(other, listener)
     store.close()
 
 
-def test_call_backs_come_though_a_thread_has_read_for_itself(
-    store: RedisTransport, other: RedisTransport
-) -> None:
+def test_a_callback_is_called_after_a_wait(store: RedisTransport, other: RedisTransport) -> None:
     listener = store.listen(["q"])
     listener.clear()
     assert not listener.wait(0.01)

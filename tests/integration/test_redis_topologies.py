@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable
 from typing import Any
@@ -104,3 +105,17 @@ def test_a_slot_moves_under_a_job_in_flight(start_service: Start) -> None:
     assert len(store.exchange((), wanted(10)).deliveries) == 2
     assert _wakes(store)
     store.close()
+
+
+def test_listeners_subscribe_and_close_over_tls(start_service: Start) -> None:
+    server = start_service(services.Redis, tls=True)
+    store = open_store(f"{server.url.partition('?')[0]}?ssl_ca_certs={server.certificate}")
+    before = set(threading.enumerate())
+    first = store.listen(["q"])  # the reading thread is blocked from now on
+    (reader,) = (each for each in set(threading.enumerate()) - before if "redis" in each.name)
+    first.clear()
+    assert _wakes(store)
+    assert not first.wait(0.0)
+    store.close()
+    reader.join(PATIENCE)
+    assert not reader.is_alive()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -17,6 +18,7 @@ from taskmq.errors import (
     TransportError,
     TransportUnavailable,
 )
+from taskmq.patience import within
 from taskmq.transport import Ack
 from taskmq.transports.redis import RedisTransport
 
@@ -140,6 +142,25 @@ def test_silence_is_bounded(start_service: Start, stores: Any) -> None:
         assert time.monotonic() - began < 30
     proxy.heal()
     store.enqueue([job()])
+
+
+def test_half_open_connections_cost_one_timeout_together(start_service: Start, stores: Any) -> None:
+    server = start_service(services.Redis)
+    proxy = start_service(services.Proxy, server)
+    store = stores(f"{proxy.url}?timeout=60")
+    store.enqueue([job()])
+    proxy.stall()
+    with ThreadPoolExecutor(3) as threads:  # concurrent calls leave three idle connections
+        calls = [threads.submit(store.enqueue, [job()]) for _ in range(3)]
+        wait_for(lambda: proxy.connections == 3, "three connections")
+        proxy.heal()
+    assert all(call.result()[0].created for call in calls)
+    proxy.strand()
+    batch = [job()]
+    with within(0.2), pytest.raises(TransportUnavailable, match="in time"):
+        store.enqueue(batch)
+    assert store.enqueue(batch)[0].created
+    assert store.stats(["q"])[0].ready == 5
 
 
 def test_a_repeated_enqueue_after_a_reset_is_harmless(start_service: Start, stores: Any) -> None:

@@ -15,7 +15,7 @@ from typing import TypeVar
 
 from taskmq.executor import Outcome
 from taskmq.records import Dropped
-from taskmq.transport import Delivery, Listener, Release, Settlement
+from taskmq.transport import Delivery, Release, Settlement
 
 from .recall import Recall
 
@@ -53,7 +53,6 @@ class Inbox:
         # A SimpleQueue, because its put may be called by a signal handler that interrupts its get.
         self._bell: SimpleQueue[None] = SimpleQueue()
         self._enough = NEVER  # while nobody waits
-        self._listener: Listener | None = None  # what the loop waits for, if not for the bell
 
     # -- any thread --------------------------------------------------------------------------
 
@@ -67,9 +66,6 @@ class Inbox:
     def ring(self) -> None:
         """End the wait, now or the next one. Safe from any thread and from a signal handler."""
         self._bell.put(None)
-        listener = self._listener
-        if listener is not None:
-            listener.wake()
 
     def notice(self) -> None:
         """The store may have something new."""
@@ -130,18 +126,6 @@ class Inbox:
         while not self._bell.empty():
             self._bell.get()
         return True
-
-    def wait_beside(self, listener: Listener, timeout: float) -> None:
-        """The same for one outcome, until the listener is woken: then the store may have something
-        new. Whoever rings wakes it."""
-        self._enough, self._listener = 1, listener
-        try:
-            if not self._outcomes and self._bell.empty() and listener.wait(timeout):
-                self._changed = True
-        finally:
-            self._enough, self._listener = NEVER, None
-        while not self._bell.empty():
-            self._bell.get()
 
     def take(self) -> list[Outcome]:
         """All outcomes so far, in the order in which they came."""

@@ -306,9 +306,8 @@ class Loop:
                 watches = True
         seconds = max(0.0, min(until) - self._monotonic())
         if watches:
-            self._lookout.wait(self._inbox, seconds)
-        else:
-            self._inbox.wait(seconds)
+            self._lookout.watch()
+        self._inbox.wait(seconds)
 
     def _is_finished(self, until_idle: bool) -> bool:
         if self.in_pool or self._taken or self._fetcher.unsent or len(self._inbox):

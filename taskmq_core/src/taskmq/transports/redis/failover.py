@@ -2,53 +2,42 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Sequence
+from typing import TypeVar
 
-import redis
-from redis.connection import AbstractConnection
-
-if TYPE_CHECKING:
-    from .links import Link
+from .links import UNREACHABLE, RoutingLink, ServerLink
 
 __all__ = ["FailoverLink"]
 
-UNREACHABLE = (redis.ConnectionError, redis.TimeoutError, OSError)
+T = TypeVar("T")
 
 
-class FailoverLink:
+class FailoverLink(RoutingLink):
     """Uses one server until a call to it fails, then the first that answers."""
 
-    def __init__(self, links: Sequence[Link]) -> None:
+    def __init__(self, links: Sequence[ServerLink]) -> None:
         self._links = links
-        self._current: Link | None = None
+        self._current: ServerLink | None = None
 
-    def call(self, *command: bytes | str) -> Any:
+    def route(self, action: Callable[[ServerLink], T]) -> T:
         try:
-            return self._server().call(*command)
+            return action(self._server())
         except UNREACHABLE:
             self._current = None  # the command is not repeated: it may have taken effect
-            raise
-
-    def subscriber(self) -> AbstractConnection:
-        try:
-            return self._server().subscriber()
-        except UNREACHABLE:
-            self._current = None
             raise
 
     def close(self) -> None:
         for link in self._links:
             link.close()
 
-    def _server(self) -> Link:
+    def _server(self) -> ServerLink:
         current = self._current
         if current is None:
             current = self._current = next(filter(_answers, self._links[:-1]), self._links[-1])
         return current
 
 
-def _answers(link: Link) -> bool:
+def _answers(link: ServerLink) -> bool:
     try:
         link.call("PING")
     except UNREACHABLE:

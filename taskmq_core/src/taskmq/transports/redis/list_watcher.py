@@ -43,11 +43,6 @@ class ListWatcher:
         self.call_back, self.wake = listener.call_back, listener.wake
         threading.Thread(target=self._run, name="taskmq-lists", daemon=True).start()
 
-    @property
-    def attends(self) -> bool:
-        """See `taskmq.transports.redis.listener.RedisListener.attends`."""
-        return bool(getattr(self._listener, "attends", False))
-
     def arm(self) -> None:
         """The worker has room. A busy one is not woken for every push."""
         self._armed.set()

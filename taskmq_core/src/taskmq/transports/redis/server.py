@@ -9,14 +9,17 @@ import secrets
 import threading
 from typing import Any
 
+from redis.client import PubSub
 from redis.connection import AbstractConnection
 from redis.exceptions import NoScriptError, ResponseError
 
 from taskmq.errors import SchemaMismatch, TransportError
 from taskmq.patience import within
 
+from .cluster import ClusterLink
 from .errors import FAILURES, translate
-from .links import open_link
+from .failover import FailoverLink
+from .links import Link, ServerLink
 from .options import Options
 from .scripts import script
 from .wire import Arguments, encode
@@ -32,18 +35,26 @@ POLICY = re.compile(rb"^maxmemory_policy:(allkeys-\w+)", re.MULTILINE)
 log = logging.getLogger("taskmq.redis")
 
 
+def _open_link(options: Options, key: str) -> Link:
+    """A link to the server that holds ``key``."""
+    if options.alternates:
+        return FailoverLink([ServerLink(each) for each in (options, *options.alternates)])
+    return ClusterLink(options, key) if options.cluster else ServerLink(options)
+
+
 class Server:
     """Everything that the transport asks of Redis goes through here."""
 
     def __init__(self, options: Options) -> None:
         self.where = options.where
         self.namespace = options.namespace
+        self.uses_tls = any(each.tls for each in (options, *options.alternates))
         self.prefix = f"{options.key_prefix}{{{options.namespace}}}:"
         self._key = self.name("jobs")
         # A key that never is. While a cluster moves the slot elsewhere, a script that names a key
         # which is not there is refused as a whole: some of the others may be on the other node.
         self._missing = self.name("none")
-        self._link = open_link(options, self._key)
+        self._link = _open_link(options, self._key)
         self._timeout = options.timeout
         self._token = secrets.token_hex(8)
         self._checked = False
@@ -95,6 +106,10 @@ class Server:
     def subscriber(self) -> AbstractConnection:
         """A connection for a listener. Raises what the driver raises."""
         return self._link.subscriber()
+
+    def pubsub(self, channel: bytes) -> PubSub:
+        """A `PubSub` that has requested ``channel``. Raises what the driver raises."""
+        return self._link.pubsub(channel)
 
     def translated(self, error: Exception) -> TransportError:
         """The error of the port for one of the driver's."""

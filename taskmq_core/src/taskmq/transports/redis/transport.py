@@ -198,8 +198,7 @@ class RedisTransport:
     ) -> Listener:
         names = [f"queue:{name}" for name in queues] + [f"job:{name}" for name in jobs]
         names += [f"kind:{name}" for name in kinds]
-        patient = bool(kinds) and not queues and not jobs
-        return self._hub.listen(map(self._server.name, names), patient=patient)
+        return self._hub.listen(map(self._server.name, names))
 
     # -- jobs --------------------------------------------------------------------------------
 

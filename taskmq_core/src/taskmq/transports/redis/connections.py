@@ -1,0 +1,214 @@
+"""redis-py connection pools whose connections respect the caller's deadline.
+
+redis-py fixes a connection's timeouts when it is created. A call to the store has one deadline for
+all its steps (`taskmq.patience`), so these subclasses shorten the timeout of each step.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, TypeAlias, cast
+
+import redis
+from redis.backoff import NoBackoff
+from redis.connection import (
+    AbstractConnection,
+    Connection,
+    ConnectionPool,
+    SSLConnection,
+    UnixDomainSocketConnection,
+)
+from redis.retry import Retry
+from redis.sentinel import (
+    MasterNotFoundError,
+    Sentinel,
+    SentinelConnectionPool,
+    SentinelManagedConnection,
+    SentinelManagedSSLConnection,
+)
+
+from taskmq.patience import left, within
+
+from .options import Address, Options
+
+if TYPE_CHECKING:  # redis-py's annotations of its connections are incomplete
+    _Base: TypeAlias = Any
+else:
+    _Base = AbstractConnection
+
+pack_command: Callable[[Any], bytes] | None
+try:
+    from hiredis import pack_command
+except ImportError:  # hiredis is missing, or older than 2.1
+    pack_command = None
+
+__all__ = ["DeadlineConnection", "checkout", "new_pool"]
+
+UNLIMITED = 2**31
+"""Connections in a pool. redis-py 8 would refuse the 101st concurrent thread or greenlet."""
+TIMEOUT_TOLERANCE = 0.01
+"""Seconds by which a socket's timeout may differ from the deadline. A change is a system call."""
+CAN_CHANGE_TIMEOUT = hasattr(Connection, "update_current_socket_timeout")  # redis-py 7 and later
+NEEDS_COMMAND_NAME = tuple(map(int, redis.__version__.split(".")[:2])) < (5, 3)
+
+
+class DeadlineConnection(_Base):  # type: ignore[misc]  # see _Base
+    """Waits no longer than the current deadline allows, and never repeats a command."""
+
+    def __init__(self, *, options: Options, **settings: Any) -> None:
+        self.store_options = options
+        self.is_established = False
+        self.current_timeout = options.timeout
+        settings["redis_connect_func"] = DeadlineConnection.handshake
+        super().__init__(**settings)
+
+    def connect(self) -> None:
+        if self.is_established:
+            return
+        with within(self.store_options.timeout):
+            self.shorten_timeouts()
+            super().connect()
+
+    def shorten_timeouts(self) -> None:
+        """Limit the TCP and TLS handshakes."""
+        self.socket_connect_timeout = self.socket_timeout = left(self.store_options.connect_timeout)
+
+    def handshake(self) -> None:
+        """Log in, and give the open socket the timeout for commands."""
+        self.socket_timeout = self.store_options.timeout
+        with within(self.store_options.connect_timeout):
+            self.on_connect()
+        if CAN_CHANGE_TIMEOUT:
+            self.update_current_socket_timeout(self.store_options.timeout)
+        self.current_timeout = self.store_options.timeout
+        self.is_established = True
+
+    def disconnect(self, *args: Any, **kwargs: Any) -> None:
+        self.is_established = False
+        super().disconnect(*args, **kwargs)
+
+    def request(self, command: tuple[bytes | str, ...]) -> Any:
+        """Send a command and return its undecoded reply."""
+        if CAN_CHANGE_TIMEOUT:
+            seconds = left(self.store_options.timeout)
+            if abs(seconds - self.current_timeout) > TIMEOUT_TOLERANCE:
+                self.update_current_socket_timeout(seconds)
+                self.current_timeout = seconds
+        if pack_command is None:
+            self.send_command(*command)
+        else:
+            self.send_packed_command([pack_command(command)], check_health=False)
+        return self.read_response(disable_decoding=True)
+
+    if not CAN_CHANGE_TIMEOUT:
+
+        def read_response(self, *args: Any, **kwargs: Any) -> Any:
+            if not self.can_read(timeout=left(self.store_options.timeout)):
+                self.disconnect()
+                raise redis.TimeoutError("Timeout reading from socket")
+            return super().read_response(*args, **kwargs)
+
+
+class TcpConnection(DeadlineConnection, Connection):
+    pass
+
+
+class TlsConnection(DeadlineConnection, SSLConnection):
+    pass
+
+
+class UnixConnection(DeadlineConnection, UnixDomainSocketConnection):
+    pass
+
+
+class MasterConnection(DeadlineConnection, SentinelManagedConnection):
+    """Connects to the master in the time that is left after asking the sentinels."""
+
+    def connect_to(self, address: Address) -> None:
+        self.shorten_timeouts()
+        super().connect_to(address)
+
+
+class TlsMasterConnection(MasterConnection, SentinelManagedSSLConnection):
+    pass
+
+
+class Sentinels(Sentinel):
+    """Asks over new connections each time, so that all sentinels together keep to the deadline."""
+
+    def __init__(self, options: Options) -> None:
+        super().__init__(())
+        self._options = options
+        self._addresses = list(options.addresses)
+
+    def discover_master(self, service_name: str) -> Address:
+        asked = self._sentinels(left(self._options.connect_timeout) / len(self._addresses))
+        try:
+            found: Address = asked.discover_master(service_name)
+        except MasterNotFoundError:  # with a text of some kilobytes
+            raise MasterNotFoundError("no sentinel that answers names a master") from None
+        finally:
+            for each in asked.sentinels:
+                each.close()
+        first = asked.sentinels[0].connection_pool.connection_kwargs  # the one that answered
+        answered = (first["host"], first["port"])
+        self._addresses.sort(key=lambda address: address != answered)  # stable
+        return found
+
+    def _sentinels(self, seconds: float) -> Sentinel:
+        return Sentinel(
+            self._addresses,
+            min_other_sentinels=self._options.min_other_sentinels,
+            sentinel_kwargs={
+                "username": self._options.sentinel_username,
+                "password": self._options.sentinel_password,
+                **self._options.sentinel_driver,
+                "retry": Retry(NoBackoff(), 0),
+                "socket_connect_timeout": seconds,
+                "socket_timeout": seconds,
+            },
+        )
+
+
+def new_pool(options: Options, protocol: int) -> ConnectionPool:
+    """A pool of `DeadlineConnection` for one server, or for the master that sentinels name."""
+    settings = _settings(options, protocol)
+    kind: type[DeadlineConnection]
+    if options.service is not None:
+        kind = TlsMasterConnection if options.tls else MasterConnection
+        return SentinelConnectionPool(
+            options.service, Sentinels(options), connection_class=kind, **settings
+        )
+    if options.unix_socket is not None:
+        kind, settings["path"] = UnixConnection, options.unix_socket
+    else:
+        kind = TlsConnection if options.tls else TcpConnection
+        settings["host"], settings["port"] = options.addresses[0]
+    return ConnectionPool(connection_class=kind, **settings)
+
+
+def checkout(pool: ConnectionPool) -> DeadlineConnection:
+    """Take an open connection from a pool that `new_pool` made."""
+    connection = pool.get_connection("PING") if NEEDS_COMMAND_NAME else pool.get_connection()
+    return cast("DeadlineConnection", connection)
+
+
+def _settings(options: Options, protocol: int) -> dict[str, Any]:
+    settings: dict[str, Any] = {
+        "options": options,
+        "max_connections": UNLIMITED,
+        "db": options.db,
+        "username": options.username,
+        "password": options.password,
+        "socket_timeout": options.timeout,
+        "retry": Retry(NoBackoff(), 0),
+    }
+    if not redis.__version__.startswith("4."):  # redis-py 4 has no choice: it speaks RESP2
+        settings["protocol"] = protocol
+    if options.unix_socket is None:
+        settings["socket_connect_timeout"] = options.connect_timeout
+        settings["socket_keepalive"] = True
+    for name, value in options.tls_options.items():
+        is_flag = name == "ssl_check_hostname"
+        settings[name] = value.lower() in ("1", "true") if is_flag else value
+    return settings | options.driver
