@@ -6,6 +6,7 @@ all its steps (`taskmq.patience`), so these subclasses shorten the timeout of ea
 
 from __future__ import annotations
 
+import select
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
@@ -55,10 +56,15 @@ NEEDS_COMMAND_NAME = tuple(map(int, redis.__version__.split(".")[:2])) < (5, 3)
 class DeadlineConnection(_Base):  # type: ignore[misc]  # see _Base
     """Waits no longer than the current deadline allows, and never repeats a command."""
 
+    socket_timeout: float | None
+    socket_connect_timeout: float | None
+
     def __init__(self, *, options: Options, **settings: Any) -> None:
         self.store_options = options
         self.is_established = False
         self.current_timeout = options.timeout
+        self.early_replies: list[Any] = []
+        """The reply that `can_read` had to consume, if any."""
         settings["redis_connect_func"] = DeadlineConnection.handshake
         super().__init__(**settings)
 
@@ -85,6 +91,7 @@ class DeadlineConnection(_Base):  # type: ignore[misc]  # see _Base
 
     def disconnect(self, *args: Any, **kwargs: Any) -> None:
         self.is_established = False
+        self.early_replies.clear()
         super().disconnect(*args, **kwargs)
 
     def request(self, command: tuple[bytes | str, ...]) -> Any:
@@ -100,13 +107,29 @@ class DeadlineConnection(_Base):  # type: ignore[misc]  # see _Base
             self.send_packed_command([pack_command(command)], check_health=False)
         return self.read_response(disable_decoding=True)
 
-    if not CAN_CHANGE_TIMEOUT:
+    def can_read(self, timeout: float = 0) -> bool:
+        if self.early_replies:
+            return True
+        try:
+            return bool(super().can_read(timeout))
+        except AttributeError:
+            if hasattr(select, "poll"):
+                raise
+        # redis-py 8 relies on select.poll if it was imported before eventlet removed that.
+        try:
+            reply = super().read_response(timeout=timeout, disconnect_on_error=False)
+        except redis.TimeoutError:
+            return False
+        self.early_replies.append(reply)
+        return True
 
-        def read_response(self, *args: Any, **kwargs: Any) -> Any:
-            if not self.can_read(timeout=left(self.store_options.timeout)):
-                self.disconnect()
-                raise redis.TimeoutError("Timeout reading from socket")
-            return super().read_response(*args, **kwargs)
+    def read_response(self, *args: Any, **kwargs: Any) -> Any:
+        if self.early_replies:
+            return self.early_replies.pop()
+        if not CAN_CHANGE_TIMEOUT and not self.can_read(left(self.store_options.timeout)):
+            self.disconnect()
+            raise redis.TimeoutError("Timeout reading from socket")
+        return super().read_response(*args, **kwargs)
 
 
 class TcpConnection(DeadlineConnection, Connection):
@@ -126,7 +149,7 @@ class MasterConnection(DeadlineConnection, SentinelManagedConnection):
 
     def connect_to(self, address: Address) -> None:
         self.shorten_timeouts()
-        super().connect_to(address)
+        super().connect_to(address)  # type: ignore[no-untyped-call]  # of the driver
 
 
 class TlsMasterConnection(MasterConnection, SentinelManagedSSLConnection):
