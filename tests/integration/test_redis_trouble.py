@@ -191,9 +191,21 @@ def test_keys_of_others_are_said(redis_server: services.Redis, redis_url: str) -
     store.close()
 
 
-def test_an_evicting_server_is_warned_of(
-    start_service: Start, stores: Any, caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize(
+    ("maxmemory", "policy", "errors"),
+    [("50mb", "allkeys-lru", 1), ("0", "allkeys-lru", 0), ("50mb", "volatile-lru", 0)],
+)
+def test_a_server_that_may_evict_jobs_is_reported_once_and_used(
+    start_service: Start,
+    stores: Any,
+    caplog: pytest.LogCaptureFixture,
+    maxmemory: str,
+    policy: str,
+    errors: int,
 ) -> None:
-    server = start_service(services.Redis, {"maxmemory": "50mb", "maxmemory-policy": "allkeys-lru"})
-    stores(server.url).enqueue([job()])
-    assert "noeviction" in caplog.text
+    server = start_service(services.Redis, {"maxmemory": maxmemory, "maxmemory-policy": policy})
+    store = stores(server.url)
+    store.enqueue([job()])
+    assert len(store.reserve(wanted())) == 1
+    logged = [each.levelname for each in caplog.records if "noeviction" in each.getMessage()]
+    assert logged == ["ERROR"] * errors

@@ -121,5 +121,4 @@ class KombuChannel:
 
     def _keep(self, queue: str, message: Any) -> None:
         key = next(iter(self._store.lists.of(queue).values()))
-        self._store.command("LPUSH", key, dumps(message.serializable()))
-        self._store.command("EXPIRE", key, str(PRIVATE_LIST_TTL))
+        self._store.push_temporary(key, dumps(message.serializable()), PRIVATE_LIST_TTL)

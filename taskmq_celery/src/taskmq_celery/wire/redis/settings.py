@@ -13,7 +13,7 @@ from kombu.utils.url import url_to_parts
 
 from taskmq import ConfigError
 from taskmq.transports.redis.inbound import Lists
-from taskmq.transports.redis.options import PORT, SENTINEL_PORT, Options
+from taskmq.transports.redis.options import PORT, SENTINEL_PORT, Options, batch_limit
 from taskmq_celery.config import failure_ttl, result_ttl
 from taskmq_celery.wire.mode import first_url, wire_of
 from taskmq_celery.wire.priorities import priority_steps
@@ -118,4 +118,7 @@ def _server(conf: Any, connection: Any) -> Options:
         connect_timeout=float(connect_timeout or Options.connect_timeout),
         protocol=int(in_url.get("protocol", 2)),
         failure_ttl=failure_ttl(conf),
+        max_batch=batch_limit(
+            options.get("max_batch", Options.max_batch), "broker_transport_options"
+        ),
     )

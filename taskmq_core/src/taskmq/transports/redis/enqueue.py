@@ -12,6 +12,7 @@ from taskmq.errors import IdempotencyConflict, QueueFull, TransportError, Unknow
 from taskmq.transport import Enqueued
 from taskmq.transports._alike import all_plain
 
+from .batch_limit import check_batch_size
 from .plain import is_plain, one_of, runs_of
 from .server import Server
 from .wire import encode, entry_of
@@ -25,6 +26,8 @@ def enqueue(
     server: Server, sealed: Sequence[Sealed], now: float | None, lists: object = None
 ) -> list[Enqueued]:
     """See `taskmq.transport.Producer.enqueue`. ``lists``: see inbound.py."""
+    if len(sealed) > 1:
+        check_batch_size(sealed, server.max_batch)
     if all_plain(sealed, is_plain):
         answer = _enqueue_plain(server, sealed, now)
         if answer != TURNS:

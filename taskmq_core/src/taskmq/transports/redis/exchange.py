@@ -25,6 +25,7 @@ from taskmq.transport import (
     Settlement,
 )
 
+from .batch_limit import check_batch_size
 from .wire import Arguments, entry_of, packed, payload_of, raw_bytes, replacement_of
 
 __all__ = ["LONE", "Answer", "deliveries_of", "is_lone", "reservation_of", "settlement_of"]
@@ -40,7 +41,7 @@ _decode_failure = msgspec.json.Decoder(Failure).decode
 _decode_loss = msgspec.msgpack.Decoder(list[str]).decode
 
 
-def settlement_of(settlement: Settlement) -> tuple[Any, ...]:
+def settlement_of(settlement: Settlement, max_batch: int) -> tuple[Any, ...]:
     """Kind, job, token, and what else there is to say."""
     job_id, token = settlement.delivery.job_id, settlement.delivery.token
     match settlement:
@@ -48,8 +49,10 @@ def settlement_of(settlement: Settlement) -> tuple[Any, ...]:
             data = None if result is None else packed(result)
             if not spawn:
                 return ("ack", job_id, token, data)
+            check_batch_size(spawn, max_batch)
             return ("ack", job_id, token, data, [entry_of(each) for each in spawn])
         case Delegate(jobs=jobs, to=to):
+            check_batch_size(jobs, max_batch)
             return ("delegate", job_id, token, to, [entry_of(each) for each in jobs])
         case RetryLater(delay=delay, failure=failure, envelope=sealed):
             return (

@@ -115,6 +115,15 @@ class InboundStore(RedisTransport):
         """Send one command, whose keys are outside the namespace. Raises `TransportError`."""
         return self._server.call(*words)
 
+    def push_temporary(self, key: str, message: str, ttl: float) -> None:
+        """Push to a list that `maintain` deletes ``ttl`` seconds after the last push.
+
+        The key gets no expiry: a ``volatile-*`` policy would evict it with its messages.
+        """
+        now = self._now() or int(self.command("TIME")[0])
+        self._server.ask("ZADD", "list_ends", str(now + ttl), key)
+        self.command("LPUSH", key, message)
+
     def depths(self, queue: str) -> dict[int, int]:
         """How many messages wait in a queue's lists, by step; empty lists are left out."""
         keys = self.lists.of(queue)

@@ -12,7 +12,7 @@ from taskmq.checks import nearest
 from taskmq.errors import ConfigError
 from taskmq.urls import without_passwords
 
-__all__ = ["SCHEMES", "Address", "Options", "parse"]
+__all__ = ["SCHEMES", "Address", "Options", "batch_limit", "parse"]
 
 SCHEMES = ("redis", "rediss", "unix", "redis+sentinel", "rediss+sentinel")
 PORT, SENTINEL_PORT = 6379, 26379
@@ -24,6 +24,7 @@ KNOWN = (
     "namespace",
     "key_prefix",
     "failure_ttl",
+    "max_batch",
     "db",
     "cluster",
     "connect_timeout",
@@ -64,6 +65,8 @@ class Options:
     """Comes before the namespace, for servers whose ACL allows only some keys."""
     failure_ttl: float | None = None
     """Seconds after which a dead letter with the reason ``error`` is deleted; ``None``: never."""
+    max_batch: int = 120_000
+    """The most jobs and dependencies, added up, that one script may store."""
     alternates: tuple[Options, ...] = ()
     """Servers to fail over to, in order."""
     driver: dict[str, Any] = field(default_factory=dict, repr=False)
@@ -123,6 +126,7 @@ def parse(url: str) -> Options:
         failure_ttl=_seconds(url, given, "failure_ttl", 0, 10**9)
         if "failure_ttl" in given
         else None,
+        max_batch=batch_limit(given.get("max_batch", Options.max_batch), _shown(url)),
         protocol=_protocol(url, given.get("protocol", "3")),
         tls_options={name: given[name] for name in TLS if name in given},
     )
@@ -131,6 +135,14 @@ def parse(url: str) -> Options:
     if options.tls_options and not options.tls:
         raise ConfigError(f"{_shown(url)}: {', '.join(options.tls_options)} need rediss://")
     return options
+
+
+def batch_limit(value: object, source: str) -> int:
+    """The option ``max_batch`` as ``source`` gives it. Raises `ConfigError`."""
+    digits = str(value).replace("_", "").replace(",", "")
+    if not digits.isascii() or not digits.isdigit() or int(digits) < 1:
+        raise ConfigError(f"{source}: max_batch must be a whole number above 0, got {value!r}")
+    return int(digits)
 
 
 def _shown(url: str) -> str:

@@ -31,6 +31,7 @@ SCHEMA = 1
 OLDEST = (6, 2)
 VERSION = re.compile(rb"^redis_version:(\d+)\.(\d+)", re.MULTILINE)
 POLICY = re.compile(rb"^maxmemory_policy:(allkeys-\w+)", re.MULTILINE)
+MEMORY_LIMIT = re.compile(rb"^maxmemory:([1-9]\d*)", re.MULTILINE)
 
 log = logging.getLogger("taskmq.redis")
 
@@ -48,6 +49,7 @@ class Server:
     def __init__(self, options: Options) -> None:
         self.where = options.where
         self.namespace = options.namespace
+        self.max_batch = options.max_batch
         self.uses_tls = any(each.tls for each in (options, *options.alternates))
         self.prefix = f"{options.key_prefix}{{{options.namespace}}}:"
         self._key = self.name("jobs")
@@ -143,13 +145,15 @@ class Server:
                 f"{self.where} is Redis {found[1].decode()}.{found[2].decode()}; taskmq needs "
                 f"{'.'.join(map(str, OLDEST))} or later"
             )
-        policy = POLICY.search(info)
-        if policy:
-            log.warning(
-                "%s may throw jobs away when its memory is full (maxmemory-policy %s); set "
-                "maxmemory-policy noeviction",
+        policy, limit = POLICY.search(info), MEMORY_LIMIT.search(info)
+        if policy and limit:
+            log.error(
+                "JOBS CAN BE LOST: %s has maxmemory-policy %s, so it deletes whole queues without "
+                "notice when it reaches its maxmemory of %.0f MiB. Set maxmemory-policy to "
+                "noeviction, or to volatile-lru if the server is also a cache",
                 self.where,
                 policy[1].decode(),
+                int(limit[1]) / 2**20,
             )
 
     def _info(self) -> bytes:
@@ -159,6 +163,4 @@ class Server:
             return b""  # not permitted: then nothing is known
         except FAILURES as error:
             raise self.translated(error) from error
-        if isinstance(answer, dict):  # as the driver has it from a node of a cluster
-            answer = "".join(f"{name}:{value}\n" for name, value in answer.items()).encode()
         return answer if isinstance(answer, bytes) else b""

@@ -62,8 +62,8 @@ STATUSES = (
 )
 SETTLED = (Settled.DONE, Settled.REPEATED, Settled.LEASE_LOST)
 PURGED_AT_ONCE = 2000
-RESUMED_AT_ONCE = 2000
 """How many jobs of a purge one script deletes."""
+RESUMED_AT_ONCE = 2000
 
 _decode_answer = msgspec.msgpack.Decoder(Answer).decode
 _decode_report = msgspec.msgpack.Decoder(
@@ -169,7 +169,8 @@ class RedisTransport:
     ) -> Arguments:
         arguments: Arguments = {"now": self._now()}
         if settlements:
-            arguments["settlements"] = [settlement_of(each) for each in settlements]
+            limit = self._server.max_batch
+            arguments["settlements"] = [settlement_of(each, limit) for each in settlements]
             if self._failure_ttl is not None:
                 arguments["failure_ttl"] = self._failure_ttl
         if reservation is not None:

@@ -102,7 +102,8 @@ end
 
 -- Deleted, finished or not.
 function Endings.discard(job)
-  if job.feeds and job.state ~= 'SUCCEEDED' then Dependencies.spread({job}) end
+  -- The dependents of a finished job were updated when it ended.
+  if job.feeds and not Lanes.is_over(job) then Dependencies.spread({job}) end
   Endings.forget(job)
   Signals.ended(job.id)
 end

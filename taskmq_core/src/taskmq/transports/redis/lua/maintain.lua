@@ -53,6 +53,10 @@ for _, job in ipairs(past) do Endings.discard(job) end
 Fair.forget_served()
 Store.ask('ZREMRANGEBYSCORE', 'rates', '-inf', NOW)
 local keys = forget('keys', due('key_ends'), 'key_ends')
+for _, list in ipairs(due('list_ends')) do
+  redis.pcall('UNLINK', list)  -- outside the namespace, so this user may lack the permission
+  Store.write('ZREM', 'list_ends', list)
+end
 local silent = Store.ask('ZRANGEBYSCORE', 'heartbeats', '-inf', NOW - ARGS.memory)
 local workers = forget('workers', silent, 'heartbeats')
 for _, workflow in ipairs(Store.ask('SMEMBERS', 'resuming')) do
