@@ -7,6 +7,7 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import msgspec
 import pytest
 from redis import Redis
 from tests import services
@@ -206,7 +207,12 @@ def _content(client: Any, namespace: str) -> dict[bytes, Any]:
         b"set": client.smembers,
     }
     keys = client.keys(f"{{{namespace}}}:*")
-    return {key.partition(b":")[2]: readers[client.type(key)](key) for key in keys}
+    content = {key.partition(b":")[2]: readers[client.type(key)](key) for key in keys}
+    for job_id, data in content.get(b"jobs", {}).items():
+        # Lua packs fields in no fixed order. Only a mark has to come first.
+        is_marked = b"fresh" in data[:9] or b"taken" in data[:9]
+        content[b"jobs"][job_id] = is_marked, msgspec.msgpack.decode(data)
+    return content
 
 
 @pytest.fixture
