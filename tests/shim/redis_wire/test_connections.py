@@ -5,6 +5,7 @@ from kombu.exceptions import OperationalError
 from tests import services
 from tests.waiting import PATIENCE
 
+from celery import chord
 from celery.exceptions import ImproperlyConfigured
 
 pytestmark = pytest.mark.integration
@@ -118,3 +119,11 @@ def test_settings_that_cannot_be_honoured_are_refused_by_name(site, name, value)
     app = site.app(broker_url=f"{site.url}?namespace=own", **{name: value})
     with pytest.raises(ImproperlyConfigured, match=name):
         app.send_task("mark")
+
+
+def test_max_batch_limits_a_canvas(site):
+    app = site.app(broker_transport_options={"max_batch": 10}, result_backend=site.url)
+    noop = app.task(lambda *args: None, name="noop")
+    with pytest.raises(Exception, match="limit is 10 jobs and dependencies"):
+        chord([noop.s() for _ in range(20)])(noop.s())
+    assert site.reserve(app) == []
