@@ -23,6 +23,8 @@ import pytest
 from tests.dealing import dealt
 from tests.services import MissingProgram, find_program
 
+from taskmq import adoption
+
 pytest_plugins = ["tests.servers"]
 
 HERE = Path(__file__).parent
@@ -110,6 +112,17 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
             for name in COVERAGE_OF_PROCESSES:
                 patch.delenv(name, raising=False)
         return (yield)
+
+
+@pytest.fixture(autouse=True)
+def _no_adoption_across_tests(request: pytest.FixtureRequest) -> Generator[None]:
+    """App-less native tasks and Celery apps are process-wide: keep those of other tests apart."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(adoption, "_tasks", type(adoption._tasks)())
+        patch.setattr(adoption, "_adopter", None)
+        if folder_of(request.node) != "shim":
+            patch.setattr(adoption, "FRONT_END", "")
+        yield
 
 
 @pytest.fixture(scope="session")

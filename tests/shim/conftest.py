@@ -149,6 +149,12 @@ class Program:
         self._workers.append(started)
         return started
 
+    def taskmq(self, *command: str) -> WorkerProcess:
+        """Start a ``taskmq`` command that goes on until it is stopped."""
+        started = WorkerProcess(self, list(command), self.environment, module="taskmq")
+        self._workers.append(started)
+        return started
+
     def ready_worker(self, *options: str, **more: str) -> WorkerProcess:
         """A worker with ``-l INFO`` that is about to take its first job."""
         started = self.worker("-l", "INFO", *options, **more)
@@ -163,11 +169,11 @@ class Program:
 class WorkerProcess:
     """``celery worker``. Standard output and error come in one stream, line by line."""
 
-    def __init__(self, program: Program, command: list[str], environment: dict[str, str]) -> None:
+    def __init__(self, program, command, environment, module="celery"):
         self.lines: list[str] = []
         self._news: queue.SimpleQueue[str | None] = queue.SimpleQueue()
         self.process = subprocess.Popen(
-            [sys.executable, "-m", "celery", *command],
+            [sys.executable, "-m", module, *command],
             cwd=program.folder,
             env=environment,
             stdin=subprocess.DEVNULL,

@@ -8,7 +8,9 @@ says and not, as with Celery, to a broker on localhost that nobody runs. Not for
 
 from __future__ import annotations
 
+import importlib
 import os
+import sys
 import threading
 import weakref
 from collections.abc import Callable
@@ -118,6 +120,15 @@ def _announce_app_finalized(app: Celery) -> None:
 
 def _register_app(app: Celery) -> None:
     _apps.add(app)
+    if (adoption := sys.modules.get("taskmq.adoption")) is not None:
+        for task in adoption.unowned():
+            adopt_native_task(task)
+
+
+def adopt_native_task(task: Any) -> None:
+    """Called by the engine for each app-less ``@taskmq.task``: it is shared by all Celery apps."""
+    if _apps:
+        importlib.import_module("taskmq_celery.native.adoption").adopt(task)
 
 
 def _deregister_app(app: Celery) -> None:

@@ -154,6 +154,18 @@ class MemberJob(taskmq.Task[..., Any]):
         return run_member(self._celery_app, current_task(), signature, place)
 
 
+class NativeSoftTimeLimit(SoftTimeLimitExceeded, errors.SoftTimeLimit):  # type: ignore[misc]
+    """Raised in a native task, which may call code that is not converted yet."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return SoftTimeLimitExceeded, ()
+
+
+# Stored results name the class, and Celery's clients must be able to rebuild it.
+NativeSoftTimeLimit.__name__ = NativeSoftTimeLimit.__qualname__ = SoftTimeLimitExceeded.__name__
+NativeSoftTimeLimit.__module__ = SoftTimeLimitExceeded.__module__
+
+
 class CeleryEngine(taskmq.App):
     """The engine's side of one Celery app."""
 
@@ -167,7 +179,8 @@ class CeleryEngine(taskmq.App):
     @staticmethod
     def soft_limit_error(text: str) -> Exception:
         """What Celery's users catch; they know it without arguments."""
-        error: Exception = SoftTimeLimitExceeded()
+        is_native = hasattr(current_task(None), "celery_request")
+        error: Exception = NativeSoftTimeLimit() if is_native else SoftTimeLimitExceeded()
         return error
 
     def __init__(self, app: Any, config: taskmq.Config, transport: taskmq.Transport | None) -> None:
@@ -183,6 +196,8 @@ class CeleryEngine(taskmq.App):
             codec_name(serializer) if conf.value_set_for("result_serializer") else None
         )
         """The codec of ``result_serializer``, if that is set."""
+        if (native := vars(app).get("engine")) is not None:
+            self.hooks, self.emitter = list(native.hooks), native.emitter
         for codec in _codecs(conf, conf.accept_content).values():
             self.add_codec(codec)
         self._result_codecs = _codecs(conf, conf.result_accept_content or conf.accept_content)

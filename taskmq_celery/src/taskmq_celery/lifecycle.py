@@ -150,9 +150,10 @@ def _replacement(ctx: TaskContext, celery_task: Any, graph: Any) -> Replacement:
 def _extended(ctx: TaskContext, growth: Growth, encoder: ResultEncoder, value: Any) -> Any:
     """The value of a task, with what it has called."""
     kept = encoder.encode(value, [result.as_tuple() for result in growth.trail])
-    if not growth.members:
+    if not growth.members and not growth.calls:
         return kept
-    return Extension(tuple(_member_call(ctx, member) for member in growth.members), kept)
+    members = (_member_call(ctx, member) for member in growth.members)
+    return Extension((*members, *growth.calls), kept)
 
 
 def _member_call(ctx: TaskContext, member: Member) -> Call[Any]:

@@ -122,6 +122,8 @@ class Growth:
         """Results of what its body has called, and of what its success starts."""
         self.members: list[Member] = []
         """What becomes part of the group that the task is in."""
+        self.calls: list[taskmq.Call[Any]] = []
+        """The same for a native task (`taskmq.TaskContext.extend`)."""
         self.is_over = False
 
     def add(self, member: Member) -> None:

@@ -436,6 +436,16 @@ class Celery(Configured, Connected, Declared, Subscriptable):
             parent.add_trail(result)
         return result
 
+    @cached_property
+    def engine(self) -> Any:
+        """The app's native API, a ``taskmq.App``: ``@app.engine.task`` makes a native task."""
+        return symbol_by_name("taskmq_celery.native.app:EngineApp")(self)
+
+    def __taskmq_run__(self, command: str, arguments: Any) -> int:
+        """``taskmq worker -A proj:app`` and ``taskmq beat``."""
+        run = symbol_by_name("taskmq_celery.native.commands:run_celery_app")
+        return int(run(self, command, arguments))
+
     def __taskmq_app__(self) -> Any:
         """The engine app, for ``taskmq status -A proj:app`` and the other store commands."""
         return symbol_by_name("taskmq_celery.engine:engine_for")(self)

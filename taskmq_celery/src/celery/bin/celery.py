@@ -18,6 +18,7 @@ from click_plugins import with_plugins
 from celery import VERSION_BANNER
 from celery.app.base import Celery
 from celery.app.lookup import find_app
+from celery.bin import native_app
 from celery.bin.amqp import amqp
 from celery.bin.base import (
     CeleryCommand,
@@ -199,6 +200,8 @@ def _load(app: Any, ctx: click.Context) -> Any:
         raise UsageError(_while_loading(app, error), ctx) from None
     except Exception as error:
         raise UsageError(_while_loading(app, error), ctx) from None
+    if not isinstance(found, Celery) and native_app.take_over(ctx, found, app):
+        return Celery(set_as_current=False, fixups=[])  # Supplies the options' defaults.
     if not isinstance(found, Celery):
         kind = type(found).__name__
         raise UsageError(f"{UNABLE_TO_LOAD} {app} is no Celery app but of type {kind}.", ctx)

@@ -10,7 +10,6 @@ import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 from taskmq import App, Config, ConfigError, TaskmqError
@@ -20,7 +19,15 @@ from taskmq.urls import normalized
 
 from .exits import CommandFailed, Exit
 
-__all__ = ["explain_import", "load_app", "open_app", "open_store", "plugins_of", "program_of"]
+__all__ = [
+    "explain_import",
+    "load_app",
+    "open_app",
+    "open_store",
+    "plugins_of",
+    "program_of",
+    "run_front_end",
+]
 
 BROKERS = "taskmq.brokers"
 """Entry points that take a URL, and return a transport with the broker's queues or ``None``."""
@@ -37,6 +44,17 @@ def open_app(arguments: argparse.Namespace, *, any_front_end: bool = False) -> A
     with explain_import(spec):
         app.load()
     return app
+
+
+def run_front_end(command: str, arguments: argparse.Namespace) -> int | None:
+    """Run ``worker`` or ``beat`` for an app that starts its own (``__taskmq_run__``), such as a
+    Celery app, and return the exit code. ``None`` for any other app."""
+    spec = "" if arguments.transport else _spec(arguments)
+    found = _find(spec) if spec else None
+    if not hasattr(type(found), "__taskmq_run__"):
+        return None
+    front_end: Any = found
+    return int(front_end.__taskmq_run__(command, arguments))
 
 
 def open_store(arguments: argparse.Namespace) -> App:
@@ -95,6 +113,20 @@ def load_app(spec: str, *, any_front_end: bool = False) -> App:
     says what is missing, or where the module's own code failed. ``any_front_end`` also accepts an
     object that has an engine behind it (``__taskmq_app__()``), such as a Celery app.
     """
+    found = _find(spec)
+    if any_front_end and hasattr(type(found), "__taskmq_app__"):
+        found = found.__taskmq_app__()
+    if isinstance(found, App):
+        return found
+    name, _, path = spec.partition(":")
+    kind, shown = type(found), f"{name}:{path or 'app'}"
+    if kind.__module__.partition(".")[0] == "celery":
+        raise ConfigError(f"{shown} is a Celery app: run it with `celery -A {name}`")
+    raise ConfigError(f"{shown} is of type {kind.__qualname__}, not a taskmq.App")
+
+
+def _find(spec: str) -> Any:
+    """The object at ``module:attribute``."""
     name, _, path = spec.partition(":")
     if not name or name.endswith(".py") or "/" in name:
         hint = Path(name).stem or "tasks"
@@ -102,10 +134,7 @@ def load_app(spec: str, *, any_front_end: bool = False) -> App:
     _import_from_here()
     with explain_import(name):
         module = importlib.import_module(name)
-    return _app_in(module, name, path or "app", any_front_end)
-
-
-def _app_in(module: ModuleType, name: str, path: str, any_front_end: bool) -> App:
+    path = path or "app"
     found: Any = module
     for part in path.split("."):
         if not hasattr(found, part):
@@ -115,14 +144,7 @@ def _app_in(module: ModuleType, name: str, path: str, any_front_end: bool) -> Ap
                 hint = f"; there is {name}:{apps[0]}"
             raise ConfigError(f"module {name!r} has no {path!r}{hint}")
         found = getattr(found, part)
-    if any_front_end and hasattr(type(found), "__taskmq_app__"):
-        found = found.__taskmq_app__()
-    if isinstance(found, App):
-        return found
-    kind = type(found)
-    if kind.__module__.partition(".")[0] == "celery":
-        raise ConfigError(f"{name}:{path} is a Celery app: run it with `celery -A {name}`")
-    raise ConfigError(f"{name}:{path} is of type {kind.__qualname__}, not a taskmq.App")
+    return found
 
 
 @contextmanager

@@ -16,7 +16,7 @@ from taskmq import App, logs
 from taskmq.scheduler import Scheduler
 from taskmq.worker import Worker, WorkerHook, WorkerReport
 
-from .apps import open_store, program_of
+from .apps import open_store, program_of, run_front_end
 from .exits import Exit
 from .output import wants_color
 from .systemd import ServiceManager
@@ -33,6 +33,8 @@ LAST_WORDS = 2.0
 
 def beat(arguments: argparse.Namespace) -> int:
     """Run a scheduler alone until it is told to stop, or look once with ``--once``."""
+    if (code := run_front_end("beat", arguments)) is not None:
+        return code
     app = open_store(arguments)
     log_format = arguments.log_format or app.config.log_format
     color = log_format == "pretty" and wants_color(sys.stderr)

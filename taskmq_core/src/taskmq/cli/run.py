@@ -14,7 +14,7 @@ from taskmq.text import printable
 from taskmq.urls import without_passwords
 from taskmq.worker import Worker
 
-from .apps import open_app, program_of
+from .apps import open_app, program_of, run_front_end
 from .beat import SchedulerBeside
 from .caretaker import Caretaker
 from .output import wants_color
@@ -37,6 +37,8 @@ SETTINGS = (
 
 def worker(arguments: argparse.Namespace) -> int:
     """Run a worker until it is told to stop, or with ``--until-idle`` until nothing is left."""
+    if (code := run_front_end("worker", arguments)) is not None:
+        return code
     return _run(open_app(arguments), arguments, arguments.queues)
 
 

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from .diagnosis import findings
 from .handover import delete_revoked_messages, job_stores
-from .transport import open_if_declared, open_transport
+from .transport import open_if_declared, open_lists, open_transport
 
 __all__ = [
     "delete_revoked_messages",
     "findings",
     "job_stores",
     "open_if_declared",
+    "open_lists",
     "open_transport",
 ]

@@ -22,7 +22,7 @@ from .intake import Intake
 from .settings import list_layout, store_options
 from .unprefixed import with_unprefixed_store
 
-__all__ = ["RedisWire", "open_if_declared", "open_transport"]
+__all__ = ["RedisWire", "open_if_declared", "open_lists", "open_transport"]
 
 
 def open_transport(app: Any) -> Transport:
@@ -30,11 +30,16 @@ def open_transport(app: Any) -> Transport:
     return RedisWire(app, store_options(app))
 
 
-def open_if_declared(app: Any, url: str) -> Transport | None:
-    """The transport for one of the engine's Redis URLs, if kombu has declared queues there."""
+def open_lists(app: Any, url: str) -> RedisWire:
+    """The store at one of the engine's Redis URLs, together with kombu's lists there."""
     options = parse(url)
     app.conf.broker_transport_options = {"global_keyprefix": options.key_prefix}
-    wire = RedisWire(app, options)
+    return RedisWire(app, options)
+
+
+def open_if_declared(app: Any, url: str) -> Transport | None:
+    """`open_lists`, if kombu has declared queues at that URL."""
+    wire = open_lists(app, url)
     with contextlib.suppress(TransportError):  # the plain store reports an outage
         if wire.backlog.declared_queues():
             return wire

@@ -1,0 +1,157 @@
+"""``Celery.engine``: the native API of a Celery app."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from importlib import import_module
+from typing import Any, TypeVar
+
+from kombu.exceptions import OperationalError
+from msgspec.structs import replace
+
+from taskmq import App, Call, Config, ConfigError, Result, Task, Transport
+from taskmq.errors import TransportUnavailable
+from taskmq.schedule import Schedule
+from taskmq_celery.codec import JsonCodec
+from taskmq_celery.config import is_wanted
+from taskmq_celery.engine import engine_for
+from taskmq_celery.wire.mode import wire_of
+
+from .celery_methods import add_celery_methods
+from .counterpart import register_counterpart
+from .options import call_options, needs_store
+from .results import CeleryResult
+from .values import encode_arguments
+
+__all__ = ["EngineApp"]
+
+R = TypeVar("R")
+
+
+class BrokerUnavailable(TransportUnavailable, OperationalError):  # type: ignore[misc]  # no types
+    """Caught by converted and unconverted callers alike."""
+
+
+class EngineApp(App):
+    """Declares and submits native tasks for a Celery app, whose settings it follows.
+
+    A job travels as a Celery message where one can carry it. Workflows, idempotency keys, limits
+    and ``connection=`` need native jobs, and so a job store. The app's settings are not read before
+    the first job.
+    """
+
+    def __init__(self, celery_app: Any) -> None:
+        self.celery_app = None
+        super().__init__(Config())
+        self.celery_app: Any = celery_app
+        self.add_codec(JsonCodec())
+
+    @property
+    def config(self) -> Config:
+        return self._defaults if self.celery_app is None else engine_for(self.celery_app).config
+
+    @config.setter
+    def config(self, config: Config) -> None:
+        self._defaults = config
+
+    @property
+    def transport(self) -> Transport:
+        return engine_for(self.celery_app).transport
+
+    @property
+    def store_name(self) -> str:  # type: ignore[override]  # it follows the settings
+        return engine_for(self.celery_app).store_name
+
+    def register(self, task: Any) -> Any:
+        made: Task[..., Any] = task() if isinstance(task, type) else task
+        if isinstance(made, Task) and made.name in self.tasks and self.tasks[made.name] is made:
+            return made
+        super().register(made)
+        add_celery_methods(made)
+        app = self.celery_app
+        if app.finalized:
+            register_counterpart(app, made)
+        else:
+            promise = import_module("celery.local").PromiseProxy
+            app._pending.append(promise(register_counterpart, (app, made)))
+        return made
+
+    def schedule(self, *schedules: Schedule) -> None:
+        """Add native schedules to ``beat_schedule``."""
+        entries = import_module("celery.app.native_schedules")
+        for schedule in schedules:
+            if schedule.overlap != "allow" or schedule.misfire != "run_once" or schedule.jitter:
+                raise ConfigError(
+                    f"schedule {schedule.name!r}: Celery's beat has no overlap, misfire or jitter "
+                    "option. Leave them out until the app is a taskmq.App"
+                )
+        super().schedule(*schedules)
+        for schedule in schedules:
+            entries.add_entry(self.celery_app, schedule, self._options_of)
+
+    def _options_of(self, schedule: Schedule) -> dict[str, Any]:
+        call: Call[Any] = Call(Task()).options(**schedule.options)
+        if needs_store(call):
+            raise ConfigError(
+                f"schedule {schedule.name!r}: Celery's beat cannot send the options "
+                f"{', '.join(schedule.options)}. Set them on the task"
+            )
+        return call_options(self.celery_app, call.with_)
+
+    def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
+        return self.submit_many([call], connection=connection)[0]
+
+    def submit_many(
+        self, calls: Sequence[Call[R]], *, connection: object | None = None
+    ) -> list[Result[R]]:
+        """Jobs that travel as Celery messages are published one by one, not atomically."""
+        is_eager = self.celery_app.conf.task_always_eager
+        if is_eager and any(call.after or call.workflow for call in calls):
+            raise ConfigError("a native workflow cannot run with task_always_eager: use a worker")
+        if is_eager or (connection is None and not any(map(needs_store, calls))):
+            return [self._publish(call) for call in calls]
+        return self._store_natively(calls, connection)
+
+    def result(self, job_id: str) -> Result[Any]:
+        if not is_wanted(self.celery_app.conf.result_backend):
+            return Result(self, job_id)
+        return CeleryResult(self, self.celery_app.AsyncResult(job_id))
+
+    def _publish(self, call: Call[R]) -> Result[R]:
+        app = self.celery_app
+        counterpart = app.tasks.get(call.task.name) or register_counterpart(app, call.task)
+        options = call_options(app, call.with_)
+        if call.id is not None:
+            options["task_id"] = call.id
+        try:
+            sent = counterpart.apply_async(call.args, dict(call.kwargs), **options)
+        except OperationalError as error:
+            raise BrokerUnavailable(str(error)) from error
+        return CeleryResult(self, sent, call.task)
+
+    def _store_natively(
+        self, calls: Sequence[Call[R]], connection: object | None
+    ) -> list[Result[R]]:
+        wire = wire_of(self.celery_app)
+        if wire.broker == "kombu" and wire.tasks:
+            raise ConfigError(
+                f"{calls[0].task.name}: workflows, keys, limits and connection= need a job store "
+                'beside this broker. Set broker_transport_options={"state": "postgresql://..."}'
+            )
+        prepared = [self._for_store(call) for call in calls]
+        stored = engine_for(self.celery_app).submit_many(prepared, connection=connection)
+        return [
+            Result(self, each.id, call.task, each.created)
+            for each, call in zip(stored, calls, strict=True)
+        ]
+
+    def _for_store(self, call: Call[R]) -> Call[R]:
+        """With the queue of the app's routes, and the codec that the counterpart reads."""
+        app, task = self.celery_app, call.task
+        args, kwargs = encode_arguments(task, call.args, dict(call.kwargs))
+        options = {"codec": call.with_.codec or task.policy.codec or JsonCodec.name}
+        if call.with_.queue is None and task.policy.queue is None:
+            options["queue"] = app.amqp.router.route({}, task.name, args, kwargs)["queue"].name
+        if call.with_.store_result is None and task.policy.store_result is None:
+            call = call.options(store_result=not app.conf.task_ignore_result)
+        return replace(call.options(**options), args=tuple(args), kwargs=kwargs)

@@ -1,0 +1,78 @@
+"""The native `TaskContext` of a run that Celery's tracer started."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from taskmq import App, Envelope, TaskContext
+from taskmq.envelope import VERSION
+from taskmq.transport import Delivery
+
+__all__ = ["CeleryContext"]
+
+
+class CeleryContext(TaskContext):
+    """Built from ``task.request``. ``job`` is the worker's own context, if a worker runs this."""
+
+    __slots__ = ("_job", "celery_request", "celery_task")
+
+    def __init__(self, app: App, celery_task: Any, job: TaskContext | None) -> None:
+        self.celery_task = celery_task
+        self.celery_request = request = celery_task.request
+        self._job = None
+        queue = job.queue if job else (request.delivery_info or {}).get("routing_key") or ""
+        envelope = Envelope(
+            v=VERSION,
+            id=request.id,
+            task=celery_task.name,
+            queue=queue,
+            timeout=job.envelope.timeout if job else None,
+            workflow=job.envelope.workflow if job else None,
+            trace=job.envelope.trace if job else {},
+            headers=request.headers or {},
+        )
+        delivery = Delivery(
+            job_id=request.id,
+            queue=queue,
+            priority=job.delivery.priority if job else 0,
+            envelope=b"",
+            token=0,
+            attempt=request.retries + 1,
+            deliveries=job.deliveries if job else 1,
+            reclaims=job.reclaims if job else 0,
+            yields=0,
+            lease_until=0.0,
+        )
+        super().__init__(app, delivery, envelope, worker=request.hostname, clock=app.clock)
+        self._job = job
+
+    @property
+    def cancelled(self) -> bool:
+        return self._job is not None and self._job.cancelled
+
+    @cancelled.setter
+    def cancelled(self, value: bool) -> None:
+        if self._job is not None:
+            self._job.cancelled = value
+
+    @property
+    def lease_lost(self) -> bool:
+        return self._job is not None and self._job.lease_lost
+
+    @lease_lost.setter
+    def lease_lost(self, value: bool) -> None:
+        if self._job is not None:
+            self._job.lease_lost = value
+
+    @property
+    def arguments(self) -> tuple[list[Any], dict[str, Any]]:
+        request = self.celery_request
+        return list(request.args or ()), dict(request.kwargs or {})
+
+    @property
+    def is_last_attempt(self) -> bool:
+        ceiling = self.celery_task.max_retries
+        return ceiling is not None and self.attempt > ceiling
+
+    def heartbeat(self) -> bool:
+        return self._job is None or self._job.heartbeat()

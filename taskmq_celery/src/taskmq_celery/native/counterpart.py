@@ -1,0 +1,50 @@
+"""Register the Celery task that stands for a native task."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from taskmq import Task
+
+from .options import native_options, policy_needs_store, task_options
+from .run import NativeRun
+from .values import encode_arguments
+
+__all__ = ["register_counterpart"]
+
+
+def register_counterpart(app: Any, task: Task[..., Any]) -> Any:
+    """The counterpart of ``task`` in a Celery app. A task that has its name already is kept."""
+    options = task_options(app, task.policy)
+    if task.converter is not None or policy_needs_store(task.policy):
+        # Only where it is needed: an overridden apply_async makes canvases advance step by step.
+        options["apply_async"] = _apply_async(app.Task, task)
+    options["__header__"] = staticmethod(lambda *args, **kwargs: task.check(args, kwargs))
+    return app._task_from_fun(_body(task), name=task.name, bind=True, native=task, **options)
+
+
+def _body(task: Task[..., Any]) -> Callable[..., Any]:
+    def run(celery_task: Any, /, *args: Any, **kwargs: Any) -> Any:
+        if celery_task.request.called_directly:
+            return NativeRun(task, celery_task).call_directly(args, kwargs)
+        return NativeRun(task, celery_task).run(args, kwargs)
+
+    described = getattr(task, "__wrapped__", type(task))
+    run.__name__ = getattr(described, "__name__", task.name)
+    run.__qualname__ = getattr(described, "__qualname__", task.name)
+    run.__module__, run.__doc__ = described.__module__, described.__doc__
+    return run
+
+
+def _apply_async(base: Any, task: Task[..., Any]) -> Callable[..., Any]:
+    def apply_async(
+        self: Any, args: Any = None, kwargs: Any = None, task_id: str | None = None, **options: Any
+    ) -> Any:
+        args, kwargs = tuple(args or ()), dict(kwargs or {})
+        if policy_needs_store(task.policy) and not self.app.conf.task_always_eager:
+            chosen = native_options(self.app, task.name, {**options, "task_id": task_id})
+            return self.AsyncResult(task.call(*args, **kwargs).options(**chosen).submit().id)
+        return base.apply_async(self, *encode_arguments(task, args, kwargs), task_id, **options)
+
+    return apply_async

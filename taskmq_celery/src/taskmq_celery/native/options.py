@@ -1,0 +1,122 @@
+"""Translate options between native jobs and Celery's calls."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+from typing import Any
+
+from taskmq import ConfigError
+from taskmq.call import Call, Options
+from taskmq.policy import TaskPolicy
+from taskmq.retry import DEFAULT_RETRY
+from taskmq_celery.wire.mode import wire_of
+
+__all__ = ["call_options", "native_options", "needs_store", "policy_needs_store", "task_options"]
+
+RENAMED = {
+    "queue": "queue",
+    "headers": "headers",
+    "timeout": "soft_time_limit",
+    "hard_timeout": "time_limit",
+    "id": "task_id",
+}
+IN_MESSAGES = frozenset({*RENAMED, "eta", "expires", "priority", "store_result", "trace"})
+"""The options of a job that a Celery message can carry."""
+STORE_POLICY = (
+    *("rate_key", "concurrency_key", "concurrency_limit", "fair_key", "dedup"),
+    *("codec", "result_ttl"),
+)
+"""The parts of a task's policy that only a native job can carry."""
+DEFAULT_POLICY = TaskPolicy()
+
+
+def task_options(app: Any, policy: TaskPolicy) -> dict[str, Any]:
+    """Options of ``@app.task``. What the policy leaves open follows the app's settings."""
+    retry = policy.retry or DEFAULT_RETRY
+    options = {
+        "queue": policy.queue,
+        "priority": _priority(app, policy.priority) if policy.priority else None,
+        "soft_time_limit": policy.timeout,
+        "time_limit": policy.hard_timeout,
+        "expires": policy.expires,
+        "acks_late": False if policy.ack == "on_receipt" else None,
+        "ignore_result": None if policy.store_result is None else not policy.store_result,
+        "rate_limit": policy.rate_limit if policy.rate_scope == "worker" else None,
+    }
+    options = {name: value for name, value in options.items() if value is not None}
+    attempts = 1 if policy.ack == "on_completion" else retry.max_attempts
+    options["max_retries"] = None if attempts is None else attempts - 1
+    options["default_retry_delay"] = retry.base
+    return options
+
+
+def policy_needs_store(policy: TaskPolicy) -> bool:
+    """Whether a task's jobs must be native ones, because a message cannot carry its policy."""
+    return (
+        any(getattr(policy, name) is not None for name in STORE_POLICY)
+        or (policy.rate_limit is not None and policy.rate_scope == "fleet")
+        or policy.max_deliveries != DEFAULT_POLICY.max_deliveries
+    )
+
+
+def needs_store(call: Call[Any]) -> bool:
+    """Whether a call uses something that only a native job can carry."""
+    if call.after or call.workflow or call.feeds or policy_needs_store(call.task.policy):
+        return True
+    return bool(call.with_.trace) or not _given(call.with_).keys() <= IN_MESSAGES
+
+
+def call_options(app: Any, options: Options) -> dict[str, Any]:
+    """Options of ``apply_async`` for a call that `needs_store` is false for."""
+    given = _given(options)
+    found = {RENAMED[name]: value for name, value in given.items() if name in RENAMED}
+    if "eta" in given:
+        is_instant = isinstance(given["eta"], datetime.datetime)
+        found["eta" if is_instant else "countdown"] = _seconds(given["eta"])
+    if "expires" in given:
+        found["expires"] = _seconds(given["expires"])
+    if "priority" in given:
+        found["priority"] = _priority(app, given["priority"])
+    if "store_result" in given:
+        found["ignore_result"] = not given["store_result"]
+    return found
+
+
+def native_options(app: Any, task: str, options: dict[str, Any]) -> dict[str, Any]:
+    """The reverse of `call_options`. Raises `ConfigError` for an option that would be lost."""
+    names = {celery: native for native, celery in RENAMED.items()}
+    names |= {"countdown": "eta", "eta": "eta", "expires": "expires", "taskmq_key": "key"}
+    found = {}
+    for name, value in options.items():
+        if value is None or name in ("producer", "add_to_parent", "reply_to", "retry"):
+            continue
+        if name == "priority":
+            found[name] = -value if wire_of(app).broker == "redis" else value
+        elif name == "ignore_result":
+            found["store_result"] = not value
+        elif name in names:
+            found[names[name]] = value
+        else:
+            raise ConfigError(
+                f"{task}: apply_async({name}=...) cannot be combined with the task's native "
+                "limits or keys. Use submit(), or a taskmq.workflow.Workflow in place of a canvas"
+            )
+    return found
+
+
+def _given(options: Options) -> dict[str, Any]:
+    values = {field.name: getattr(options, field.name) for field in dataclasses.fields(options)}
+    return {name: value for name, value in values.items() if value is not None}
+
+
+def _seconds(when: Any) -> Any:
+    return when.total_seconds() if isinstance(when, datetime.timedelta) else when
+
+
+def _priority(app: Any, priority: int) -> int:
+    """Natively, higher runs first. In Celery's queues on Redis, 0 does."""
+    broker = wire_of(app).broker
+    if broker == "store":
+        return priority
+    return max(0, -priority if broker == "redis" else priority)

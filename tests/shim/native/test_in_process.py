@@ -1,0 +1,157 @@
+"""Native tasks of a Celery app, called directly, eagerly and through mocks."""
+
+import dataclasses
+import datetime
+from unittest import mock
+
+import pytest
+
+import taskmq
+from celery import Celery, _state
+from celery.exceptions import MaxRetriesExceededError
+from celery.result import EagerResult
+from taskmq import ConfigError, JobState, RemoteError, Retry
+from taskmq.schedule import cron
+
+
+@pytest.fixture
+def app(monkeypatch):
+    made = Celery("t", broker="memory://", backend="cache+memory://", set_as_current=False)
+    made.conf.task_always_eager = True
+    monkeypatch.setattr(_state._tls, "current_app", made)
+    yield made
+    made.close()
+
+
+@dataclasses.dataclass
+class Point:
+    x: int
+
+
+def test_delay_returns_celerys_result_and_submit_a_native_one(app):
+    @taskmq.task
+    def add(x, y):
+        return x + y
+
+    assert isinstance(add.delay(1, 2), EagerResult)
+    assert add.apply_async((1, 2)).state == "SUCCESS"
+    assert (add.s(1, 2) | add.s(4)).delay().get() == 7
+    assert add.submit(1, 2).state is JobState.SUCCEEDED
+    assert (add(1, 2), add.run(1, 2), add.submit(1, 2).get()) == (3, 3, 3)
+    with pytest.raises(TypeError):
+        add.delay(1)
+
+
+def test_a_native_result_raises_native_errors(app):
+    @app.engine.task
+    def fail():
+        raise KeyError("k")
+
+    with pytest.raises(RemoteError, match="KeyError"):
+        fail.submit().get()
+    with pytest.raises(KeyError):
+        fail.delay().get()
+
+
+def test_the_retry_policy_and_hooks_are_native(app):
+    seen = []
+
+    class Watched(taskmq.Task):
+        def on_retry(self, ctx, error):
+            seen.append(("retry", ctx.attempt, ctx.is_last_attempt))
+
+        def on_failure(self, ctx, error):
+            seen.append(("failure", ctx.attempt, ctx.is_last_attempt))
+
+    @taskmq.task(base=Watched, retry=Retry(max_attempts=3, retry_on=(OSError,)))
+    def fail():
+        raise OSError
+
+    assert isinstance(fail.delay().result, OSError)
+    assert seen == [("retry", 1, False), ("retry", 2, False), ("failure", 3, True)]
+
+
+def test_a_requested_retry_ends_as_in_celery(app):
+    @taskmq.task(bind=True, retry=Retry(max_attempts=2))
+    def again(self, fail):
+        raise self.request.retry(error=KeyError() if fail else None)
+
+    assert isinstance(again.delay(False).result, MaxRetriesExceededError)
+    with pytest.raises(KeyError):
+        again(True)
+
+
+def test_a_direct_call_has_an_empty_request(app):
+    @taskmq.task(bind=True)
+    def show(self):
+        return [self.request.id, self.request.attempt]
+
+    assert show() == [None, 1]
+    assert show.apply(task_id="a", retries=2).get() == ["a", 3]
+
+
+def test_annotations_convert_unless_switched_off(app):
+    @taskmq.task
+    def move(point: Point) -> Point:
+        return Point(point.x + 1)
+
+    @taskmq.task(convert=False)
+    def kinds(key: int, when):
+        return [type(key).__name__, type(when).__name__]
+
+    assert move.submit(Point(1)).get() == Point(2)
+    assert kinds.delay("7", datetime.date(2030, 1, 2)).get() == ["str", "date"]
+
+
+def test_a_mock_of_apply_async_sees_every_way_of_calling(app):
+    @taskmq.task
+    def add(x, y):
+        return x + y
+
+    with mock.patch.object(add, "apply_async") as sent:
+        add.delay(1, 2)
+        add.s(1, 2).delay()
+    assert sent.call_count == 2
+    assert add.delay(1, 2).get() == 3
+
+
+def test_a_native_app_can_still_take_the_task(app):
+    @taskmq.task
+    def add(x, y):
+        return x + y
+
+    native = taskmq.App(taskmq.Config(eager=True))
+    native.register(add)
+    assert add.delay(1, 2).state is JobState.SUCCEEDED
+    assert not hasattr(add, "apply_async")
+
+
+def test_declaring_a_task_does_not_read_the_settings():
+    lazy = Celery("t", set_as_current=False)
+    lazy.config_from_object("not_importable_yet")
+
+    @lazy.engine.task(priority=-3)
+    def later(): ...
+
+    lazy.engine.schedule(cron(later.name, "0 9 * * *"))
+    assert not lazy.configured
+
+
+def test_a_native_schedule_is_a_beat_entry(app):
+    app.engine.schedule(cron("report", "0 9 * * *", tz="Europe/Paris", options={"queue": "q"}))
+    app.finalize()
+    entry = app.conf.beat_schedule["report"]
+    last = datetime.datetime(2030, 1, 1, tzinfo=datetime.timezone.utc)
+    entry["schedule"].nowfun = lambda: last
+    assert entry["schedule"].is_due(last) == (False, 8 * 3600)
+    assert entry["options"] == {"queue": "q"}
+
+
+def test_native_features_are_refused_on_a_broker_without_a_store():
+    with Celery("t", broker="amqp://127.0.0.1:1", set_as_current=False) as celery:
+
+        @celery.engine.task(dedup="{key}")
+        def once(key): ...
+
+        with pytest.raises(ConfigError, match="need a job store"):
+            once.delay(1)
