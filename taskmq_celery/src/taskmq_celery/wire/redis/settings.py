@@ -118,7 +118,5 @@ def _server(conf: Any, connection: Any) -> Options:
         connect_timeout=float(connect_timeout or Options.connect_timeout),
         protocol=int(in_url.get("protocol", 2)),
         failure_ttl=failure_ttl(conf),
-        max_batch=batch_limit(
-            options.get("max_batch", Options.max_batch), "broker_transport_options"
-        ),
+        max_batch=batch_limit(options.get("max_batch"), "broker_transport_options"),
     )

@@ -41,7 +41,7 @@ _decode_failure = msgspec.json.Decoder(Failure).decode
 _decode_loss = msgspec.msgpack.Decoder(list[str]).decode
 
 
-def settlement_of(settlement: Settlement, max_batch: int) -> tuple[Any, ...]:
+def settlement_of(settlement: Settlement, max_batch: int | None) -> tuple[Any, ...]:
     """Kind, job, token, and what else there is to say."""
     job_id, token = settlement.delivery.job_id, settlement.delivery.token
     match settlement:

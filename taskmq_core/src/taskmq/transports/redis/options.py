@@ -65,7 +65,7 @@ class Options:
     """Comes before the namespace, for servers whose ACL allows only some keys."""
     failure_ttl: float | None = None
     """Seconds after which a dead letter with the reason ``error`` is deleted; ``None``: never."""
-    max_batch: int = 120_000
+    max_batch: int | None = None
     """The most jobs and dependencies, added up, that one script may store."""
     alternates: tuple[Options, ...] = ()
     """Servers to fail over to, in order."""
@@ -126,7 +126,7 @@ def parse(url: str) -> Options:
         failure_ttl=_seconds(url, given, "failure_ttl", 0, 10**9)
         if "failure_ttl" in given
         else None,
-        max_batch=batch_limit(given.get("max_batch", Options.max_batch), _shown(url)),
+        max_batch=batch_limit(given.get("max_batch"), _shown(url)),
         protocol=_protocol(url, given.get("protocol", "3")),
         tls_options={name: given[name] for name in TLS if name in given},
     )
@@ -137,8 +137,10 @@ def parse(url: str) -> Options:
     return options
 
 
-def batch_limit(value: object, source: str) -> int:
+def batch_limit(value: object, source: str) -> int | None:
     """The option ``max_batch`` as ``source`` gives it. Raises `ConfigError`."""
+    if value is None:
+        return None
     digits = str(value).replace("_", "").replace(",", "")
     if not digits.isascii() or not digits.isdigit() or int(digits) < 1:
         raise ConfigError(f"{source}: max_batch must be a whole number above 0, got {value!r}")
