@@ -40,15 +40,15 @@ MARKED_TO_NATIVE = {
     "app": {"TMQ118": 1},
     "celery_http_gateway": {"TMQ022": 1},
     "django": {},
-    "eventlet": {"TMQ110": 1},
+    "eventlet": {"TMQ110": 1, "TMQ122": 1},
     "gevent": {},
     "next-steps": {"TMQ118": 1},
     "periodic-tasks": {"TMQ118": 1},
     "pydantic": {"TMQ110": 1},
     "quorum-queues": {"TMQ100": 1, "TMQ118": 3},
-    "resultgraph": {"TMQ190": 2},
+    "resultgraph": {"TMQ122": 1, "TMQ190": 2},
     "security": {"TMQ100": 1, "TMQ118": 1},
-    "stamping": {"TMQ112": 1, "TMQ118": 1, "TMQ130": 20, "TMQ190": 1},
+    "stamping": {"TMQ112": 4, "TMQ118": 1, "TMQ130": 20, "TMQ190": 1},
     "tutorial": {"TMQ118": 1},
 }
 """What is left to people. TMQ118 is ``app.start()`` in most: a program is no command line here."""
@@ -103,7 +103,7 @@ def project(examples: Path, tmp_path: Path, name: str) -> Path:
 
 def moved(root: Path, to: Target) -> Result:
     """Move a project; what was done. A second run changes nothing, and all of it compiles."""
-    plan = Run(root, (root,), select(to), unsafe=to is Target.NATIVE)
+    plan = Run(root, (root,), select(to), unsafe=to is Target.NATIVE, planned=False)
     result = run(plan)
     assert not result.failed
     assert write(root, result.changes) == []

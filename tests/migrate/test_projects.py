@@ -69,7 +69,7 @@ HOLDS = re.compile(r"(?m)^(?:@.*\n)*def (test_\w+)\(.*\n(?:(?:[ #].*)?\n)*?.*TOD
 @pytest.mark.parametrize("name", sorted(MARKED_TO_NATIVE))
 def test_a_project_on_the_way_to_the_native_api(name: str, tmp_path: Path) -> None:
     root = _copy(name, tmp_path)
-    plan = Run(root, (root,), select(Target.NATIVE), unsafe=True)
+    plan = Run(root, (root,), select(Target.NATIVE), unsafe=True, planned=False)
     result = run(plan)
     assert not result.failed
     assert _count(result, Status.MARKED) == MARKED_TO_NATIVE[name]
@@ -83,7 +83,7 @@ def test_a_project_on_the_way_to_the_native_api(name: str, tmp_path: Path) -> No
 @pytest.mark.parametrize("name", sorted(LEFT_TO_PEOPLE))
 def test_a_project_passes_its_tests_on_the_engine(name: str, tmp_path: Path) -> None:
     root = _copy(name, tmp_path)
-    plan = Run(root, (root,), select(Target.NATIVE), unsafe=True)
+    plan = Run(root, (root,), select(Target.NATIVE), unsafe=True, planned=False)
     assert write(root, run(plan).changes) == []
     (tests,) = root.glob("test_*.py")
     left = set(HOLDS.findall(tests.read_text()))
@@ -98,7 +98,7 @@ def test_a_project_passes_its_tests_with_a_worker_of_the_engine(tmp_path: Path) 
     settings = root / "celeryconfig.py"
     text = settings.read_text().replace("CELERY_ALWAYS_EAGER = True", "CELERY_ALWAYS_EAGER = False")
     settings.write_text(text.replace("memory://", f"sqlite:///{root}/jobs.db", 1))
-    plan = Run(root, (root,), select(Target.NATIVE), unsafe=True)
+    plan = Run(root, (root,), select(Target.NATIVE), unsafe=True, planned=False)
     assert write(root, run(plan).changes) == []
     with worker("tasks:app", root, VARIABLES):
         _pass(root, "--deselect=test_tasks.py::test_settings_of_celery_alone")
@@ -107,7 +107,7 @@ def test_a_project_passes_its_tests_with_a_worker_of_the_engine(tmp_path: Path) 
 @pytest.mark.parametrize("name", sorted(MARKED_TO_NATIVE))
 def test_what_of_a_project_waits_for_unsafe(name: str, tmp_path: Path) -> None:
     root = _copy(name, tmp_path)
-    result = run(Run(root, (root,), select(Target.NATIVE)))
+    result = run(Run(root, (root,), select(Target.NATIVE), planned=False))
     assert _count(result, Status.UNSAFE) == UNSAFE.get(name, {})
 
 

@@ -120,7 +120,7 @@ def test_retries_of_a_base_and_of_the_decorator_are_one_policy() -> None:
         "@shared_task(base=Mine, max_retries=2)\ndef work(): ...\n",
         "TMQ110",
     )
-    assert "# TODO(taskmq-migrate TMQ110): the base has options of retries too" in text
+    assert "# TODO(taskmq-migrate TMQ110): the base has retry options too" in text
     text = native(
         "from celery import Task, shared_task\n\n\nclass Mine(Task):\n    max_retries = 5\n\n\n"
         "@shared_task(base=Mine, autoretry_for=(OSError,), max_retries=2)\ndef work(): ...\n",
@@ -170,7 +170,7 @@ def test_what_was_converted_runs_on_the_engine() -> None:
     [
         (
             "    max_retries = 2\n\n    autoretry_for = (OSError,)\n    retry_backoff = True\n",
-            "    retry = Retry(max_attempts=3, retry_on=(OSError,))\n\n",
+            '    retry = Retry(max_attempts=3, jitter="full", retry_on=(OSError,))\n\n',
         ),
         (
             "    default_retry_delay: int = 5\n    x = 1\n",
@@ -189,7 +189,7 @@ def test_a_policy_that_several_classes_add_to_is_marked() -> None:
     text = native(CLASS + more, "TMQ116")
     assert "    # TODO(taskmq-migrate TMQ116): autoretry_for: a class that it derives from" in text
     forever = native(CLASS + "    max_retries = None\n", "TMQ116")
-    assert "TMQ116): max_retries: max_retries=None repeats for ever" in forever
+    assert "Retry(max_attempts=None, " in forever
 
 
 def test_a_task_that_asks_for_retries_has_the_policy_of_its_base() -> None:

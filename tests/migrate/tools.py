@@ -42,8 +42,11 @@ def migrate(
     unsafe: bool = False,
     jobs: int = 1,
     clean_markers: bool = False,
+    planned: bool = False,
+    paths: Sequence[str] = (".",),
 ) -> Migrated:
-    """Write the files into a folder, apply the rules, and read them back."""
+    """Write the files into a folder, apply the rules, and read them back. Unless ``planned``, each
+    rule is applied wherever it matches."""
     chosen = tuple(rules) if rules is not None else select(Target(to), only)
     with tempfile.TemporaryDirectory(dir=os.environ.get("TMPDIR")) as folder:
         root = Path(folder)
@@ -51,7 +54,8 @@ def migrate(
             path = root / name
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_bytes(text.encode())
-        result = run(Run(root, (root,), chosen, unsafe, (), jobs, clean_markers))
+        selected = tuple(root / each for each in paths)
+        result = run(Run(root, selected, chosen, unsafe, (), jobs, clean_markers, planned))
         assert write(root, result.changes) == []
         after = {name: (root / name).read_bytes().decode() for name in files}
     return Migrated(after, result)

@@ -20,6 +20,7 @@ __all__ = [
     "dict_items",
     "is_literal",
     "number",
+    "operand",
     "spread",
     "spread_keywords",
 ]
@@ -69,6 +70,13 @@ def number(node: cst.CSTNode | None) -> float | None:
     if isinstance(node, cst.Integer | cst.Float):
         return float(node.evaluated_value)
     return None
+
+
+def operand(file: PythonFile, node: cst.BaseExpression) -> Parts:
+    """An expression, in parentheses unless it can stand beside any operator."""
+    atoms = (cst.Name, cst.Attribute, cst.Call, cst.Subscript, cst.Integer, cst.Float)
+    is_safe = bool(node.lpar) or isinstance(node, atoms)
+    return (file.whole(node),) if is_safe else ("(", file.whole(node), ")")
 
 
 def dict_items(node: cst.CSTNode | None) -> dict[str, cst.BaseExpression] | None:

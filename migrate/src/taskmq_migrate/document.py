@@ -24,6 +24,8 @@ class Document:
         self.kind = kind
         self.text = text
         self.facts = facts
+        self.keeps_celery_app = False
+        """Whether the rewritten file will run with a Celery app, not yet a native one."""
 
     # ----------------------------------------------------------------------------- places
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from .document import Document
@@ -18,7 +18,22 @@ from .textcoding import decode
 from .tomlfile import TomlFile
 from .yamlfile import YamlFile
 
-__all__ = ["Finding", "Outcome", "open_document", "rewrite", "unmark"]
+__all__ = [
+    "Finding",
+    "Gate",
+    "Outcome",
+    "Settled",
+    "drops_directive",
+    "finding_of",
+    "is_unsafe",
+    "open_document",
+    "rewrite",
+    "settle",
+    "unmark",
+]
+
+Gate = Callable[[Document, AnyRule, Site], bool]
+"""Says whether a site may be converted while the project still has its Celery app."""
 
 PASSES = 10
 """Rounds of edits that one file may take; edits that wait for others rarely need a third."""
@@ -46,6 +61,15 @@ class Outcome:
     error: str = ""
 
 
+@dataclass(frozen=True)
+class Settled:
+    """A file that the rules no longer change, what they converted, and the sites they left."""
+
+    file: Document
+    converted: list[Finding]
+    left: list[tuple[AnyRule, Site]]
+
+
 @dataclass
 class _Step:
     """One round over a file."""
@@ -70,11 +94,10 @@ def rewrite(
     path: str, kind: Kind, raw: bytes, facts: Facts, rules: Sequence[AnyRule], unsafe: bool
 ) -> Outcome:
     """Run every rule for this kind of file. A file that cannot be read is an outcome too."""
-    fitting = [each for each in rules if kind in each.kinds]
     try:
         text, coding = decode(raw, kind)
-        settled, findings = _settle(open_document(path, kind, text, facts), fitting, unsafe)
-        after = coding.encode(settled)
+        marked, findings = _finish(settle(open_document(path, kind, text, facts), rules, unsafe))
+        after = coding.encode(marked)
     except Unreadable as problem:
         return Outcome(path, error=str(problem))
     return Outcome(path, after if after != raw else None, tuple(sorted(findings)))
@@ -93,13 +116,18 @@ def unmark(path: str, kind: Kind, raw: bytes) -> Outcome:
     return Outcome(path, after if after != raw else None)
 
 
-def _settle(file: Document, rules: Sequence[AnyRule], unsafe: bool) -> tuple[str, list[Finding]]:
+def settle(
+    file: Document, rules: Sequence[AnyRule], unsafe: bool, gate: Gate | None = None
+) -> Settled:
+    """Apply the rules until nothing changes; with a ``gate``, only the sites that it allows.
+    Raises `Unreadable`."""
+    fitting = [each for each in rules if file.kind in each.kinds]
     converted: list[Finding] = []
     for _ in range(PASSES):
-        step = _round(file, rules, unsafe)
+        file.keeps_celery_app = gate is not None
+        step = _round(file, fitting, unsafe, gate)
         if not step.tree:
-            text, left = _finish(file, step)
-            return text, converted + left
+            return Settled(file, converted, _without_fallbacks(file, step.left))
         converted += step.converted
         text = step.tree.render()
         names = ", ".join(sorted({each.rule for each in step.converted}))
@@ -111,7 +139,24 @@ def _settle(file: Document, rules: Sequence[AnyRule], unsafe: bool) -> tuple[str
     raise Unreadable(f"{names} never came to an end: please report this")
 
 
-def _round(file: Document, rules: Sequence[AnyRule], unsafe: bool) -> _Step:
+def _without_fallbacks(
+    file: Document, left: list[tuple[AnyRule, Site]]
+) -> list[tuple[AnyRule, Site]]:
+    if not any(rule.is_fallback for rule, _ in left):
+        return left
+    explained = {
+        file.statement_start(site.span.start)
+        for rule, site in left
+        if not rule.is_fallback and site.action is not Action.REPORT
+    }
+    return [
+        (rule, site)
+        for rule, site in left
+        if not rule.is_fallback or file.statement_start(site.span.start) not in explained
+    ]
+
+
+def _round(file: Document, rules: Sequence[AnyRule], unsafe: bool, gate: Gate | None) -> _Step:
     """Make all edits that do not contradict each other; the rest waits for the next round."""
     step = _Step(EditTree(file.text))
     wanted: list[NewImport] = []
@@ -120,11 +165,13 @@ def _round(file: Document, rules: Sequence[AnyRule], unsafe: bool) -> _Step:
         if rule.strict_words and not any(each in file.text for each in rule.words):
             continue
         for site in rule.sites(file):  # type: ignore[arg-type]  # its kinds say what it takes
-            if site.action is not Action.CONVERT or (_is_unsafe(rule, site) and not unsafe):
+            if site.action is not Action.CONVERT or (is_unsafe(rule, site) and not unsafe):
                 step.left.append((rule, site))
                 continue
+            if gate is not None and not gate(file, rule, site):
+                continue
             comments = _dropped(file, site)
-            if any(each.startswith(DIRECTIVES) for each in comments):
+            if comments and drops_directive(file, site):
                 why = "left as it is: a comment for a tool stands inside what would be replaced"
                 step.left.append((rule, site.marked(why)))
             elif step.tree.add((*_above(file, site, comments), *site.edits)):
@@ -138,8 +185,14 @@ def _round(file: Document, rules: Sequence[AnyRule], unsafe: bool) -> _Step:
     return step
 
 
-def _is_unsafe(rule: AnyRule, site: Site) -> bool:
+def is_unsafe(rule: AnyRule, site: Site) -> bool:
+    """Whether converting a site needs ``--unsafe``."""
     return (site.safety or rule.safety) is Safety.UNSAFE
+
+
+def drops_directive(file: Document, site: Site) -> bool:
+    """Whether converting a site would remove a comment such as ``# noqa``."""
+    return any(each.startswith(DIRECTIVES) for each in _dropped(file, site))
 
 
 def _dropped(file: Document, site: Site) -> list[str]:
@@ -171,22 +224,26 @@ def _above(file: Document, site: Site, comments: Sequence[str]) -> tuple[Edit, .
     return (file.insert(start, "".join(f"{indent}{each}{file.newline}" for each in comments)),)
 
 
-def _finish(file: Document, step: _Step) -> tuple[str, list[Finding]]:
+def _finish(settled: Settled) -> tuple[str, list[Finding]]:
     """Put the markers in, once nothing else changes."""
+    file = settled.file
     tree = EditTree(file.text)
-    findings = []
+    findings = list(settled.converted)
     marked: set[tuple[str, int]] = set()
-    for rule, site in step.left:
+    for rule, site in settled.left:
         if site.action is Action.MARK:
-            status = Status.MARKED
             place = (rule.id, file.statement_start(site.span.start))
             if place not in marked and not is_marked(file, site.span.start, rule.id):
                 tree.add((marker_edit(file, site.span.start, rule.id, site.message),))
             marked.add(place)
-        else:
-            status = Status.UNSAFE if site.action is Action.CONVERT else Status.REPORTED
-        findings.append(_finding(file, rule, site, status))
+        findings.append(finding_of(file, rule, site))
     return tree.render(), findings
+
+
+def finding_of(file: Document, rule: AnyRule, site: Site) -> Finding:
+    """The finding for a site that was not converted."""
+    statuses = {Action.MARK: Status.MARKED, Action.CONVERT: Status.UNSAFE}
+    return _finding(file, rule, site, statuses.get(site.action, Status.REPORTED))
 
 
 def _finding(file: Document, rule: AnyRule, site: Site, status: Status) -> Finding:

@@ -258,6 +258,8 @@ class Facts:
         owner, _, last = name.rpartition(".")
         if last != "task":
             return False
+        if owner.endswith(".engine") and self.is_app(owner.removesuffix(".engine"), near):
+            return True
         found = self._locate(owner, near) if owner != "taskmq" else None
         return owner == "taskmq" or (
             found is not None and "taskmq.App" in found[0].results.get(found[1], ())

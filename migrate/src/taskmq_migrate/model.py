@@ -15,6 +15,7 @@ __all__ = [
     "Safety",
     "Site",
     "Span",
+    "Stage",
     "Status",
     "Target",
 ]
@@ -34,6 +35,19 @@ class Safety(str, enum.Enum):
     SAFE = "safe"
     UNSAFE = "unsafe"
     REPORT_ONLY = "report-only"
+
+
+class Stage(enum.IntEnum):
+    """The earliest step of a conversion at which a rewrite keeps the project working."""
+
+    ANY = 0
+    """At any time: it does not leave Celery's API."""
+    TASK = 1
+    """With the task whose definition it is in."""
+    CALL = 2
+    """Once the task that it calls is native."""
+    APP = 3
+    """In the last step, when the app becomes a ``taskmq.App``."""
 
 
 class Kind(str, enum.Enum):
@@ -122,6 +136,8 @@ class Site:
     imports: tuple[NewImport, ...] = ()
     released: tuple[Span, ...] = ()
     safety: Safety | None = None  # where a site is less safe than its rule
+    stage: Stage | None = None  # where it differs from its rule's
+    task: str = ""  # the full name of the task that a site of `Stage.CALL` calls
 
     def marked(self, why: str) -> Site:
         """The same site, left as it is with a marker."""

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Generic, TypeVar
 
 from .document import Document
-from .model import Kind, Page, Safety, Site, Target
+from .model import Kind, Page, Safety, Site, Stage, Target
 from .pythonfile import PythonFile
 from .tomlfile import TomlFile
 from .yamlfile import YamlFile
@@ -40,6 +40,17 @@ class Rule(ABC, Generic[D]):
     page: Page
     doctor: bool = False
     """Whether `taskmq-migrate doctor` runs it instead of check, diff and apply."""
+
+    is_fallback: bool = False
+    """Whether its markers are left out where another rule has something to say of the statement."""
+    native_stage: Stage = Stage.APP
+    """When it may run, if it is only for the native target."""
+
+    def stage_of(self, site: Site | None = None) -> Stage:
+        """When the rule, or one of its sites, may be applied."""
+        if site is not None and site.stage is not None:
+            return site.stage
+        return Stage.ANY if Target.SHIM in self.targets else self.native_stage
 
     @abstractmethod
     def sites(self, file: D) -> Iterator[Site]:

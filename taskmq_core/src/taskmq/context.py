@@ -259,6 +259,9 @@ class TaskContext:
             return call
         return call.options(trace=dict(self.trace))
 
+    def __repr__(self) -> str:
+        return f"<job {self.id} of {self.task}, attempt {self.attempt}, queue {self.queue}>"
+
     def heartbeat(self) -> bool:
         """Renew the lease now; false if it is lost. The worker renews by itself: call this only
         around code that holds the interpreter for longer than the lease."""

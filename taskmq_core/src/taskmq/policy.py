@@ -44,7 +44,8 @@ class TaskPolicy:
     runs, and others are skipped until ``dedup_ttl`` seconds after it succeeded.
 
     With ``convert=False`` annotations are ignored: arguments and results arrive as the codec
-    decodes them. ``router`` is asked before the app's (`taskmq.routing.Router`).
+    decodes them, and calls are not checked against the signature of a function inside a decorator.
+    ``router`` is asked before the app's (`taskmq.routing.Router`).
     """
 
     queue: str | None = None

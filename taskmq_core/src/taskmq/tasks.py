@@ -319,6 +319,9 @@ class Task(Generic[P, R]):
     @cached_property
     def signature(self) -> inspect.Signature:
         """What the body takes; anything, for a built-in function that does not say."""
+        declared = getattr(self, "__wrapped__", None)
+        if not self.policy.convert and hasattr(declared, "__wrapped__"):
+            return inspect.signature(lambda *args, **kwargs: None)  # A decorator may add arguments.
         try:
             return signature_of(self.function)
         except ValueError:

@@ -22,6 +22,7 @@ from taskmq_migrate.project import Change, Result, Run, run
 from taskmq_migrate.reports.machine import as_json as make_json
 from taskmq_migrate.reports.machine import as_sarif as make_sarif
 from taskmq_migrate.reports.page import as_html
+from taskmq_migrate.reports.plan import plan_as_json, print_plan
 from taskmq_migrate.reports.text import print_report
 from taskmq_migrate.writing import refuse_dirty, write
 from taskmq_migrate.writing import undo as undo_last
@@ -148,6 +149,24 @@ def apply(clean_markers: bool, allow_dirty: bool, stdin_filename: str, **options
     result.changes = [each for each in result.changes if each.path not in problems]
     _report(result, options, done=True, title="taskmq-migrate apply")
     return _code(result, strict=strict, needed=False)
+
+
+@cli.command("plan")
+@click.option("--exclude", multiple=True, metavar="GLOB", help="Not these files.")
+@click.option("--unsafe/--no-unsafe", default=None, help="Also what may change behaviour.")
+@click.option("--jobs", type=click.IntRange(1), help="Processes (as many as cores).")
+@click.option("--json", "as_json", is_flag=True, help="The plan as JSON.")
+@click.option("--to", type=click.Choice(["native"]), default="native", hidden=True)
+def show_plan(as_json: bool, **options: Any) -> Exit:
+    """Show the progress to the native API, the order of the files, and what blocks them."""
+    asked, _ = Asked(paths=(), only=(), skip=(), strict=None, **options).plan()
+    result = _run(asked)
+    if as_json:
+        click.echo(plan_as_json(result.plan))
+    else:
+        print_plan(Console(), result.plan)
+    _complain(result)
+    return Exit.SOME_FAILED if result.failed else Exit.DONE
 
 
 def _single(before: bytes, outcome: Outcome) -> Result:

@@ -11,7 +11,31 @@ from taskmq_migrate.pythonfile import PythonFile
 
 from .taskclasses import methods, task_classes
 
-__all__ = ["bound_parameter", "is_task_function", "tasks_that_ask_for_retry", "uses_of_self"]
+__all__ = [
+    "bound_parameter",
+    "is_engine_decorator",
+    "is_task_function",
+    "task_named",
+    "tasks_that_ask_for_retry",
+    "uses_of_self",
+]
+
+
+def task_named(file: PythonFile, node: cst.CSTNode) -> str | None:
+    """The full name of the task that an expression refers to, if it refers to one."""
+    names = sorted(each for each in file.resolver.raw(node) if file.facts.is_task(each, file.path))
+    return file.facts.canonical(names[0], file.path) if names else None
+
+
+def is_engine_decorator(file: PythonFile, node: cst.CSTNode) -> bool:
+    """Whether an expression is ``app.engine.task`` of a Celery app."""
+    return (
+        isinstance(node, cst.Attribute)
+        and node.attr.value == "task"
+        and isinstance(node.value, cst.Attribute)
+        and node.value.attr.value == "engine"
+        and file.is_app(node.value.value)
+    )
 
 
 def bound_parameter(file: PythonFile, function: cst.FunctionDef) -> cst.Param | None:
@@ -37,7 +61,8 @@ def is_task_function(file: PythonFile, function: cst.FunctionDef) -> bool:
 
 def _is_native(file: PythonFile, function: cst.FunctionDef, decorator: cst.CSTNode) -> bool:
     """Whether a function was a task of Celery's before its decorator was converted."""
-    return file.is_(decorator, "taskmq.task") and file.is_task(function.name)
+    is_native = file.is_(decorator, "taskmq.task") or is_engine_decorator(file, decorator)
+    return is_native and file.is_task(function.name)
 
 
 def uses_of_self(file: PythonFile) -> Iterator[tuple[cst.FunctionDef, cst.Attribute]]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import libcst as cst
 
 from taskmq_migrate.arguments import Parts, is_literal
@@ -11,7 +13,7 @@ from taskmq_migrate.pythonfile import PythonFile
 
 from .priorities import priority_of
 
-__all__ = ["OF_SUBMIT", "options_of"]
+__all__ = ["OF_SUBMIT", "has_unknown_instant", "options_of"]
 
 OF_SUBMIT = frozenset({"eta", "expires", "headers", "priority", "queue", "timeout"})
 """What ``submit`` takes beside the arguments; all others need ``call(…).options(…)``."""
@@ -26,27 +28,42 @@ RENAMED = {
     "task_id": "id",
     "time_limit": "hard_timeout",
 }
-# How a message is published, which is the store's business.
-DROPPED = frozenset({"retry", "retry_policy", "connection", "producer", "shadow", "add_to_parent"})
 WHY_NOT = {
-    "link": "what follows a job is a node of a taskmq.workflow.Workflow",
-    "link_error": "Workflow.on_error runs a task when a node is lost",
-    "routing_key": "there are no routing keys: queue= says where jobs go",
-    "exchange": "there are no exchanges: queue= says where jobs go",
+    "link": "use taskmq.workflow.chain",
+    "link_error": "use Workflow.on_error",
+    "routing_key": "native jobs have no routing keys; use queue=",
+    "exchange": "native jobs have no exchanges; use queue=",
+    "retry": "Config.publish_timeout limits how long a submit may take",
+    "retry_policy": "Config.publish_timeout limits how long a submit may take",
 }
+NAIVE = re.compile(r"\butcnow\(|\bdatetime\.(?:now|today)\(\)")
+AWARE = re.compile(r"\btimezone\.now\(\)|\.now\([^)]|\btzinfo=|\.astimezone\(|\bmake_aware\(")
+
+
+def has_unknown_instant(file: PythonFile, given: dict[str, cst.BaseExpression]) -> bool:
+    """Whether ``eta`` may be a naive datetime, which a native job refuses."""
+    eta = given.get("eta")
+    return eta is not None and not is_literal(eta, "None") and not AWARE.search(_origin(file, eta))
+
+
+def _origin(file: PythonFile, node: cst.BaseExpression) -> str:
+    value, _ = file.bound_to(node)
+    return file.code(value or node)
 
 
 def options_of(file: PythonFile, given: dict[str, cst.BaseExpression]) -> dict[str, Parts]:
     """The engine's options that say what Celery's say. Raises `Unclear`."""
     found: dict[str, Parts] = {}
     for name, value in given.items():
-        if name in DROPPED or is_literal(value, "None"):
+        if is_literal(value, "None") or (name == "retry" and is_literal(value, "True")):
             continue
+        origin = _origin(file, value) if name in ("eta", "expires") else ""
+        if NAIVE.search(origin) and not AWARE.search(origin):
+            raise Unclear(f"{name}: a native job needs an aware datetime, or seconds")
         if name == "serializer" and literal_text(value) == "json":
             continue
         if name == "ignore_result" and is_literal(value, "True", "False"):
-            if is_literal(value, "True"):
-                found["store_result"] = ("False",)
+            found["store_result"] = (str(is_literal(value, "False")),)
         elif name == "priority":
             found[name] = priority_of(file, value)
         elif name == "expiration" and file.facts.broker == "redis":
@@ -56,5 +73,5 @@ def options_of(file: PythonFile, given: dict[str, cst.BaseExpression]) -> dict[s
         elif name in RENAMED and RENAMED[name] not in found:
             found[RENAMED[name]] = (file.whole(value),)
         else:
-            raise Unclear(f"{name}: {WHY_NOT.get(name, 'a job has no such option')}")
+            raise Unclear(f"{name}: {WHY_NOT.get(name, 'a native job has no such option')}")
     return found

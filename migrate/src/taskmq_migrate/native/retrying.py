@@ -6,11 +6,13 @@ from dataclasses import dataclass, field
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Part, dict_items, is_literal, number
+from taskmq_migrate.arguments import Arguments, Part, dict_items, is_literal, number, operand
+from taskmq_migrate.model import Span
+from taskmq_migrate.names import dotted
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
-__all__ = ["OPTIONS", "Policy", "policy_of"]
+__all__ = ["OPTIONS", "Policy", "ceiling_in_body", "check_own_retries", "policy_of"]
 
 OPTIONS = frozenset(
     {
@@ -49,7 +51,7 @@ def policy_of(
     if not given and not asks_itself:
         return None
     extra: dict[str, cst.BaseExpression] = {}
-    if "retry_kwargs" in given:
+    if "retry_kwargs" in given and "autoretry_for" in given:
         found = dict_items(given["retry_kwargs"])
         if found is None or not found.keys() <= {"max_retries", "countdown"}:
             raise Unclear("retry_kwargs is no literal of max_retries and countdown")
@@ -68,16 +70,55 @@ def policy_of(
     return policy
 
 
+def ceiling_in_body(file: PythonFile, function: cst.FunctionDef) -> cst.BaseExpression | None:
+    """The literal ``max_retries`` of a task's ``self.retry`` calls, if it can be the policy's."""
+    calls = _own_retries(file, function)
+    values = [Arguments.of(each).keywords.get("max_retries") for each in calls]
+    literals = {each.value if isinstance(each, cst.Integer | cst.Name) else "" for each in values}
+    if len(literals) != 1 or not literals.pop().isdecimal():
+        return None
+    source = file.source(Span(file.span(function.decorators[0]).start, file.span(function).end))
+    return None if "autoretry_for" in source or ".max_retries" in source else values[0]
+
+
+def check_own_retries(
+    file: PythonFile, function: cst.FunctionDef, given: dict[str, cst.BaseExpression]
+) -> None:
+    """Raises `Unclear` if automatic retries and ``self.retry`` would need two policies."""
+    calls = _own_retries(file, function)
+    if not calls or "autoretry_for" not in given:
+        return
+    extra = dict_items(given.get("retry_kwargs")) or {}
+    has_backoff = not is_literal(given.get("retry_backoff", cst.Name("False")), "False")
+    if "max_retries" in extra:
+        raise Unclear("self.retry and autoretry_for have different limits; use max_retries=")
+    lacks_delay = any("countdown" not in Arguments.of(each).keywords for each in calls)
+    if lacks_delay and (has_backoff or "countdown" in extra):
+        raise Unclear("self.retry and autoretry_for have different delays; pass countdown=")
+
+
+def _own_retries(file: PythonFile, function: cst.FunctionDef) -> list[cst.Call]:
+    parameters = [*function.params.posonly_params, *function.params.params]
+    if not parameters or not function.decorators:
+        return []
+    wanted = f"{parameters[0].name.value}.retry"
+    return [
+        call
+        for call in file.nodes(cst.Call)
+        if dotted(call.func) == wanted and any(each is function for each in file.ancestors(call))
+    ]
+
+
 def _attempts(file: PythonFile, retries: cst.BaseExpression | None) -> tuple[Part, ...]:
     """Celery counts the repetitions, the engine counts the first run too."""
     if retries is None:
         return ("4",)
     if is_literal(retries, "None"):
-        raise Unclear("max_retries=None repeats for ever; Retry wants a number of attempts")
+        return ("None",)
     value = number(retries)
     if value is not None:
         return (str(int(value) + 1),)
-    return (file.whole(retries), " + 1")
+    return (*operand(file, retries), " + 1")
 
 
 def _exponential(
@@ -93,8 +134,9 @@ def _exponential(
     if "retry_backoff_max" in given:
         policy.add("max_delay", file.whole(given["retry_backoff_max"]))
     jitter = given.get("retry_jitter")
-    if jitter is not None and not is_literal(jitter, "True"):
-        policy.add("jitter", file.whole(jitter))
+    if jitter is not None and not is_literal(jitter, "True", "False"):
+        raise Unclear("retry_jitter must be written as True or False")
+    policy.add("jitter", "False" if is_literal(jitter, "False") else '"full"')
 
 
 def _fixed(file: PythonFile, policy: Policy, delay: cst.BaseExpression | None) -> None:

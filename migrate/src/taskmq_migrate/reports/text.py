@@ -9,6 +9,7 @@ from rich.table import Table
 from taskmq_migrate.model import Status
 from taskmq_migrate.project import Result
 
+from .plan import summary_of
 from .summary import rows, totals
 
 __all__ = ["print_report"]
@@ -65,3 +66,5 @@ def print_report(console: Console, result: Result, *, done: bool, verbose: bool)
         soft_wrap=True,
         highlight=False,
     )
+    if result.plan is not None:
+        console.print(summary_of(result.plan), soft_wrap=True, highlight=False, markup=False)

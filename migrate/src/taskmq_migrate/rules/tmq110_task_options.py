@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
+from dataclasses import replace
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Part, Parts, comma_separated, is_literal
-from taskmq_migrate.model import Example, NewImport, Page, Site, Target
+from taskmq_migrate.arguments import Arguments, Parts, comma_separated, is_literal, number, operand
+from taskmq_migrate.model import Example, NewImport, Page, Site, Stage, Target
 from taskmq_migrate.names import literal_text
-from taskmq_migrate.native.bodies import tasks_that_ask_for_retry
+from taskmq_migrate.native.bodies import is_engine_decorator, tasks_that_ask_for_retry
 from taskmq_migrate.native.priorities import priority_of
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
-from taskmq_migrate.native.retrying import policy_of
+from taskmq_migrate.native.retrying import ceiling_in_body, check_own_retries, policy_of
 from taskmq_migrate.native.taskclasses import is_known_base, policy_options
 from taskmq_migrate.native.taskoptions import DROPPED, NATIVE, RENAMED, SAME
 from taskmq_migrate.problems import Unclear
@@ -23,27 +23,28 @@ from taskmq_migrate.rule import PythonRule
 __all__ = ["RULE"]
 
 WHY_NOT = {
-    "base": "its class is not seen here: the engine wants one that is derived from taskmq.Task",
-    "exchange": "there are no exchanges: queue= says where jobs go",
-    "routing_key": "there are no routing keys: queue= says where jobs go",
-    "pydantic": "annotate the parameters: arguments are converted to msgspec and pydantic types",
+    "base": "this class cannot be converted; a native task's base derives from taskmq.Task",
+    "exchange": "native tasks have no exchanges; use queue=",
+    "routing_key": "native tasks have no routing keys; use queue=",
+    "pydantic": "annotate the parameters; a native task converts arguments to their annotations",
 }
+WITH_APP = DROPPED - {"task_track_started"} | {"base", "serializer"}
+"""Options that keep a task Celery's until the app is converted."""
+AS_BY_DEFAULT = ("acks_late", "acks_on_failure_or_timeout", "reject_on_worker_lost", "typing")
+"""Options whose value ``True`` is how every native task behaves."""
 
 
 class TaskOptions(PythonRule):
     id = "TMQ110"
-    title = "task decorators and their options become those of the engine"
+    title = "task decorators and their options become native"
     targets = frozenset({Target.NATIVE})
-    words = ("elery", "taskmq", "task_routes", "CELERY_ROUTES", "CELERY_TASK_ROUTES")
+    native_stage = Stage.TASK
+    words = ("elery", "taskmq")
     page = Page(
-        why="The engine's @app.task and @task take policies: one Retry in place of eight options, "
-        "timeouts by what they do, acknowledgement by what it promises.",
-        risk="Jobs run at least once: without acks_late Celery lost them with their worker, here "
-        "they run again "
-        '(acks_late=False stays what it was: ack="on_receipt"). Random delays are half to one and '
-        "a half "
-        "times the delay, Celery's were between nothing and the delay. time_limit kills in the "
-        "processes pool only.",
+        why="A native task has one Retry policy in place of eight options. While the app is a "
+        "Celery app, @app.task becomes @app.engine.task, and callers keep Celery's methods. "
+        "convert=False keeps annotated arguments as they arrive, as Celery does.",
+        risk="None for what is converted. A task is converted as a whole or not at all.",
         examples=(
             Example(
                 "tasks.py",
@@ -51,7 +52,8 @@ class TaskOptions(PythonRule):
                 "@shared_task(autoretry_for=(OSError,), retry_backoff=2, max_retries=5)\n"
                 "def fetch(url): ...\n",
                 after="from taskmq import Retry, task\n\n\n"
-                "@task(retry=Retry(max_attempts=6, base=2, retry_on=(OSError,)))\n"
+                '@task(retry=Retry(max_attempts=6, base=2, jitter="full", '
+                "retry_on=(OSError,)))\n"
                 "def fetch(url): ...\n",
             ),
             Example(
@@ -74,18 +76,12 @@ class TaskOptions(PythonRule):
                 others={"shop/base.py": "from celery import Task\n\n\nclass Watched(Task): ...\n"},
             ),
             Example(
-                "mails.py",
-                before="from celery import shared_task\n\n\n@shared_task\ndef send(to): ...\n",
-                after='from taskmq import task\n\n\n@task(queue="mail")\ndef send(to): ...\n',
-                others={"celeryconfig.py": 'task_routes = {"mails.*": {"queue": "mail"}}\n'},
-            ),
-            Example(
                 "old.py",
                 before="from celery import shared_task\n\n\n"
                 '@shared_task(routing_key="fast")\ndef ping(): ...\n',
                 after="from celery import shared_task\n\n\n"
-                "# TODO(taskmq-migrate TMQ110): routing_key: there are no routing keys: queue= "
-                "says where jobs go\n"
+                "# TODO(taskmq-migrate TMQ110): routing_key: native tasks have no routing "
+                "keys; use queue=\n"
                 '@shared_task(routing_key="fast")\ndef ping(): ...\n',
             ),
         ),
@@ -97,56 +93,67 @@ class TaskOptions(PythonRule):
             for each in function.decorators:
                 call = each.decorator if isinstance(each.decorator, cst.Call) else None
                 name = call.func if call is not None else each.decorator
-                if file.is_task_decorator(name):
-                    site = self._decorator(file, name, call, function, function in asking)
+                if is_engine_decorator(file, name):
+                    yield _without_engine(file, name)
+                elif file.is_task_decorator(name):
+                    try:
+                        site = self._decorator(file, each, function, function in asking)
+                    except Unclear as problem:
+                        site = file.mark_at(each.decorator, str(problem))
                     if site is not None:
                         yield site
 
     def _decorator(
-        self,
-        file: PythonFile,
-        name: cst.BaseExpression,
-        call: cst.Call | None,
-        function: cst.FunctionDef,
-        asks_for_retry: bool,
+        self, file: PythonFile, decorator: cst.Decorator, function: cst.FunctionDef, asks: bool
     ) -> Site | None:
-        where = call if call is not None else name
-        arguments = Arguments.of(call) if call is not None else Arguments((), {}, False)
+        where = decorator.decorator
+        name = where.func if isinstance(where, cst.Call) else where
+        arguments = Arguments.of(where) if isinstance(where, cst.Call) else Arguments((), {}, False)
+        given, shared = arguments.keywords, file.is_(name, "celery.shared_task")
         if arguments.positional or arguments.open:
-            return file.mark_at(where, "options are hidden behind * or ** or passed by position")
-        try:
-            options, imports = self._options(file, name, arguments.keywords, asks_for_retry)
-        except Unclear as problem:
-            return file.mark_at(where, str(problem))
-        queue = _routed(file, function, arguments.keywords)
-        if queue is not None:
-            options.append((f"queue={json.dumps(queue)}",))
-        shared = any(each == "celery.shared_task" for each in file.names(name))
-        text: Part = file.whole(name)
+            raise Unclear("write the options as keywords, without * or **")
+        is_celerys = shared or file.keeps_celery_app
+        _check_place(file, decorator, function, name)
+        if is_celerys and (clashing := sorted(given.keys() & NATIVE)):
+            raise Unclear(f"{clashing[0]}: Celery ignores this option, and a native task would not")
+        options, imports = self._options(file, name, given, function, asks)
+        needs_flag = "convert" not in given and _has_native_checks(function)
+        if needs_flag:
+            options.append(("convert=False",))
+        if not is_celerys and not imports and not needs_flag and _is_done(file, given):
+            return None
+        maker: Parts = (file.whole(name),)
         if shared:
             text, more = file.import_as("taskmq.task", name)
-            imports += more
-        if not shared and not imports and not queue and _is_done(file, arguments.keywords):
-            return None
+            maker, imports = (text,), imports + more
+        elif file.keeps_celery_app and isinstance(name, cst.Attribute):
+            maker = (file.whole(name.value), ".engine.task")
         shown = ("(", *comma_separated(options), ")") if options else ()
-        return file.convert_at(
+        late = sorted(given.keys() & WITH_APP)
+        site = file.convert_at(
             where,
-            "options of the engine",
-            file.replace(file.span(where), text, *shown),
+            f"its option {late[0]} needs the Celery app" if late else "a native task",
+            file.replace(file.span(where), *maker, *shown),
             imports=imports,
             released=(name,) if shared else (),
         )
+        return replace(site, stage=Stage.APP) if late else site
 
     def _options(
         self,
         file: PythonFile,
         at: cst.CSTNode,
         given: dict[str, cst.BaseExpression],
+        function: cst.FunctionDef,
         asks_for_retry: bool,
     ) -> tuple[list[Parts], tuple[NewImport, ...]]:
         imports: tuple[NewImport, ...] = ()
         found: list[Parts] = []
         for name, value in given.items():
+            if name in (*RENAMED, "expires") and (
+                number(value) == 0 or isinstance(value, cst.Call)
+            ):
+                raise Unclear(f"{name}: a native task needs a positive number of seconds")
             if name in SAME or name in NATIVE or (name == "base" and is_known_base(file, value)):
                 found.append((f"{name}=", file.whole(value)))
             elif name in RENAMED:
@@ -156,12 +163,15 @@ class TaskOptions(PythonRule):
             elif name not in DROPPED and name not in RETRY_OPTIONS:
                 found += self._special(file, name, value)
         policy = None
+        if (ceiling := ceiling_in_body(file, function)) is not None:
+            given = {**given, "max_retries": ceiling}
         own = given.keys() & RETRY_OPTIONS
         inherited = policy_options(file, given["base"]) if "base" in given else frozenset()
         if own and not inherited <= own:
             # A decorator's options add to those of a base; a policy takes their place.
-            raise Unclear("the base has options of retries too: write one retry=Retry(…)")
+            raise Unclear("the base has retry options too; write one retry=Retry(...)")
         if "retry" not in given and (own or not inherited):
+            check_own_retries(file, function, given)
             policy = policy_of(file, given, asks_for_retry)
         if policy is not None:
             text, imports = file.import_as("taskmq.Retry", at)
@@ -169,33 +179,58 @@ class TaskOptions(PythonRule):
         return found, imports
 
     def _special(self, file: PythonFile, name: str, value: cst.BaseExpression) -> list[Parts]:
-        if name == "acks_late" and is_literal(value, "True", "False"):
-            return [] if is_literal(value, "True") else [('ack="on_receipt"',)]
+        if name in AS_BY_DEFAULT and is_literal(value, "True"):
+            return []
+        if name == "acks_late" and is_literal(value, "False"):
+            return [('ack="on_receipt"',)]
+        if name == "ignore_result" and is_literal(value, "True", "False"):
+            return [(f"store_result={is_literal(value, 'False')}",)]
         if name == "ignore_result":
-            if is_literal(value, "True", "False"):
-                return [("store_result=False",)] if is_literal(value, "True") else []
-            return [("store_result=not ", file.whole(value))]
-        if name == "rate_limit" and not is_literal(value, "None"):
+            return [("store_result=not ", *operand(file, value))]
+        if name == "rate_limit" and "/" in (literal_text(value) or ""):
             return [("rate_limit=", file.whole(value)), ('rate_scope="worker"',)]
         if name == "priority":
             return [("priority=", *priority_of(file, value))]
         if name == "serializer" and literal_text(value) == "json":
             return []
-        why = WHY_NOT.get(name, "the engine has no such option, or not with this value")
+        why = WHY_NOT.get(name, "a native task has no such option, or not with this value")
         raise Unclear(f"{name}: {why}")
 
 
-def _routed(
-    file: PythonFile, function: cst.FunctionDef, given: dict[str, cst.BaseExpression]
-) -> str | None:
-    """The queue that routes name for a task, which has none of its own."""
-    if "queue" in given or file.enclosing(function, cst.FunctionDef) is not None:
-        return None
-    return file.facts.queue_of(file.path, function.name.value)
+def _without_engine(file: PythonFile, name: cst.BaseExpression) -> Site:
+    """``app.engine.task`` is ``app.task`` once the app is native."""
+    engine = cst.ensure_type(cst.ensure_type(name, cst.Attribute).value, cst.Attribute)
+    edit = file.replace(file.span(engine), file.whole(engine.value))
+    return replace(file.convert_at(name, "a task of the native app", edit), stage=Stage.APP)
+
+
+def _check_place(
+    file: PythonFile, decorator: cst.Decorator, function: cst.FunctionDef, name: cst.BaseExpression
+) -> None:
+    """Raises `Unclear` for a task whose name or uses cannot be followed."""
+    if decorator is not function.decorators[0]:
+        raise Unclear("another decorator wraps this task, so its uses cannot be followed")
+    if any(isinstance(each, cst.FunctionDef | cst.ClassDef) for each in file.ancestors(function)):
+        raise Unclear("move this task to the top level of its module, so its uses can be followed")
+    if not file.is_(name, "celery.shared_task") and not (
+        isinstance(name, cst.Attribute) and file.is_app(name.value)
+    ):
+        raise Unclear("write this decorator as @shared_task or @app.task")
+
+
+def _has_native_checks(function: cst.FunctionDef) -> bool:
+    """Whether a native task would convert or check arguments that Celery passes as they are."""
+    parameters = function.params
+    every = [*parameters.posonly_params, *parameters.params, *parameters.kwonly_params]
+    every += [
+        each for each in (parameters.star_arg, parameters.star_kwarg) if isinstance(each, cst.Param)
+    ]
+    returns = function.returns is not None and not is_literal(function.returns.annotation, "None")
+    return returns or len(function.decorators) > 1 or any(each.annotation for each in every)
 
 
 def _is_done(file: PythonFile, given: dict[str, cst.BaseExpression]) -> bool:
-    """Whether the engine takes these options as they are."""
+    """Whether a native task takes these options as they are."""
     if "priority" in given and len(priority_of(file, given["priority"])) > 1:
         return False
     if "rate_limit" in given and "rate_scope" not in given:

@@ -7,9 +7,11 @@ from collections.abc import Iterator
 import libcst as cst
 
 from taskmq_migrate.arguments import Arguments, Parts, comma_separated, is_literal
-from taskmq_migrate.model import Example, Page, Site, Target
+from taskmq_migrate.model import Example, Page, Site, Stage, Target
+from taskmq_migrate.names import dotted
 from taskmq_migrate.native.bodies import uses_of_self
 from taskmq_migrate.native.lastretry import handled_last
+from taskmq_migrate.native.retrying import ceiling_in_body
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
@@ -17,27 +19,28 @@ from taskmq_migrate.rule import PythonRule
 __all__ = ["RULE"]
 
 WHY_NOT = {
-    "args": "a job runs again with the arguments that it has",
-    "kwargs": "a job runs again with the arguments that it has",
-    "eta": "retry takes delay= in seconds",
-    "max_retries": "the ceiling is that of the task: retry=Retry(max_attempts=…)",
-    "throw": "what retry gives has to be raised",
+    "args": "a native job is retried with the same arguments; submit a new job instead",
+    "kwargs": "a native job is retried with the same arguments; submit a new job instead",
+    "eta": "a native retry takes a delay in seconds; use countdown=",
+    "max_retries": "set the limit on the task instead",
+    "throw": "a native retry must be raised",
 }
+CATCH_RETRY = frozenset({"", "BaseException", "Exception", "Retry", "TaskPredicate", "CeleryError"})
+CAUGHT = "a handler around this call may catch what Celery's retry raises; move it out of the try"
 
 
 class SelfRetry(PythonRule):
     id = "TMQ111"
-    title = "self.retry(...) raises what the context gives"
+    title = "self.retry(...) becomes raise self.request.retry(...)"
     targets = frozenset({Target.NATIVE})
+    native_stage = Stage.TASK
     words = ("elery", "taskmq")
     page = Page(
-        why="In the engine a task raises what ctx.retry() gives it: the policy of the task "
-        "computes the delay unless the call names one, and its ceiling holds either way. Nothing "
-        "is raised in the task when the attempts are used up: what it does then stands behind "
+        why="A native task raises the value that request.retry() returns. The task's policy sets "
+        "the limit, and the delay unless the call has one. To act when no attempt is left, check "
         "request.is_last_attempt.",
-        risk="`except Exception` around the call no longer catches what it raises. When the "
-        "attempts are used up without an exc=, the dead letter names RetryJob, not "
-        "MaxRetriesExceededError.",
+        risk="In a native app, a task that runs out of attempts without an error fails with "
+        "RetryJob, not MaxRetriesExceededError.",
         examples=(
             Example(
                 "tasks.py",
@@ -67,36 +70,44 @@ class SelfRetry(PythonRule):
             Example(
                 "poll.py",
                 before="from celery import shared_task\n\n\n"
-                "@shared_task(bind=True)\ndef poll(self):\n    self.retry(max_retries=9)\n",
+                "@shared_task(bind=True)\ndef poll(self):\n    self.retry(max_retries=N)\n",
                 after="from celery import shared_task\n\n\n"
                 "@shared_task(bind=True)\ndef poll(self):\n"
-                "    # TODO(taskmq-migrate TMQ111): max_retries: the ceiling is that of the task: "
-                "retry=Retry(max_attempts=…)\n"
-                "    self.retry(max_retries=9)\n",
+                "    # TODO(taskmq-migrate TMQ111): max_retries: set the limit on the task "
+                "instead\n"
+                "    self.retry(max_retries=N)\n",
             ),
         ),
     )
 
     def sites(self, file: PythonFile) -> Iterator[Site]:
-        for _, node in uses_of_self(file):
+        for function, node in uses_of_self(file):
             call = file.parent(node)
-            if node.attr.value == "retry" and isinstance(call, cst.Call) and call.func is node:
-                yield self._site(file, node, call)
+            if node.attr.value != "retry":
+                continue
+            if isinstance(call, cst.Call) and call.func is node:
+                yield self._site(file, function, node, call)
+            else:
+                yield file.mark_at(node, "retry is used as a value here; call it directly")
 
-    def _site(self, file: PythonFile, node: cst.Attribute, call: cst.Call) -> Site:
+    def _site(
+        self, file: PythonFile, function: cst.FunctionDef, node: cst.Attribute, call: cst.Call
+    ) -> Site:
         given = Arguments.of(call).named("args", "kwargs", "exc", "throw", "eta", "countdown")
         if given is None:
-            return file.mark_at(call, "arguments of retry are hidden behind * or **")
+            return file.mark_at(call, "write the arguments of retry without * or **")
         options: list[Parts] = []
         for name, value in given.items():
             if is_literal(value, "None") or (name == "throw" and is_literal(value, "True")):
                 continue
+            if name == "max_retries" and ceiling_in_body(file, function) is not None:
+                continue  # TMQ110 puts it into the policy.
             if name == "exc":
                 options.append(("error=", file.whole(value)))
             elif name == "countdown":
                 options.append(("delay=", file.whole(value)))
             else:
-                why = WHY_NOT.get(name, "retry takes a reason and delay= alone")
+                why = WHY_NOT.get(name, "a native retry takes only error= and delay=")
                 return file.mark_at(call, f"{name}: {why}")
         parts = (file.span(node.value), ".request.retry(", *comma_separated(options), ")")
         around = file.parent(call)
@@ -106,8 +117,10 @@ class SelfRetry(PythonRule):
         elif isinstance(around, cst.Return | cst.Expr):
             where, before = around, "raise "
         else:
-            return file.mark_at(call, "what retry gives has to be raised")
+            return file.mark_at(call, "raise the value that retry returns")
         last = handled_last(file, call)
+        if last is None and _is_caught(file, call, "exc" in given):
+            return file.mark_at(call, CAUGHT)
         if last is None:
             edit = file.replace(file.span(where), before, *parts)
             return file.convert_at(call, "raised from the context", edit)
@@ -121,6 +134,23 @@ class SelfRetry(PythonRule):
         except Unclear as problem:
             return file.mark_at(call, str(problem))
         return file.convert_at(call, "raised from the context", *edits, released=(last.named,))
+
+
+def _is_caught(file: PythonFile, call: cst.Call, has_error: bool) -> bool:
+    """Whether a handler around the call may catch Celery's ``Retry``, or the last error."""
+    inside: cst.CSTNode = call
+    for around in file.ancestors(call):
+        if isinstance(around, cst.FunctionDef):
+            break
+        for handler in (
+            around.handlers if isinstance(around, cst.Try) and inside is around.body else ()
+        ):
+            kinds = handler.type.elements if isinstance(handler.type, cst.Tuple) else ()
+            names = {dotted(each.value) for each in kinds} or {dotted(handler.type)}
+            if has_error or any(each.rpartition(".")[2] in CATCH_RETRY for each in names):
+                return True
+        inside = around
+    return False
 
 
 RULE = SelfRetry()

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
+from dataclasses import replace
 
 import libcst as cst
 
-from taskmq_migrate.model import Example, Page, Site, Target
-from taskmq_migrate.native.bodies import uses_of_self
+from taskmq_migrate.arguments import Arguments, Parts, comma_separated
+from taskmq_migrate.model import Example, Page, Site, Stage, Target
+from taskmq_migrate.names import dotted, literal_text
+from taskmq_migrate.native.bodies import bound_parameter, tasks_that_ask_for_retry, uses_of_self
 from taskmq_migrate.native.taskclasses import members_of
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
@@ -27,6 +31,7 @@ NATIVE = frozenset(
         "heartbeat",
         "is_last_attempt",
         "log",
+        "progress",
         "publish",
         "queue",
         "reclaims",
@@ -37,34 +42,37 @@ NATIVE = frozenset(
         "worker",
     }
 )
-OF_TASK = frozenset(
-    {"__class__", "__name__", "app", "delay", "name", "queue", "request", "retry", "run", "submit"}
+OF_TASK = frozenset({"__class__", "__name__", "call", "delay", "name", "policy", "retry", "submit"})
+CELERY_STATES = frozenset(
+    {"PENDING", "RECEIVED", "STARTED", "SUCCESS", "FAILURE", "RETRY", "REVOKED"}
 )
+FIELD = re.compile(r"\{\w*[.\[]")
 CURRENT = ("celery.current_task", "celery._state.current_task")
-NO_PROXY = "current_task is a function that gives the context, where a task is running"
+NO_PROXY = "taskmq.current_task is a function that returns the running job's context"
 WHY_NOT = {
-    "update_state": "a job has no states of a program's own: log, or store progress where it is "
-    "read",
-    "replace": "return self.request.replace(workflow) instead",
-    "max_retries": "the policy is in retry=Retry(max_attempts=…)",
-    "apply_async": "TMQ120 converts calls of the task by its name: call it by that",
-    "args": "the arguments are the parameters of the function",
-    "kwargs": "the arguments are the parameters of the function",
-    "delivery_info": "the context has queue",
-    "root_id": "the context has trace",
-    "parent_id": "the context has trace",
-    "correlation_id": "the context has trace and headers",
+    "app": "import the app instead",
+    "replace": "use return self.request.replace(workflow)",
+    "max_retries": "read self.policy.retry.max_attempts, which counts the first run too",
+    "apply_async": "call the task by its name",
+    "args": "use the function's parameters",
+    "kwargs": "use the function's parameters",
+    "called_directly": "taskmq.current_task(None) is None outside of a job",
+    "delivery_info": "use request.queue",
+    "root_id": "use request.trace",
+    "parent_id": "use request.trace",
+    "correlation_id": "use request.trace or request.headers",
 }
 
 
 class Request(PythonRule):
     id = "TMQ112"
-    title = "self.request and current_task become the engine's context"
+    title = "self.request, update_state and current_task use the native context"
     targets = frozenset({Target.NATIVE})
+    native_stage = Stage.TASK
     words = ("elery", "taskmq")
     page = Page(
-        why="self.request is the TaskContext in the engine: id and headers are the same, retries "
-        "are counted as attempts from 1, and the host is the worker's name.",
+        why="In a native task, self.request is the TaskContext. It counts attempts from 1, names "
+        "the worker, and reports progress.",
         risk="None for what is converted; everything else is marked.",
         examples=(
             Example(
@@ -85,12 +93,10 @@ class Request(PythonRule):
                 "slow.py",
                 before="from celery import shared_task\n\n\n"
                 "@shared_task(bind=True)\ndef slow(self):\n"
-                '    self.update_state(state="HALF")\n',
+                '    self.update_state(state="HALF", meta={"done": 5})\n',
                 after="from celery import shared_task\n\n\n"
                 "@shared_task(bind=True)\ndef slow(self):\n"
-                "    # TODO(taskmq-migrate TMQ112): update_state: a job has no states of a "
-                "program's own: log, or store progress where it is read\n"
-                '    self.update_state(state="HALF")\n',
+                '    self.request.progress("HALF", {"done": 5})\n',
             ),
         ),
     )
@@ -98,30 +104,43 @@ class Request(PythonRule):
     def sites(self, file: PythonFile) -> Iterator[Site]:
         for function, node in uses_of_self(file):
             name = node.attr.value
-            if name not in OF_TASK and name not in members_of(file, function):
-                why = WHY_NOT.get(name, "a task of the engine has no such attribute")
-                yield file.mark_at(node, f"{name}: {why}")
-            elif name == "request":
+            if name == "request":
                 yield from self._request(file, node)
+            elif name in members_of(file, function):
+                continue
+            elif _is_target(file, node):
+                yield file.mark_at(node, f"{name}: a native task's attributes are not assigned")
+            elif name == "update_state":
+                yield _progress(file, node)
+            elif name == "max_retries" and _has_limit(file, function):
+                limit = ("(", file.span(node.value), ".policy.retry.max_attempts - 1)")
+                yield file.convert_at(
+                    node, "the retry limit", file.replace(file.span(node), *limit)
+                )
+            elif name not in OF_TASK:
+                why = WHY_NOT.get(name, "a native task has no such attribute")
+                yield file.mark_at(node, f"{name}: {why}")
+        yield from _passed_on(file)
         for current in [*file.nodes(cst.Name), *file.nodes(cst.Attribute)]:
             if (
                 _is_current(file, current)
                 and file.enclosing(current, cst.ImportFrom) is None
                 and not _is_part(file, current)
             ):
-                yield from self._current(file, current)
+                for site in self._current(file, current):
+                    yield replace(site, stage=Stage.APP)  # A Celery task may call this code too.
 
     def _request(self, file: PythonFile, request: cst.Attribute) -> Iterator[Site]:
         field = file.parent(request)
         if not isinstance(field, cst.Attribute) or field.value is not request:
+            if not _is_only_shown(file, request):
+                yield file.mark_at(request, "the request is used as a value; pass its fields")
             return
         name = field.attr.value
-        if FIELDS.get(name) == name or name in NATIVE:
+        if _is_target(file, field):
+            yield file.mark_at(field, f"{name}: the fields of a native request are read-only")
             return
-        if name == "called_directly":
-            text, imports = file.import_as("taskmq.current_task", field)
-            edit = file.replace(file.span(field), f"({text}(None) is None)")
-            yield file.convert_at(field, "whether it is no job", edit, imports=imports)
+        if FIELDS.get(name) == name or name in NATIVE:
             return
         new = _renamed(file, field, name)
         if new is None:
@@ -170,6 +189,70 @@ class Request(PythonRule):
         )
 
 
+def _is_target(file: PythonFile, node: cst.CSTNode) -> bool:
+    parent = file.parent(node)
+    return isinstance(parent, cst.AssignTarget | cst.AugAssign) and parent.target is node
+
+
+def _is_only_shown(file: PythonFile, node: cst.CSTNode) -> bool:
+    """Whether an expression is just turned into text, as in ``f"{self.request!r}"``."""
+    parent = file.parent(node)
+    call = file.parent(parent) if isinstance(parent, cst.Arg) else None
+    if not isinstance(call, cst.Call):
+        return isinstance(parent, cst.FormattedStringExpression)
+    if isinstance(call.func, cst.Attribute) and call.func.attr.value == "format":
+        return (template := literal_text(call.func.value)) is not None and not FIELD.search(
+            template
+        )
+    return dotted(call.func) in ("print", "repr", "str")
+
+
+def _has_limit(file: PythonFile, function: cst.FunctionDef) -> bool:
+    """Whether TMQ110 gives a task function a retry policy with a number of attempts."""
+    if bound_parameter(file, function) is None or function not in tasks_that_ask_for_retry(file):
+        return False
+    options = "".join(file.code(function.decorators[0].decorator).split())
+    return not any(each in options for each in ("max_retries=None", "retry_kwargs", "base=")) or (
+        "Retry(" in options and "max_attempts=None" not in options
+    )
+
+
+def _progress(file: PythonFile, node: cst.Attribute) -> Site:
+    """``self.update_state(state="HALF", meta=...)`` becomes ``self.request.progress(...)``."""
+    call = file.parent(node)
+    given = (
+        Arguments.of(call).named("task_id", "state", "meta") if isinstance(call, cst.Call) else None
+    )
+    if call is None or given is None or not given.keys() <= {"task_id", "state", "meta"}:
+        return file.mark_at(node, "update_state: pass only state= and meta=")
+    if "task_id" in given and dotted(given["task_id"]) != f"{dotted(node.value)}.request.id":
+        return file.mark_at(node, "update_state: a native task reports only its own progress")
+    state = literal_text(given.get("state"))
+    if state is None or state in CELERY_STATES:
+        return file.mark_at(node, "update_state: progress needs a custom state, written as text")
+    values: list[Parts] = [
+        (file.whole(given[name]),) for name in ("state", "meta") if name in given
+    ]
+    parts = (file.span(node.value), ".request.progress(", *comma_separated(values), ")")
+    return file.convert_at(call, "a progress report", file.replace(file.span(call), *parts))
+
+
+def _passed_on(file: PythonFile) -> Iterator[Site]:
+    """Marks ``helper(self)`` in a bound task: the helper may use Celery's methods."""
+    bound = [bound_parameter(file, each) for each in file.nodes(cst.FunctionDef) if each.decorators]
+    parameters = {each for each in bound if each is not None}
+    names = {each.name.value for each in parameters}
+    for node in file.nodes(cst.Name) if names else ():
+        parent = file.parent(node)
+        if node.value not in names or isinstance(parent, cst.Attribute | cst.Param):
+            continue
+        is_keyword = isinstance(parent, cst.Arg) and parent.keyword is node
+        if not is_keyword and any(
+            each.node in parameters for each in file.resolver.assignments(node)
+        ):
+            yield file.mark_at(node, f"{node.value} is passed on, so its uses cannot be followed")
+
+
 def _is_current(file: PythonFile, node: cst.BaseExpression) -> bool:
     """``current_task`` of Celery, or of an app."""
     if isinstance(node, cst.Attribute) and node.attr.value == "current_task":
@@ -191,7 +274,7 @@ def _is_condition(file: PythonFile, node: cst.CSTNode) -> bool:
 
 
 def _why(name: str) -> str:
-    return WHY_NOT.get(name, "the context has no such field")
+    return WHY_NOT.get(name, "a native request has no such field")
 
 
 def _is_part(file: PythonFile, node: cst.CSTNode) -> bool:

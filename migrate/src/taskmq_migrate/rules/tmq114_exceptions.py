@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 import libcst as cst
 
 from taskmq_migrate.arguments import Arguments, Parts, is_literal
-from taskmq_migrate.model import Example, Page, Site, Target
+from taskmq_migrate.model import Example, Page, Site, Stage, Target
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
@@ -51,8 +52,8 @@ class Exceptions(PythonRule):
                 "def work():\n    raise Reject(requeue=True)\n",
                 after="from celery.exceptions import Reject\n\n\n"
                 "def work():\n"
-                "    # TODO(taskmq-migrate TMQ114): requeue: raise ReleaseJob(delay=…) gives the "
-                "job back\n"
+                "    # TODO(taskmq-migrate TMQ114): requeue: raise ReleaseJob(delay=...) to give "
+                "the job back\n"
                 "    raise Reject(requeue=True)\n",
             ),
         ),
@@ -67,20 +68,23 @@ class Exceptions(PythonRule):
             names = [each for each in MOVED if file.is_(node, each)]
             if names:
                 text, imports = file.import_as(MOVED[names[0]], node)
-                yield file.convert_at(
+                site = file.convert_at(
                     node,
                     f"{names[0]} is {MOVED[names[0]]}",
                     file.replace(file.span(node), text),
                     imports=imports,
                     released=(node,),
                 )
+                # A native task gets an exception of both classes; Celery raises the others.
+                is_early = names[0].endswith("SoftTimeLimitExceeded") and _is_caught(file, node)
+                yield replace(site, stage=Stage.TASK) if is_early else site
 
     def _reject(self, file: PythonFile, node: cst.BaseExpression, call: cst.Call) -> Site:
         given = Arguments.of(call).named("reason", "requeue")
         if given is None:
             return file.mark_at(call, "arguments of Reject are hidden behind * or **")
         if "requeue" in given and not is_literal(given["requeue"], "False"):
-            return file.mark_at(call, "requeue: raise ReleaseJob(delay=…) gives the job back")
+            return file.mark_at(call, "requeue: raise ReleaseJob(delay=...) to give the job back")
         text, imports = file.import_as("taskmq.errors.RejectJob", node)
         reason = given.get("reason")
         shown: Parts = ()
@@ -94,6 +98,10 @@ class Exceptions(PythonRule):
             imports=imports,
             released=(node,),
         )
+
+
+def _is_caught(file: PythonFile, node: cst.CSTNode) -> bool:
+    return isinstance(file.parent(node), cst.ExceptHandler)
 
 
 RULE = Exceptions()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 import libcst as cst
 
@@ -10,11 +11,14 @@ from taskmq_migrate.arguments import (
     Arguments,
     Parts,
     comma_separated,
+    is_literal,
     spread,
     spread_keywords,
 )
-from taskmq_migrate.model import Example, Page, Site, Target
-from taskmq_migrate.native.options import OF_SUBMIT, options_of
+from taskmq_migrate.model import Example, Page, Safety, Site, Stage, Target
+from taskmq_migrate.names import dotted
+from taskmq_migrate.native.bodies import task_named
+from taskmq_migrate.native.options import OF_SUBMIT, has_unknown_instant, options_of
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
@@ -31,16 +35,14 @@ class ApplyAsync(PythonRule):
     id = "TMQ120"
     title = "apply_async(...) becomes submit(...)"
     targets = frozenset({Target.NATIVE})
+    native_stage = Stage.CALL
     words = ("elery", "taskmq")
     page = Page(
-        why="submit takes the arguments of the task as they are, and options beside them. Where "
-        "an option has "
-        "the name of an argument, or the names cannot be seen, it is call(…).options(…).submit(). "
-        "delay() is the same in both.",
-        risk="eta= and expires= have to be aware datetimes: a naive one is refused. Options of "
-        "the connection and "
-        "of publishing again (retry, retry_policy, …) go: how long the store may take is "
-        "publish_timeout.",
+        why="submit takes the task's arguments and the job's options as keywords. If a name could "
+        "be either, the call becomes call(...).options(...).submit(). delay() stays as it is. A "
+        "call whose result is used waits for the last step, and so does one that a test mocks.",
+        risk="A native eta must be an aware datetime. Where that cannot be seen, the call needs "
+        "--unsafe.",
         examples=(
             Example(
                 "views.py",
@@ -59,8 +61,7 @@ class ApplyAsync(PythonRule):
                 "links.py",
                 before="from shop.tasks import send\n\nsend.apply_async((1,), link=send.s())\n",
                 after="from shop.tasks import send\n\n"
-                "# TODO(taskmq-migrate TMQ120): link: what follows a job is a node of a "
-                "taskmq.workflow.Workflow\n"
+                "# TODO(taskmq-migrate TMQ120): link: use taskmq.workflow.chain\n"
                 "send.apply_async((1,), link=send.s())\n",
                 others={
                     "shop/tasks.py": "from celery import shared_task\n\n\n"
@@ -83,7 +84,9 @@ class ApplyAsync(PythonRule):
     def _site(self, file: PythonFile, call: cst.Call, method: cst.Attribute) -> Site:
         given = Arguments.of(call).named(*PARAMETERS)
         if given is None:
-            return file.mark_at(call, "options are hidden behind * or ** or passed by position")
+            return file.mark_at(call, "write the options as keywords, without * or **")
+        if any(_may_be_none(file, given.get(name)) for name in ("args", "kwargs")):
+            return file.mark_at(call, "args or kwargs may be None; use () and {} as defaults")
         positional = spread(file, given.pop("args", None)) or []
         keywords, names = spread_keywords(file, given.pop("kwargs", None))
         try:
@@ -101,7 +104,34 @@ class ApplyAsync(PythonRule):
             if chosen:
                 parts += (".options(", *comma_separated(chosen), ")")
             parts += (".submit()",)
-        return file.convert_at(call, "submitted", file.replace(file.span(call), *parts))
+        is_unsure = has_unknown_instant(file, given)
+        site = file.convert_at(
+            call,
+            "eta must be an aware datetime" if is_unsure else "a native call",
+            file.replace(file.span(call), *parts),
+            safety=Safety.UNSAFE if is_unsure else None,
+        )
+        stage = Stage.CALL if _needs_only_id(file, call) else Stage.APP
+        return replace(site, stage=stage, task=task_named(file, method.value) or "")
+
+
+def _needs_only_id(file: PythonFile, call: cst.Call) -> bool:
+    """Whether the caller would not notice that it gets a native result."""
+    parent = file.parent(call)
+    if isinstance(parent, cst.Lambda):
+        holder = file.enclosing(parent, cst.Call)
+        return holder is not None and dotted(holder.func).endswith("on_commit")
+    return isinstance(parent, cst.Expr) or (
+        isinstance(parent, cst.Attribute) and parent.attr.value == "id"
+    )
+
+
+def _may_be_none(file: PythonFile, node: cst.BaseExpression | None) -> bool:
+    """Whether an expression is a parameter whose default is ``None``."""
+    bound = file.resolver.assignments(node) if isinstance(node, cst.Name) else []
+    return any(
+        isinstance(each.node, cst.Param) and is_literal(each.node.default, "None") for each in bound
+    )
 
 
 RULE = ApplyAsync()

@@ -34,8 +34,6 @@ class NativeSchedule(BaseSchedule):
     def __eq__(self, other: object) -> bool:
         return isinstance(other, NativeSchedule) and other.native == self.native
 
-    __hash__ = None  # type: ignore[assignment]  # like its base
-
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self.native,)
 

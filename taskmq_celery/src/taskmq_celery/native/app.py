@@ -28,7 +28,7 @@ __all__ = ["EngineApp"]
 R = TypeVar("R")
 
 
-class BrokerUnavailable(TransportUnavailable, OperationalError):  # type: ignore[misc]  # no types
+class BrokerUnavailable(TransportUnavailable, OperationalError):
     """Caught by converted and unconverted callers alike."""
 
 
@@ -40,10 +40,11 @@ class EngineApp(App):
     the first job.
     """
 
+    celery_app: Any = None
+
     def __init__(self, celery_app: Any) -> None:
-        self.celery_app = None
         super().__init__(Config())
-        self.celery_app: Any = celery_app
+        self.celery_app = celery_app
         self.add_codec(JsonCodec())
 
     @property
@@ -59,14 +60,13 @@ class EngineApp(App):
         return engine_for(self.celery_app).transport
 
     @property
-    def store_name(self) -> str:  # type: ignore[override]  # it follows the settings
+    def store_name(self) -> str:
         return engine_for(self.celery_app).store_name
 
     def register(self, task: Any) -> Any:
-        made: Task[..., Any] = task() if isinstance(task, type) else task
-        if isinstance(made, Task) and made.name in self.tasks and self.tasks[made.name] is made:
-            return made
-        super().register(made)
+        if self.tasks.find(getattr(task, "name", "")) is task:
+            return task
+        made = super().register(task)
         add_celery_methods(made)
         app = self.celery_app
         if app.finalized:
@@ -105,6 +105,20 @@ class EngineApp(App):
         self, calls: Sequence[Call[R]], *, connection: object | None = None
     ) -> list[Result[R]]:
         """Jobs that travel as Celery messages are published one by one, not atomically."""
+        calls = self.before_submit([self._routed(call) for call in calls])
+        try:
+            results = self._send(calls, connection)
+        except BaseException as error:
+            self.middleware.on_submit_error(calls, error)
+            raise
+        self.middleware.after_submit(calls, [each.id for each in results])
+        return results
+
+    def _routed(self, call: Call[R]) -> Call[R]:
+        """A shared task is not registered here, so its own router has not been noticed."""
+        return call if call.task.policy.router is None else self.routing.apply(call)
+
+    def _send(self, calls: Sequence[Call[R]], connection: object | None) -> list[Result[R]]:
         is_eager = self.celery_app.conf.task_always_eager
         if is_eager and any(call.after or call.workflow for call in calls):
             raise ConfigError("a native workflow cannot run with task_always_eager: use a worker")

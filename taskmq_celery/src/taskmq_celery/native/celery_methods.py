@@ -12,6 +12,7 @@ from taskmq.context import active_context
 
 from .context import CeleryContext
 from .counterpart import register_counterpart
+from .results import CeleryResult
 
 __all__ = ["CeleryMethods", "add_celery_methods"]
 
@@ -50,7 +51,15 @@ class CeleryMethods(Task[..., Any]):
 
     def delay(self, /, *args: Any, **kwargs: Any) -> Any:
         """Submit through the Celery app."""
-        return (self._counterpart() if self._is_hosted() else self).delay(*args, **kwargs)
+        if not self._is_hosted():
+            return self.delay(*args, **kwargs)
+        app = self.app
+        if app.middleware.wraps_submits or app.routing.active or self.policy.router is not None:
+            result = app.submit(self.call(*args, **kwargs))
+            if isinstance(result, CeleryResult):
+                return result.async_result
+            return self._counterpart().AsyncResult(result.id)
+        return self._counterpart().delay(*args, **kwargs)
 
     def bind(self, app: App) -> None:
         """A native app takes the task, which is then an ordinary native task again."""

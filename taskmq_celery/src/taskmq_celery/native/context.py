@@ -76,3 +76,7 @@ class CeleryContext(TaskContext):
 
     def heartbeat(self) -> bool:
         return self._job is None or self._job.heartbeat()
+
+    def progress(self, state: str = "PROGRESS", meta: Any = None) -> None:
+        """Stored as a custom state in the result backend, where ``AsyncResult`` reads it."""
+        self.celery_task.update_state(state=state, meta=meta)

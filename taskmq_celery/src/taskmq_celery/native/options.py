@@ -9,7 +9,6 @@ from typing import Any
 from taskmq import ConfigError
 from taskmq.call import Call, Options
 from taskmq.policy import TaskPolicy
-from taskmq.retry import DEFAULT_RETRY
 from taskmq_celery.wire.mode import wire_of
 
 __all__ = ["call_options", "native_options", "needs_store", "policy_needs_store", "task_options"]
@@ -33,8 +32,7 @@ DEFAULT_POLICY = TaskPolicy()
 
 def task_options(app: Any, policy: TaskPolicy) -> dict[str, Any]:
     """Options of ``@app.task``. What the policy leaves open follows the app's settings."""
-    retry = policy.retry or DEFAULT_RETRY
-    options = {
+    options: dict[str, Any] = {
         "queue": policy.queue,
         "priority": _priority(app, policy.priority) if policy.priority else None,
         "soft_time_limit": policy.timeout,
@@ -45,9 +43,12 @@ def task_options(app: Any, policy: TaskPolicy) -> dict[str, Any]:
         "rate_limit": policy.rate_limit if policy.rate_scope == "worker" else None,
     }
     options = {name: value for name, value in options.items() if value is not None}
-    attempts = 1 if policy.ack == "on_completion" else retry.max_attempts
-    options["max_retries"] = None if attempts is None else attempts - 1
-    options["default_retry_delay"] = retry.base
+    if policy.retry is not None:
+        attempts = policy.retry.max_attempts
+        options["max_retries"] = None if attempts is None else attempts - 1
+        options["default_retry_delay"] = policy.retry.base
+    if policy.ack == "on_completion":
+        options["max_retries"] = 0
     return options
 
 

@@ -8,6 +8,7 @@ from typing import Any
 from taskmq import App, JobState, Result, Task
 from taskmq.aside import in_thread
 from taskmq.failures import describe
+from taskmq.progress import Progress
 from taskmq.records import JobRecord
 from taskmq.result_watcher import timed_out
 
@@ -60,6 +61,13 @@ class CeleryResult(Result[Any]):
             envelope=b"",
             failure=describe(error) if isinstance(error, BaseException) else None,
         )
+
+    @property
+    def progress(self) -> Progress | None:
+        state = self.async_result.state
+        if state in STATES or state == "STARTED":
+            return None
+        return Progress(state, self.async_result.info, attempt=1, at=0.0)
 
     def revoke(self, *, terminate: bool = False, by: str | None = None) -> bool:
         self.async_result.revoke(terminate=terminate)

@@ -12,6 +12,7 @@ from taskmq import ConfigError, JobState, Task
 from taskmq.call import Extension, Replacement
 from taskmq.context import active_context
 from taskmq.errors import RejectJob, RetryJob
+from taskmq.middleware import Run
 from taskmq.retry import DEFAULT_RETRY
 from taskmq.verdicts import call_hook
 from taskmq_celery.running import GROWTH
@@ -29,6 +30,7 @@ class NativeRun:
         self._task = task
         self._celery_task = celery_task
         self._exceptions = import_module("celery.exceptions")
+        self._run: Run | None = None
 
     def call_directly(self, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         """A plain function call: no hooks, and a retry raises its error, as in Celery."""
@@ -66,8 +68,13 @@ class NativeRun:
             active_context.reset(token)
 
     def _call(self, context: CeleryContext, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        result = self._task.body(*args, **kwargs)
-        if self._task.is_async:
+        task, middleware = self._task, context.app.middleware
+        if middleware.wraps_runs:
+            self._run = Run(context, task, list(args), dict(kwargs))
+            result = (middleware.arun if task.is_async else middleware.run)(self._run, task.body)
+        else:
+            result = task.body(*args, **kwargs)
+        if task.is_async:
             run_coroutine = import_module("celery.app.coroutines").run_coroutine
             return run_coroutine(self._celery_task.app, result)
         return result
@@ -83,7 +90,7 @@ class NativeRun:
             self._growth("extend").calls += result.calls
             result = result.result
         call_hook(self._task, "on_success", context, result)
-        call_hook(self._task, "after_return", context, JobState.SUCCEEDED)
+        self._ended(context, JobState.SUCCEEDED, None)
         return encode_result(self._task, result)
 
     def _growth(self, method: str) -> Any:
@@ -107,7 +114,7 @@ class NativeRun:
             retry: BaseException = self._celery_task.retry(exc=error, countdown=delay)
         except self._exceptions.Retry:
             call_hook(self._task, "on_retry", context, error)
-            call_hook(self._task, "after_return", context, JobState.RETRYING)
+            self._ended(context, JobState.RETRYING, error)
             raise
         except Exception as final:
             self._failed(context, final)
@@ -116,4 +123,10 @@ class NativeRun:
 
     def _failed(self, context: CeleryContext, error: BaseException) -> None:
         call_hook(self._task, "on_failure", context, error)
-        call_hook(self._task, "after_return", context, JobState.FAILED)
+        self._ended(context, JobState.FAILED, error)
+
+    def _ended(self, context: CeleryContext, state: JobState, error: BaseException | None) -> None:
+        if self._run is not None:
+            self._run.error = error
+            context.app.middleware.after_run(self._run, state)
+        call_hook(self._task, "after_return", context, state)

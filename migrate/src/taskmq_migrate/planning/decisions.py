@@ -1,0 +1,132 @@
+"""Decide which tasks and calls can be converted, from how the whole project uses them."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+
+from taskmq_migrate.engine import Finding
+from taskmq_migrate.facts import Facts
+from taskmq_migrate.model import Status
+from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
+
+from .hints import Hints
+from .plan import PlannedTask, TaskState
+from .survey import CALLED, PASSED, Definition, Survey, Use
+
+__all__ = ["Decisions", "decide"]
+
+RULE = "TMQ122"
+NATIVE = frozenset({"delay", "name", "__name__", "__doc__", "submit", "call", "adelay"})
+"""Attributes that a native task has in every app."""
+FORWARDED = frozenset(
+    {"apply_async", "apply", "s", "si", "signature", "subtask", "map", "starmap", "chunks", "run"}
+    | {"AsyncResult", "backend", "delay_on_commit", "apply_async_on_commit", "update_state"}
+    | {"push_request", "pop_request", "request_stack", "max_retries", "default_retry_delay"}
+)
+"""Attributes that a native task takes from Celery while the app is a Celery app."""
+DIRECT = frozenset({CALLED, "run"})
+RETRY_SETTINGS = frozenset({"max_retries", "default_retry_delay"})
+
+
+@dataclass
+class Decisions:
+    """``blockers`` are the uses that prevent the last step and that no rule can see in one file."""
+
+    tasks: list[PlannedTask] = field(default_factory=list)
+    mocked: set[str] = field(default_factory=set)
+    """Tasks whose calls must stay as they are, because a test looks at them."""
+    blockers: list[Finding] = field(default_factory=list)
+
+
+def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
+    """Join the surveys of all files."""
+    uses: dict[str, list[Use]] = defaultdict(list)
+    for each in surveys:
+        for use in each.uses:
+            uses[use.task].append(use)
+    has_app = any(each.apps for each in surveys)
+    decisions = Decisions()
+    for each in surveys:
+        for task in each.definitions:
+            own = [*uses[task.name], *_mocks(task, hints)]
+            state, reason = task.state, task.reason
+            if state in (TaskState.READY, TaskState.WITH_APP):
+                reasons = [*_project_reasons(task, hints, facts, has_app)]
+                reasons += _use_reasons(task, own, has_app)
+                if reasons:
+                    state, reason = TaskState.BLOCKED, reasons[0]
+                    message = f"this stays a Celery task: {reason}"
+                    decisions.blockers.append(_marker(each.path, task.line, message))
+            decisions.tasks.append(PlannedTask(each.path, task.line, task.name, state, reason))
+            if any(use.replaced for use in own) or "apply_async" in hints.class_mocks:
+                decisions.mocked.add(task.name)
+            if has_app:
+                decisions.blockers += _last_step_blockers(task, own)
+    return decisions
+
+
+def _mocks(task: Definition, hints: Hints) -> Iterator[Use]:
+    *_, module, function = ("", *task.name.split("."))
+    for mock in hints.mocks.get(function, ()):
+        yield Use(task.name, mock.path, mock.line, mock.attribute, replaced=True)
+    for mock in hints.mocks.get(module, ()) if module != function else ():
+        if not mock.attribute:
+            yield Use(task.name, mock.path, mock.line, PASSED, replaced=True)
+
+
+def _project_reasons(task: Definition, hints: Hints, facts: Facts, has_app: bool) -> Iterator[str]:
+    if hints.early_ack:
+        yield f"{hints.early_ack} may switch task_acks_late off; set it on each task instead"
+    if hints.custom_names:
+        yield f"{hints.custom_names} overrides gen_task_name; give each task a name= instead"
+    if not has_app and facts.module("celeryconfig") is not None:
+        yield "the project uses Celery's default app; create one with Celery(...)"
+    if task.retries and "retry" in hints.class_mocks:
+        yield "a test patches Task.retry, which a native task does not call in the same way"
+    if task.uses_request and "request" in hints.class_mocks:
+        yield "a test patches Task.request, which a native task does not read in the same way"
+    if task.retries and hints.default_base and _has_retry_options(facts):
+        yield "the app's default task class may have retry options; move them to the task"
+
+
+def _has_retry_options(facts: Facts) -> bool:
+    classes = (names for module in facts.modules.values() for names in module.attributes.values())
+    return any(not RETRY_OPTIONS.isdisjoint(names) for names in classes)
+
+
+def _use_reasons(task: Definition, uses: Sequence[Use], has_app: bool) -> Iterator[str]:
+    """The uses that would fail if the task were native inside the Celery app."""
+    for use in uses:
+        name = use.attribute
+        if name == PASSED:
+            if not use.replaced:
+                yield f"{use.path} passes it on as a value, so its uses cannot be followed"
+        elif name not in NATIVE | FORWARDED | DIRECT or (use.replaced and name in RETRY_SETTINGS):
+            yield f"{use.path} {'replaces' if use.replaced else 'uses'} its attribute {name}"
+        elif not has_app and name not in NATIVE and (name not in DIRECT or task.uses_request):
+            yield f"{use.path} needs a Celery app for it, and the project creates none"
+
+
+def _last_step_blockers(task: Definition, uses: Sequence[Use]) -> Iterator[Finding]:
+    short = task.name.rpartition(".")[2]
+    is_sent_with_options = any(use.attribute in FORWARDED and not use.replaced for use in uses)
+    for use in uses:
+        name, message = use.attribute, ""
+        if use.replaced and name not in NATIVE and name != PASSED:
+            message = f"{short}.{name} is replaced here; a native task has delay() and submit()"
+        elif use.replaced and name == PASSED and is_sent_with_options:
+            message = f"{short} may be mocked here, and its callers will use other methods"
+        elif not use.replaced and name == PASSED:
+            message = f"{short} is passed on as a value; pass {short}.delay or {short}.name"
+        elif name in DIRECT and task.uses_request:
+            message = (
+                f"{short} uses its request, and a native task that is called directly has none"
+            )
+        if message:
+            yield _marker(use.path, use.line, message)
+
+
+def _marker(path: str, line: int, message: str) -> Finding:
+    return Finding(path, line, 1, RULE, message, Status.MARKED)

@@ -1,0 +1,69 @@
+"""Put markers that were found in one version of a file into another version."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+from difflib import SequenceMatcher
+
+from taskmq_migrate.document import Document
+from taskmq_migrate.editing import EditTree
+from taskmq_migrate.engine import Finding
+from taskmq_migrate.markers import is_marked, marker_edit
+from taskmq_migrate.model import Status
+
+__all__ = ["line_map", "relocate", "with_markers"]
+
+
+def relocate(findings: Sequence[Finding], source: Document, target: Document) -> list[Finding]:
+    """The findings of ``source``, with the lines of ``target`` that correspond to theirs."""
+    if not findings or source.text == target.text:
+        return list(findings)
+    move = line_map(source, target)
+    return [dataclasses.replace(each, line=move(each.line)) for each in findings]
+
+
+def line_map(source: Document, target: Document) -> Callable[[int], int]:
+    """A function from a line number of ``source`` to the corresponding one of ``target``."""
+    old, new = ([file.source(line) for line in file.lines()] for file in (source, target))
+    blocks = SequenceMatcher(None, old, new, autojunk=False).get_opcodes()
+
+    def move(number: int) -> int:
+        index = min(number, len(old)) - 1
+        tag, start, _, first, last = next(each for each in blocks if each[1] <= index < each[2])
+        line = first + index - start if tag == "equal" else _closest(old[index], new, first, last)
+        return min(line, len(new) - 1) + 1
+
+    return move
+
+
+def _closest(text: str, lines: Sequence[str], first: int, last: int) -> int:
+    def likeness(index: int) -> float:
+        is_comment = lines[index].lstrip().startswith("#")
+        return -1.0 if is_comment else SequenceMatcher(None, text, lines[index]).ratio()
+
+    return max(range(first, last), key=likeness, default=first)
+
+
+def with_markers(file: Document, findings: Iterable[Finding]) -> str:
+    """The text with a marker for each marked finding, unless it has that marker already."""
+    tree, placed = EditTree(file.text), set[tuple[str, int]]()
+    wanted = Counter[str]()
+    for finding in sorted(findings):
+        if finding.status is not Status.MARKED:
+            continue
+        start = file.line_starts[min(finding.line, len(file.line_starts)) - 1]
+        line = file.text[start:]
+        offset = start + len(line) - len(line.lstrip(" \t"))
+        place, text = (
+            (finding.rule, file.statement_start(offset)),
+            f"{finding.rule}): {finding.message}",
+        )
+        if place in placed:
+            continue
+        placed.add(place)
+        wanted[text] += 1
+        if not is_marked(file, offset, finding.rule) and file.text.count(text) < wanted[text]:
+            tree.add((marker_edit(file, offset, finding.rule, finding.message),))
+    return tree.render()

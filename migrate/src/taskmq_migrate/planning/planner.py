@@ -1,0 +1,212 @@
+"""Survey the project, decide what can be converted, and convert the selected files."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from taskmq_migrate.engine import Finding, Outcome, open_document, settle
+from taskmq_migrate.facts import Facts
+from taskmq_migrate.model import Kind, Stage, Status, Target
+from taskmq_migrate.problems import Unreadable
+from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.registry import select
+from taskmq_migrate.scanning import Progress, Spread, read
+from taskmq_migrate.textcoding import decode
+
+from .decisions import Decisions, decide
+from .hints import find_hints
+from .plan import Plan, TaskState
+from .survey import Survey, survey
+from .trial import Allowed, Trial, try_file
+
+__all__ = ["Planner", "has_native_app"]
+
+T = TypeVar("T")
+R = TypeVar("R")
+APP_RULE = "TMQ100"
+APP_WAITS = "the app is converted last, once nothing needs Celery: see `taskmq-migrate plan`"
+
+
+def has_native_app(facts: Facts) -> bool:
+    """Whether the last step has been taken: the project creates a `taskmq.App`, and no other."""
+    made = [
+        (module.path, maker)
+        for module in facts.modules.values()
+        for makers in (*module.results.values(), *module.factories.values())
+        for maker in makers
+    ]
+    is_native = any(maker == "taskmq.App" for _, maker in made)
+    return is_native and not any(facts.makes_app(maker, path) for path, maker in made)
+
+
+@dataclass(frozen=True)
+class Planner:
+    """One run. ``rules`` are the ids of its rules."""
+
+    root: Path
+    facts: Facts
+    rules: tuple[str, ...]
+    unsafe: bool
+    spread: Spread
+    progress: Progress
+
+    def convert(
+        self, files: Sequence[tuple[str, Kind]], other: Sequence[str], selected: set[str]
+    ) -> tuple[Plan, list[tuple[bytes, Outcome]]]:
+        """The plan, and each affected file's content and outcome.
+
+        ``files`` are those that rules may apply to, ``other`` the remaining Python files.
+        """
+        python = [name for name, kind in files if kind is Kind.PYTHON]
+        surveys, decisions = self._decide(python, other)
+        apps = [(each.path, line) for each in surveys for line in each.apps]
+        known = [*decisions.blockers, *self._app_blockers(apps)]
+        app = apps[0][0] if apps else None
+        allowed = self._allowed(decisions, selected)
+        waiting = [
+            each
+            for each in decisions.tasks
+            if each.state is TaskState.READY and each.path not in selected
+        ]
+        is_due = app in selected and not waiting
+
+        kinds = {each.path: Kind.PYTHON for each in known} | dict(files)
+        wanted = {name: kind for name, kind in kinds.items() if is_due or name in selected}
+        trials = self._try(wanted, known, allowed)
+        blockers = sorted({each for trial in trials.values() for each in trial.blockers})
+        is_stuck = bool(blockers) or any(
+            each.state is TaskState.BLOCKED for each in decisions.tasks
+        )
+        finished = is_due and not is_stuck and self._has_all_rules()
+        if is_due and is_stuck and APP_RULE in self.rules:
+            path, line = apps[0]
+            if not any(each.rule == APP_RULE and each.status is Status.MARKED for each in blockers):
+                note = Finding(path, line, 1, APP_RULE, APP_WAITS, Status.MARKED)
+                trials |= self._try({path: Kind.PYTHON}, [*known, note], allowed)
+
+        plan = Plan(
+            tasks=tuple(sorted(decisions.tasks)),
+            steps=_steps(trials, decisions, surveys),
+            app=app,
+            last_step=tuple(name for name, trial in trials.items() if trial.is_final_larger),
+            blockers=tuple(blockers),
+            finished=finished,
+        )
+        if finished:
+            changed = [
+                each for name, each in trials.items() if name in selected or each.final.after
+            ]
+            return plan, [(each.before, each.final) for each in changed]
+        return plan, [
+            (each.before, each.partial) for name, each in trials.items() if name in selected
+        ]
+
+    def _decide(self, python: list[str], other: Sequence[str]) -> tuple[list[Survey], Decisions]:
+        facts = self.facts
+        names = frozenset(
+            name
+            for module in facts.modules.values()
+            for name in module.names
+            if facts.is_task(f"{module.module}.{name}", module.path)
+        )
+        work = partial(_survey, self.root, facts, frozenset(self.rules), names, self.unsafe)
+        surveys = self._map("planning", work, python)
+        stems = {task.name.split(".")[-2] for each in surveys for task in each.definitions}
+        texts = ((name, read(self.root / name)) for name in sorted({*python, *other}))
+        return surveys, decide(surveys, find_hints(texts, names | stems), facts)
+
+    def _allowed(self, decisions: Decisions, selected: set[str]) -> Allowed:
+        tasks = {
+            each.name
+            for each in decisions.tasks
+            if each.state is TaskState.READY and each.path in selected
+        }
+        native = {each.name for each in decisions.tasks if each.state is TaskState.NATIVE}
+        return Allowed(
+            rules=frozenset(self.rules),
+            unsafe=self.unsafe,
+            paths=frozenset(selected),
+            tasks=frozenset(tasks),
+            calls=frozenset((tasks | native) - decisions.mocked),
+        )
+
+    def _app_blockers(self, apps: list[tuple[str, int]]) -> list[Finding]:
+        message = "the project creates several Celery apps; convert them by hand, or keep one"
+        several = apps if len(apps) > 1 else []
+        return [Finding(path, line, 1, APP_RULE, message, Status.MARKED) for path, line in several]
+
+    def _has_all_rules(self) -> bool:
+        """Without one of them, the trial would not show all that is left."""
+        return all(each.id in self.rules for each in select(Target.NATIVE) if each.stage_of())
+
+    def _try(
+        self, kinds: dict[str, Kind], known: Sequence[Finding], allowed: Allowed
+    ) -> dict[str, Trial]:
+        by_path: dict[str, list[Finding]] = defaultdict(list)
+        for each in known:
+            if each.rule in self.rules:
+                by_path[each.path].append(each)
+        items = [(name, kind, by_path[name]) for name, kind in sorted(kinds.items())]
+        trials = self._map("rewriting", partial(try_file, self.root, self.facts, allowed), items)
+        return {item[0]: trial for item, trial in zip(items, trials, strict=True)}
+
+    def _map(self, what: str, work: Callable[[T], R], items: Sequence[T]) -> list[R]:
+        results = []
+        for number, result in enumerate(self.spread(work, items)):
+            self.progress(what, number, len(items))
+            results.append(result)
+        return results
+
+
+def _survey(
+    root: Path,
+    facts: Facts,
+    selected: frozenset[str],
+    names: frozenset[str],
+    unsafe: bool,
+    path: str,
+) -> Survey:
+    """After the rules that update old Celery code, which may turn a function into a task."""
+    rules = [each for each in select(Target.NATIVE) if Kind.PYTHON in each.kinds]
+    updates = [each for each in rules if each.stage_of() is Stage.ANY and each.id in selected]
+    try:
+        text, _ = decode(read(root / path), Kind.PYTHON)
+        original = open_document(path, Kind.PYTHON, text, facts)
+        file = settle(original, updates, unsafe, lambda *_: True).file
+        if not isinstance(file, PythonFile):
+            return Survey(path)
+        for_tasks = [each for each in rules if each.stage_of() is Stage.TASK]
+        return survey(file, for_tasks, selected, names, unsafe).by_lines_of(original, file)
+    except Unreadable:  # The trial reports it.
+        return Survey(path)
+
+
+def _steps(
+    trials: dict[str, Trial], decisions: Decisions, surveys: Sequence[Survey]
+) -> tuple[str, ...]:
+    """The files with something to convert now, each after the files whose tasks it calls."""
+    changing = {
+        name
+        for name, trial in trials.items()
+        if any(each.status is Status.CONVERTED for each in trial.partial.findings)
+    }
+    homes = {each.name: each.path for each in decisions.tasks if each.state is TaskState.READY}
+    needs = {each.path: sorted({homes.get(use.task, "") for use in each.uses}) for each in surveys}
+    order: dict[str, None] = {}
+    with_tasks = set(homes.values())
+    for start in sorted(changing, key=lambda name: (name not in with_tasks, name)):
+        stack, seen = [start], {start}
+        while stack:
+            needed = needs.get(stack[-1], ())
+            first = next((each for each in needed if each not in seen and each not in order), None)
+            if first is None:
+                order[stack.pop()] = None
+            else:
+                seen.add(first)
+                stack.append(first)
+    return tuple(name for name in order if name in changing)

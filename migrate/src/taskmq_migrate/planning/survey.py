@@ -1,0 +1,179 @@
+"""Survey one Python file: the tasks that it defines, and how it uses any task."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+
+import libcst as cst
+
+from taskmq_migrate.document import Document
+from taskmq_migrate.engine import drops_directive, is_unsafe
+from taskmq_migrate.model import Action, Site, Span, Stage
+from taskmq_migrate.names import dotted, literal_text
+from taskmq_migrate.native.bodies import is_task_function, task_named, uses_of_self
+from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.rule import AnyRule
+
+from .markers import line_map
+from .plan import TaskState
+
+__all__ = ["CALLED", "PASSED", "Definition", "Survey", "Use", "extent", "survey"]
+
+CALLED, PASSED = "()", ""
+"""`Use.attribute` of a direct call, and of a task that is used as a value."""
+PATCHERS = ("patch.object", "setattr", "spy")
+
+
+@dataclass(frozen=True)
+class Definition:
+    """A task, and what its own definition allows."""
+
+    name: str
+    line: int
+    state: TaskState
+    reason: str
+    uses_request: bool
+    retries: bool
+
+
+@dataclass(frozen=True)
+class Use:
+    """One reference to a task. ``replaced``: the attribute is assigned to or mocked."""
+
+    task: str
+    path: str
+    line: int
+    attribute: str
+    replaced: bool = False
+
+
+@dataclass(frozen=True)
+class Survey:
+    """What `survey` found. ``apps`` are the lines that create a Celery app."""
+
+    path: str
+    definitions: tuple[Definition, ...] = ()
+    uses: tuple[Use, ...] = ()
+    apps: tuple[int, ...] = ()
+
+    def by_lines_of(self, original: Document, surveyed: Document) -> Survey:
+        """With the line numbers of the text that ``surveyed`` was made from."""
+        if original is surveyed:
+            return self
+        move = line_map(surveyed, original)
+        return Survey(
+            self.path,
+            tuple(replace(each, line=move(each.line)) for each in self.definitions),
+            tuple(replace(each, line=move(each.line)) for each in self.uses),
+            tuple(map(move, self.apps)),
+        )
+
+
+def survey(
+    file: PythonFile,
+    rules: Sequence[AnyRule],
+    selected: frozenset[str],
+    names: frozenset[str],
+    unsafe: bool,
+) -> Survey:
+    """``rules`` are those that convert a task, ``selected`` the ids of the rules of this run, and
+    ``names`` the names under which modules offer tasks."""
+    functions = [each for each in file.nodes(cst.FunctionDef) if is_task_function(file, each)]
+    sites = []
+    if functions:
+        sites = [(rule, site) for rule in rules for site in rule.sites(file)]  # type: ignore[arg-type]  # Python rules
+    asked = [(owner, node.attr.value) for owner, node in uses_of_self(file)] if functions else []
+    definitions = []
+    for function in functions:
+        span = extent(file, function)
+        inside = [each for each in sites if span.start <= each[1].span.start < span.end]
+        state, reason = _state(file, function, inside, selected, unsafe)
+        own = {name for owner, name in asked if owner is function}
+        options = file.source(Span(span.start, file.span(function.name).start))
+        definitions.append(
+            Definition(
+                name=f"{file.resolver.module}.{function.name.value}",
+                line=file.position(span.start)[0],
+                state=state,
+                reason=reason,
+                uses_request=bool(own & {"request", "retry", "update_state"}),
+                retries="retry" in own or "retr" in options.partition("def ")[0],
+            )
+        )
+    apps = [
+        file.position(file.span(call).start)[0]
+        for call in file.nodes(cst.Call)
+        if dotted(call.func).endswith("Celery") and file.makes_app(call.func)
+    ]
+    return Survey(file.path, tuple(definitions), tuple(_uses(file, names)), tuple(apps))
+
+
+def extent(file: PythonFile, function: cst.FunctionDef) -> Span:
+    """A decorated function, with its decorators."""
+    return Span(file.span(function.decorators[0]).start, file.span(function.body).end)
+
+
+def _state(
+    file: PythonFile,
+    function: cst.FunctionDef,
+    sites: list[tuple[AnyRule, Site]],
+    selected: frozenset[str],
+    unsafe: bool,
+) -> tuple[TaskState, str]:
+    makers = [each.decorator for each in function.decorators]
+    makers = [each.func if isinstance(each, cst.Call) else each for each in makers]
+    if not any(file.is_task_decorator(each) for each in makers):
+        return TaskState.NATIVE, ""
+    for rule, site in sites:
+        if site.action is Action.MARK and rule.stage_of(site) is Stage.TASK:
+            return TaskState.BLOCKED, site.message
+        if site.action is Action.CONVERT and rule.stage_of(site) is Stage.TASK:
+            if rule.id not in selected:
+                return TaskState.BLOCKED, f"it needs the rule {rule.id}, which is not selected"
+            if is_unsafe(rule, site) and not unsafe:
+                return TaskState.BLOCKED, f"it needs --unsafe: {site.message}"
+            if drops_directive(file, site):
+                return TaskState.BLOCKED, "a comment for a tool is inside the code to be replaced"
+    body = file.span(function.name).start
+    for rule, site in sites:
+        if site.span.start < body and site.action is Action.CONVERT:
+            is_ready = rule.stage_of(site) is Stage.TASK
+            return (TaskState.READY, "") if is_ready else (TaskState.WITH_APP, site.message)
+    return TaskState.BLOCKED, "its decorator is not one that can be converted"
+
+
+def _uses(file: PythonFile, names: frozenset[str]) -> Iterator[Use]:
+    local = {dotted(each.name) for each in file.nodes(cst.AsName)}
+    candidates = [
+        each for each in file.nodes(cst.Name) if each.value in names or each.value in local
+    ]
+    for name in candidates:
+        parent = file.parent(name)
+        node = parent if isinstance(parent, cst.Attribute) and parent.attr is name else name
+        if _is_reference(file, node) and (task := task_named(file, node)) is not None:
+            line = file.position(file.span(node).start)[0]
+            yield Use(task, file.path, line, *_how(file, node))
+
+
+def _is_reference(file: PythonFile, node: cst.CSTNode) -> bool:
+    parent = file.parent(node)
+    if isinstance(parent, cst.FunctionDef | cst.Param) and parent.name is node:
+        return False
+    if isinstance(parent, cst.Arg) and parent.keyword is node:
+        return False
+    return not any(isinstance(each, cst.Import | cst.ImportFrom) for each in file.ancestors(node))
+
+
+def _how(file: PythonFile, node: cst.CSTNode) -> tuple[str, bool]:
+    parent = file.parent(node)
+    if isinstance(parent, cst.Attribute):
+        return parent.attr.value, isinstance(file.parent(parent), cst.AssignTarget)
+    if isinstance(parent, cst.Call):
+        return CALLED, False
+    call = file.parent(parent) if isinstance(parent, cst.Arg) else None
+    if isinstance(call, cst.Call) and dotted(call.func).endswith(PATCHERS) and len(call.args) > 1:
+        attribute = literal_text(call.args[1].value)
+        if call.args[0] is parent and attribute:
+            return attribute, True
+    return PASSED, False

@@ -1,0 +1,129 @@
+"""Convert one file as far as is safe now, and try the last step on it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import libcst as cst
+
+from taskmq_migrate.document import Document
+from taskmq_migrate.engine import Finding, Outcome, finding_of, open_document, settle, unmark
+from taskmq_migrate.facts import Facts
+from taskmq_migrate.model import Kind, Site, Stage, Status, Target
+from taskmq_migrate.problems import Unreadable
+from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.registry import select
+from taskmq_migrate.rule import AnyRule
+from taskmq_migrate.textcoding import decode
+
+from .markers import relocate, with_markers
+from .survey import extent
+
+__all__ = ["Allowed", "Trial", "try_file"]
+
+CELERY_IMPORT = re.compile(r"(?m)^[ \t]*(?:from|import)[ \t]+(?:celery|kombu|billiard)\b")
+
+
+@dataclass(frozen=True)
+class Allowed:
+    """What this run may do before the last step. It is the gate for `engine.settle`."""
+
+    rules: frozenset[str]
+    unsafe: bool
+    paths: frozenset[str]
+    """The files to convert."""
+    tasks: frozenset[str]
+    """The tasks to convert."""
+    calls: frozenset[str]
+    """The tasks whose calls may be converted."""
+
+    def __call__(self, file: Document, rule: AnyRule, site: Site) -> bool:
+        stage = rule.stage_of(site)
+        if stage is Stage.TASK and isinstance(file, PythonFile):
+            return any(
+                f"{file.resolver.module}.{function.name.value}" in self.tasks
+                and (span := extent(file, function)).start <= site.span.start < span.end
+                for function in file.nodes(cst.FunctionDef)
+                if function.decorators and file.enclosing(function, cst.ClassDef) is None
+            )
+        return stage is Stage.ANY or (stage is Stage.CALL and site.task in self.calls)
+
+
+@dataclass(frozen=True)
+class Trial:
+    """One file in both versions: ``partial`` without the last step, ``final`` with it."""
+
+    before: bytes
+    partial: Outcome
+    final: Outcome
+    blockers: list[Finding] = field(default_factory=list)
+    """What the last step would leave behind, by the lines of the file as it is now."""
+    is_final_larger: bool = False
+    """Whether the last step changes anything here."""
+
+
+def try_file(
+    root: Path, facts: Facts, allowed: Allowed, item: tuple[str, Kind, Sequence[Finding]]
+) -> Trial:
+    """``item`` is the file, its kind, and the findings that the planner has for it."""
+    path, kind, known = item
+    try:
+        raw = (root / path).read_bytes()
+    except OSError as error:
+        return _failed(path, b"", f"cannot be read: {error.strerror}")
+    try:
+        return _try(path, kind, raw, facts, allowed, known)
+    except Unreadable as problem:
+        return _failed(path, raw, str(problem))
+
+
+def _failed(path: str, raw: bytes, error: str) -> Trial:
+    outcome = Outcome(path, error=error)
+    is_relevant = not raw or b"elery" in raw or b"apply_async" in raw
+    blocker = Finding(path, 1, 1, "TMQ190", f"{error}; fix or exclude it", Status.REPORTED)
+    return Trial(raw, outcome, outcome, [blocker] if is_relevant else [])
+
+
+def _try(
+    path: str, kind: Kind, raw: bytes, facts: Facts, allowed: Allowed, known: Sequence[Finding]
+) -> Trial:
+    rules = [each for each in select(Target.NATIVE) if each.id in allowed.rules]
+    early = [each for each in rules if each.stage_of() < Stage.APP and path in allowed.paths]
+    text, coding = decode(raw, kind)
+    original = open_document(path, kind, text, facts)
+    partial = settle(original, early, allowed.unsafe, allowed)
+    final = settle(partial.file, rules, allowed.unsafe)
+
+    left = [finding_of(final.file, rule, site) for rule, site in final.left]
+    blocking = [
+        finding
+        for finding, (rule, _) in zip(left, final.left, strict=True)
+        if finding.status is not Status.REPORTED and (kind is Kind.PYTHON or rule.stage_of())
+    ]
+    if not blocking and kind is Kind.PYTHON and (found := CELERY_IMPORT.search(final.file.text)):
+        line = final.file.position(found.end())[0]
+        blocking = [Finding(path, line, 1, "TMQ190", "this import remains", Status.REPORTED)]
+
+    remaining = [
+        *relocate(left, final.file, partial.file),
+        *relocate(known, original, partial.file),
+    ]
+    marked = coding.encode(with_markers(partial.file, remaining))
+    finished = coding.encode(with_markers(final.file, left))
+    if not left and b"taskmq-migrate TMQ" in finished:  # The markers of earlier steps.
+        finished = unmark(path, kind, finished).after or finished
+    converted = [*partial.converted, *final.converted]
+    return Trial(
+        raw,
+        _outcome(path, raw, marked, [*partial.converted, *remaining]),
+        _outcome(path, raw, finished, [*converted, *left]),
+        [*relocate(blocking, final.file, original), *known],
+        bool(final.converted),
+    )
+
+
+def _outcome(path: str, raw: bytes, after: bytes, findings: list[Finding]) -> Outcome:
+    return Outcome(path, after if after != raw else None, tuple(sorted(set(findings))))

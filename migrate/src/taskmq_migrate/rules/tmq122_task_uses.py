@@ -1,0 +1,68 @@
+"""Mark the uses of a task that only work while the app is a Celery app."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import libcst as cst
+
+from taskmq_migrate.model import Example, Page, Site, Target
+from taskmq_migrate.names import dotted
+from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.rule import PythonRule
+
+__all__ = ["RULE"]
+
+NATIVE = frozenset(
+    {"__doc__", "__name__", "adelay", "app", "asubmit", "call", "delay", "name", "partial"}
+    | {"policy", "run", "submit", "submit_many"}
+)
+"""The attributes of a task that work in a native app."""
+CELERY_ONLY = frozenset({"apply_async", "apply_async_on_commit", "delay_on_commit", "si"})
+"""Method names that reveal a task, even where its origin cannot be followed."""
+
+
+class TaskUses(PythonRule):
+    id = "TMQ122"
+    title = "uses of a task that need Celery are marked"
+    targets = frozenset({Target.NATIVE})
+    is_fallback = True
+    words = ("elery", "taskmq", "apply_async", "delay_on_commit")
+    page = Page(
+        why="The app is converted only if every use of every task is known to work natively. The "
+        "same marker is put on mocks of Celery's methods, on tasks that are passed on as values, "
+        "and on direct calls of tasks that read their request.",
+        risk="None: marked code keeps running with the Celery app.",
+        examples=(
+            Example(
+                "later.py",
+                before="def later(task):\n    task.apply_async(countdown=60)\n",
+                after="def later(task):\n"
+                "    # TODO(taskmq-migrate TMQ122): apply_async: if this is a task, use "
+                "call(...).options(...).submit()\n"
+                "    task.apply_async(countdown=60)\n",
+            ),
+        ),
+    )
+
+    def sites(self, file: PythonFile) -> Iterator[Site]:
+        for node in file.nodes(cst.Attribute):
+            name, parent = node.attr.value, file.parent(node)
+            if name in NATIVE or file.enclosing(node, cst.ImportAlias) is not None:
+                continue
+            is_called = isinstance(parent, cst.Call) and parent.func is node
+            if file.is_task(node.value):
+                if not (is_called and name == "apply_async"):  # TMQ120 converts or marks it.
+                    yield file.mark_at(node, f"{name}: a native task has no such attribute")
+            elif name in CELERY_ONLY and not _is_known(node.value):
+                hint = "if this is a task, use call(...).options(...).submit()"
+                yield file.mark_at(node, f"{name}: {hint}")
+
+
+def _is_known(node: cst.BaseExpression) -> bool:
+    """Whether it is a process pool, which has ``apply_async`` too, or a task's ``self``."""
+    name = dotted(node.func if isinstance(node, cst.Call) else node)
+    return "pool" in name.lower() or name == "self"
+
+
+RULE = TaskUses()

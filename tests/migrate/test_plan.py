@@ -1,0 +1,168 @@
+"""The planner converts only what keeps the whole project working."""
+
+import json
+
+import pytest
+from click.testing import CliRunner
+from tests.migrate.tools import migrate
+
+from taskmq_migrate.cli.main import cli
+from taskmq_migrate.planning.plan import TaskState
+
+APP = 'from celery import Celery\n\napp = Celery("shop", broker="redis://db", include=["jobs"])\n'
+JOBS = """from celery import shared_task
+
+
+@shared_task(bind=True)
+def send(self, to):
+    if self.request.retries < 2:
+        raise self.retry(countdown=1)
+"""
+CALLER = 'from jobs import send\n\nsend.apply_async(("a",), countdown=5)\n'
+PROJECT = {
+    "main.py": APP,
+    "jobs.py": JOBS,
+    "web.py": CALLER,
+    "Procfile": "w: celery -A main worker\n",
+}
+
+
+def convert(files, *paths):
+    """Convert, and check that a second run changes nothing."""
+    options = {"to": "native", "planned": True, "paths": paths or (".",)}
+    run = migrate(files, **options)
+    assert not run.result.failed
+    assert migrate(run.files, **options).files == run.files
+    return run
+
+
+def changed(run, files=PROJECT):
+    return {name for name, text in run.files.items() if text != files[name]}
+
+
+def test_a_task_file_is_converted_alone():
+    run = convert(PROJECT, "jobs.py")
+    assert changed(run) == {"jobs.py"}
+    assert "celery" not in run.files["jobs.py"]
+
+
+@pytest.mark.parametrize("path", ["web.py", "main.py", "Procfile"])
+def test_callers_and_the_app_wait_for_the_tasks(path):
+    assert changed(convert(PROJECT, path)) == set()
+
+
+def test_the_app_takes_the_command_lines_with_it():
+    files = convert(convert(PROJECT, "jobs.py").files, "web.py").files
+    assert 'send.submit("a", eta=5)' in files["web.py"]
+    run = convert(files, "main.py")
+    assert changed(run, files) == {"main.py", "Procfile"}
+    assert run.files == convert(PROJECT).files
+
+
+def test_a_task_of_the_app_goes_through_its_engine():
+    files = {**PROJECT, "jobs.py": "from main import app\n\n\n@app.task\ndef send(to: str): ...\n"}
+    first = convert(files, "jobs.py").files
+    assert "@app.engine.task(convert=False)\n" in first["jobs.py"]
+    assert "@app.task(convert=False)\n" in convert(first).files["jobs.py"]
+
+
+@pytest.mark.parametrize(
+    ("use", "reason"),
+    [
+        ("from jobs import send\nregistry = [send]\n", "passes it on as a value"),
+        ("import jobs\njobs.send.request.retries = 3\n", "uses its attribute request"),
+        ("from jobs import send as s\ns.app.conf\n", "uses its attribute app"),
+        ('from mock import patch\npatch("jobs.send.retry")\n', "replaces its attribute retry"),
+        ('from jobs import send\npatch.object(send, "retry")\n', "replaces its attribute retry"),
+        ('patch("celery.app.task.Task.retry")\n', "patches Task.retry"),
+        ("task_acks_late = False\n", "may switch task_acks_late off"),
+    ],
+)
+def test_an_unknown_use_in_another_file_keeps_the_task(use, reason):
+    run = convert({**PROJECT, "other.py": use}, "jobs.py")
+    (task,) = run.result.plan.tasks
+    assert task.state is TaskState.BLOCKED
+    assert reason in task.reason
+    marker, decorator = run.files["jobs.py"].splitlines()[3:5]
+    assert reason in marker
+    assert decorator == "@shared_task(bind=True)"
+    assert "self.retry(countdown=1)" in run.files["jobs.py"]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "helper(self)",
+        "helper(self.request)",
+        "self.request.delivery_info",
+        "self.retry(args=(1,))",
+        "self.update_state(state='FAILURE')",
+        "try:\n        self.retry()\n    except Exception:\n        pass",
+    ],
+)
+def test_a_task_is_converted_as_a_whole_or_not_at_all(line):
+    jobs = f"{JOBS}    {line}\n"
+    run = convert({**PROJECT, "jobs.py": jobs})
+    kept = [each for each in run.files["jobs.py"].splitlines() if "TODO(taskmq-migrate" not in each]
+    assert kept == jobs.splitlines()
+    assert "TODO(taskmq-migrate" in run.files["jobs.py"]
+    assert "Celery(" in run.files["main.py"]
+    assert changed(run) == {"jobs.py", "main.py"}
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        'from mock import patch\npatch("web.send.apply_async")\n',
+        'from mock import patch\npatch("web.send")\n',
+        "from jobs import send\nsend('directly')\n",
+        "def later(task):\n    task.apply_async()\n",
+        "from celery import bootsteps\n",
+    ],
+)
+def test_a_use_that_needs_celery_keeps_the_app_but_not_the_task(use):
+    run = convert({**PROJECT, "other.py": use})
+    assert "@task(" in run.files["jobs.py"]
+    assert "TODO(taskmq-migrate" in run.files["other.py"]
+    assert "Celery(" in run.files["main.py"]
+    assert run.files["Procfile"] == PROJECT["Procfile"]
+    assert ("apply_async" in run.files["web.py"]) == ("patch" in use)
+
+
+def test_the_last_step_removes_the_markers_of_earlier_steps():
+    blocked = convert({**PROJECT, "other.py": "from celery import bootsteps\n"}).files
+    del blocked["other.py"]
+    assert convert(blocked).files == convert(PROJECT).files
+
+
+def test_a_file_that_cannot_be_parsed_keeps_the_app():
+    run = migrate({**PROJECT, "old.py": "import celery\nprint 1 2\n"}, to="native", planned=True)
+    assert run.result.failed
+    assert not run.result.plan.finished
+
+
+@pytest.mark.parametrize(
+    ("option", "converted"),
+    [
+        ("max_retries=A if B else C", "max_attempts=(A if B else C) + 1"),
+        ("max_retries=None", "max_attempts=None"),
+        ("ignore_result=A or B", "store_result=not (A or B)"),
+    ],
+)
+def test_options_keep_their_meaning(option, converted):
+    files = {**PROJECT, "jobs.py": JOBS.replace("bind=True", f"bind=True, {option}")}
+    assert converted in convert(files, "jobs.py").files["jobs.py"]
+
+
+def test_plan_shows_the_order_and_the_blockers(tmp_path, monkeypatch):
+    files = {**PROJECT, "a_first.py": CALLER, "other.py": "from celery import bootsteps\n"}
+    for name, text in files.items():
+        (tmp_path / name).write_text(text)
+    monkeypatch.chdir(tmp_path)
+    plan = json.loads(CliRunner().invoke(cli, ["plan", "--json"]).output)
+    assert plan["steps"] == ["jobs.py", "a_first.py", "web.py"]
+    assert [each["path"] for each in plan["blockers"]] == ["other.py"]
+    shown = CliRunner().invoke(cli, ["plan"]).output
+    assert "Tasks: 1 (0 native, 1 ready" in shown
+    assert "The last step (main.py) waits for:" in shown
+    assert {name: (tmp_path / name).read_text() for name in files} == files
