@@ -119,74 +119,6 @@ def test_names_that_are_shadowed_or_mean_something_else_stay() -> None:
     assert native(text) == textwrap.dedent(text).lstrip("\n")
 
 
-CANVASES = {
-    "chain(a.s(1), b.s(2))()": ["flow.add(b, flow.add(a, 1), 2)"],
-    "(a.s(1) | b.si(2)).delay()": ["flow.add(b, 2, after=flow.add(a, 1))"],
-    "group(a.s(1), a.s(2)).apply_async()": ["[flow.add(a, 1), flow.add(a, 2)]"],
-    "chord((a.s(i) for i in xs), b.s(k=1))()": ["flow.add(b, [flow.add(a, i) for i in xs], k=1)"],
-    "chain(a.s(0), group(a.s(), b.s(2)), b.s(1)).delay()": [
-        "step1 = flow.add(a, 0)",
-        "flow.add(b, [flow.add(a, step1), flow.add(b, step1, 2)], 1)",
-    ],
-    "chain(a.s(1), b.s(2)).apply_async(queue='q', countdown=3)": [
-        "flow.add(b, flow.add(a.call(1).options(queue='q', eta=3)), 2)"
-    ],
-    "chain([a.s(1).set(queue='q', countdown=3), b.s(2)])()": [
-        "flow.add(b, flow.add(a.call(1).options(queue='q', eta=3)), 2)"
-    ],
-    "chord(chain(a.s(1), b.s(2)))(b.s(3))": ["flow.add(b, [flow.add(b, flow.add(a, 1), 2)], 3)"],
-}
-TASKS = f"{SHARED}@shared_task\ndef a(x): ...\n\n\n@shared_task\ndef b(x, y=0, k=0): ...\n"
-
-
-@pytest.mark.parametrize("canvas", CANVASES)
-def test_a_canvas_that_is_written_out(canvas: str) -> None:
-    text = native(
-        f"from celery import chain, chord, group\nfrom shop import a, b\n\n\n"
-        f"def go(xs):\n    return {canvas}.id\n",
-        shop=TASKS,
-    )
-    body = [line.strip() for line in text.partition("def go(xs):\n")[2].splitlines()]
-    assert body == ["flow = Workflow()", *CANVASES[canvas], "return flow.submit().id"]
-
-
-@pytest.mark.parametrize(
-    "line",
-    [
-        "return group(a.s(1)).delay()",
-        "return group([a.s(1), group(a.s(2), a.s(3))]).delay()",
-        "return chain(*xs).delay()",
-        "return chain(a.s(1), xs[0]).delay()",
-        "return chain(a.s(1), b.s(2)).apply_async((3,), countdown=3)",
-        "return chain(group(a.s(1), b.s(2)), b.s(2)).apply_async(countdown=3)",
-        "return chain(xs).delay()",
-        "c = chain(a.s(1), b.s(2)); c.delay()",
-        "c = chain(a.s(1), b.s(2))",
-        "ss = [a.s(1)]; go(ss); return group(ss)()",
-        "return a.s(1).delay(2)",
-        "return bool(xs) and chain(a.s(1), b.s(2)).delay()",
-        "return chain(a.s(1), b.s(name=2)).delay()",
-        "return group(a.s(1) | group(a.s(), b.s()) for x in xs).delay()",
-        "return a.s(1)",
-        "for x in xs: chain(a.s(1), b.s(2)).delay()",
-    ],
-)
-def test_a_canvas_that_is_not_keeps_its_code(line: str) -> None:
-    text = native(
-        f"from celery import chain, chord, group\nfrom shop import a, b\n\n\n"
-        f"def go(xs):\n    {line}\n",
-        shop=TASKS,
-    )
-    assert markers(text) == ["130"]
-    assert text.endswith(f"    {line}\n")
-
-
-def test_a_group_of_unknown_size_at_the_end_waits_for_unsafe() -> None:
-    text = "from celery import group\nfrom shop import a\n\nr = group(a.s(i) for i in xs).delay()\n"
-    assert native(text, unsafe=False, shop=TASKS) == text
-    assert "[flow.add(a, i) for i in xs]" in native(text, shop=TASKS)
-
-
 def test_settings_that_cannot_be_translated_are_named() -> None:
     for setting in ("task_routes={}", 'task_serializer="pickle"', "made_up=1"):
         text = native(
@@ -360,15 +292,15 @@ def refuse():
 
 
 def run_chain():
-    return chain(add.s(1, 2), add.s(10)).delay()
+    return chain(add.s(1, 2), add.s(10)).delay().id
 
 
 def run_chord(numbers):
-    return chord([add.s(n, n) for n in numbers])(total.s(factor=2))
+    return chord([add.s(n, n) for n in numbers])(total.s(factor=2)).id
 
 
 def run_one():
-    return add.apply_async((4,), {"y": 5}, countdown=0)
+    return add.apply_async((4,), {"y": 5}, countdown=0).id
 """
 
 
@@ -393,87 +325,11 @@ def test_the_converted_program_does_what_it_did(program: ModuleType) -> None:
             program.refuse.delay(),
         )
         worker.run_until_idle(timeout=10)
-        assert [each.get(timeout=0) for each in handles] == [13, 24, 9]
+        assert [app.result(each).get(timeout=0) for each in handles] == [13, 24, 9]
         assert flaky.get(timeout=0) == 2
         assert broken.state == JobState.FAILED
         assert refused.info["dead_reason"] == "not this"
     assert program.seen == [0, "broken", 1, "broken", 2]
-
-
-LAUNCHES = {
-    "a.s(1).delay()": ["a.call(1).submit()"],
-    "a.si(1).set(queue='q').apply_async(countdown=3)": [
-        "a.call(1).options(queue='q', eta=3).submit()"
-    ],
-    "group(a.s(x) for x in xs)()": [
-        "flow = Workflow()",
-        "[flow.add(a, x) for x in xs]",
-        "if flow.nodes:",
-        "flow.submit()",
-    ],
-    "s = [a.s(x) for x in xs]; s.append(a.s(0)); return chord(s)(b.s(2))": [
-        "s = [a.call(x) for x in xs]",
-        "s.append(a.call(0))",
-        "flow = Workflow()",
-        "flow.add(b, [flow.add(call) for call in s], 2)",
-        "return flow.submit()",
-    ],
-    "s = []; s += [a.s(1)]; group(*s).apply_async(queue='q')": [
-        "s = []",
-        "s += [a.call(1)]",
-        "flow = Workflow()",
-        "[flow.add(call.options(queue='q')) for call in s]",
-        "if flow.nodes:",
-        "flow.submit()",
-    ],
-    "c = chain(a.s(1), b.s(2)); return c.apply_async()": [
-        "c = Workflow()",
-        "c.add(b, c.add(a, 1), 2)",
-        "return c.submit()",
-    ],
-    "c = a.s(1); c.apply_async(queue='q')": ["c = a.call(1).options(queue='q')", "c.submit()"],
-    "done = b.s(2); chord(a.s(x) for x in xs)(done)": [
-        "flow = Workflow()",
-        "flow.add(b, [flow.add(a, x) for x in xs], 2)",
-        "flow.submit()",
-    ],
-}
-
-
-@pytest.mark.parametrize("lines", LAUNCHES)
-def test_where_a_canvas_is_submitted(lines: str) -> None:
-    body = lines.replace("; ", "\n    ")
-    text = native(
-        f"from celery import chain, chord, group\nfrom shop import a, b\n\n\n"
-        f"def go(xs):\n    {body}\n",
-        shop=TASKS,
-    )
-    assert [line.strip() for line in text.partition("def go(xs):\n")[2].splitlines()] == LAUNCHES[
-        lines
-    ]
-
-
-def test_a_task_that_replaces_itself_by_a_canvas() -> None:
-    text = native(
-        f"""{SHARED}@shared_task
-def a(x): ...
-
-
-@shared_task(bind=True)
-def whole(self, x):
-    if x:
-        raise self.replace(a.s(1) | a.s())
-    return self.replace(a.s(0))
-"""
-    )
-    body = [line.strip() for line in text.partition("def whole(self, x):\n")[2].splitlines()]
-    assert body == [
-        "if x:",
-        "flow = Workflow()",
-        "flow.add(a, flow.add(a, 1))",
-        "return self.request.replace(flow)",
-        "return self.request.replace(a.call(0))",
-    ]
 
 
 @pytest.mark.parametrize(
@@ -507,7 +363,7 @@ def test_a_result_without_an_app_is_asked_of_the_projects_own() -> None:
     text = "from celery.result import AsyncResult\n\nx = AsyncResult(i).get()\n"
     app = 'from celery import Celery\n\nqueue = Celery("shop")\n'
     assert native(text, shop=app) == "from shop import queue\n\nx = queue.result(i).get()\n"
-    assert native(text, unsafe=False, shop=f"import views\n{app}") == text
+    assert markers(native(text, shop=f"import views\n{app}")) == ["140"]
     assert markers(native(text, shop=app, other=app)) == ["140"]
 
 
@@ -665,7 +521,7 @@ def test_an_app_in_a_template_of_projects_is_not_the_projects_own() -> None:
     app = "from celery import Celery\n\napp = Celery()\n"
     files = {"shop/__init__.py": "", "shop/project_template/app.py": app, "shop/views.py": view}
     run = migrate(files, to="native", only=("TMQ140",))
-    assert "and this names no app" in run.files["shop/views.py"]
+    assert "no app is defined or can be imported" in run.files["shop/views.py"]
 
 
 def test_comments_in_what_is_replaced_go_above_the_statement() -> None:

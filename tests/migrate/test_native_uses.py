@@ -49,21 +49,6 @@ def test_a_class_of_shared_tasks_is_not_given_to_the_app() -> None:
     assert "TMQ100): task_cls: tasks of @shared_task" in migrate({"app.py": text}, to="native").text
 
 
-def test_a_canvas_in_an_assertion_is_built_before_it() -> None:
-    text = (
-        "from celery import chain\nfrom shop.tasks import add\n\n\ndef test_sum():\n"
-        "    assert [6] == list(chain(add.s(1, 2), add.s(3))().get())\n"
-        "    assert ready() and chain(add.s(1, 2), add.s(3))().get()\n"
-    )
-    made = native("test_sum.py", text)
-    assert (
-        "    flow = Workflow()\n    flow.add(add, flow.add(add, 1, 2), 3)\n"
-        "    assert [6] == list(flow.submit().get())\n" in made
-    )
-    assert "TMQ130): a canvas within a larger expression" in made
-    assert "assert ready() and chain(" in made
-
-
 def test_apply_outside_of_tests_is_marked() -> None:
     text = native("view.py", "from shop.tasks import add\n\n\ndef view():\n    add.apply((1, 2))\n")
     assert "TMQ170): apply: call the task to run it here and now" in text

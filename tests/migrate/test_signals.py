@@ -68,7 +68,6 @@ def test_hooks_are_called_at_their_moments() -> None:
         "@signals.worker_ready.connect\ndef tell(**kwargs):\n    print(kwargs)\n",
         "@signals.worker_ready.connect\ndef tell(**kwargs):\n    print(locals())\n",
         "@signals.worker_ready.connect(sender='w1')\ndef tell(**_): ...\n",
-        "@signals.task_success.connect\ndef tell(**_): ...\n",
         "@signals.worker_ready.connect\nasync def tell(**_): ...\n",
         "if app:\n    @signals.worker_ready.connect\n    def tell(**_): ...\n",
         "TellHook = 1\n\n\n@signals.worker_ready.connect\ndef tell(**_): ...\n",

@@ -10,7 +10,9 @@ from taskmq.workflow import chain, chord, group
 app = App(Config(eager=True, id_format="uuid"))
 add = app.task(name="add")(lambda x, y: x + y)
 fail = app.task(name="fail")(lambda: 1 / 0)
-fan_out = app.task(name="fan_out")(lambda: current_task().replace(group([add.call(1, 1)])))
+fan_out = app.task(name="fan_out")(
+    lambda numbers: current_task().replace(group(add.call(n, n) for n in numbers))
+)
 
 
 @pytest.mark.parametrize(
@@ -27,7 +29,8 @@ fan_out = app.task(name="fan_out")(lambda: current_task().replace(group([add.cal
         (chain(add.call(1, 1), group([])), []),
         (chord([add.call(1, 1), add.call(1, 2)], add.partial([9])), [2, 3, 9]),
         (chord([], add.partial([9])), [9]),
-        (fan_out.call(), [2]),
+        (fan_out.call([1]), [2]),
+        (fan_out.call([]), []),
     ],
 )
 def test_results(work, expected):

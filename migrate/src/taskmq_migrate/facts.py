@@ -105,6 +105,8 @@ class ModuleFacts:
     (``True`` and ``False`` as text), None for what cannot be read."""
     names: frozenset[str] = frozenset()
     """Everything bound at the top level."""
+    tracks_started: bool = False
+    """Whether the file may turn ``task_track_started`` on."""
     depth: int = 1
     """How many parts its importable name has at least: one more for each package around it."""
 
@@ -368,6 +370,11 @@ class Facts:
         if module.depth > 1:
             return ".".join(module.module.split(".")[-module.depth :])
         return module.module.removeprefix("src.")
+
+    @cached_property
+    def tracks_started(self) -> bool:
+        """Whether running tasks have the state STARTED."""
+        return any(module.tracks_started for module in self.modules.values())
 
     @cached_property
     def has_shared_tasks(self) -> bool:

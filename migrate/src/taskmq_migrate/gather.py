@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 
 import libcst as cst
@@ -17,6 +18,8 @@ __all__ = ["gather"]
 APP = "celery.Celery"
 ONLY_OF_APPS = frozenset({"autodiscover_tasks", "config_from_object"})
 DJANGO_SETTINGS = ("django.conf:settings", "django.conf.settings")
+
+TRACKS_STARTED = re.compile(r"(?im)^[^#\n]*(?:task|celery)_track_started\W*[=:](?!\s*False)")
 
 
 def gather(file: PythonFile) -> ModuleFacts:
@@ -64,6 +67,7 @@ class _Gatherer:
             brokers=frozenset(brokers_of(self.file)),
             zones=self.zones,
             names=frozenset(self.names),
+            tracks_started=TRACKS_STARTED.search(self.file.text) is not None,
         )
 
     def _absolute_imports(self) -> Iterable[str]:

@@ -12,7 +12,7 @@ from .names import dotted
 from .pythonfile import PythonFile
 from .scopes import Assignment
 
-__all__ = ["DIRECTIVES", "change_imports"]
+__all__ = ["DIRECTIVES", "change_imports", "is_unused", "without_aliases"]
 
 DIRECTIVES = (
     "# fmt:",
@@ -58,6 +58,24 @@ def change_imports(
         accept((_removed(file, statement),))
     if not placed:
         accept(_added(file, missing, {id(each) for each, _ in gone}))
+
+
+def is_unused(file: PythonFile, statement: cst.ImportFrom, alias: cst.ImportAlias) -> bool:
+    """Whether nothing in the file refers to an imported name, and ``__all__`` does not list it."""
+    name = alias.evaluated_alias or alias.evaluated_name
+    bindings = (file.resolver.scope(statement) or file.global_scope)[name]
+    is_referenced = any(_references(file, each) for each in bindings)
+    return bool(bindings) and not is_referenced and name not in _exported(file)
+
+
+def without_aliases(
+    file: PythonFile, statement: cst.ImportFrom, aliases: list[cst.ImportAlias]
+) -> tuple[Edit, ...]:
+    """The edits that remove names from an import, or the import if no name is left."""
+    names = statement.names
+    if isinstance(names, cst.ImportStar) or len(aliases) == len(names):
+        return (_removed(file, statement),)
+    return _without(file, names, aliases)
 
 
 def _statements(missing: Iterable[NewImport]) -> list[str]:

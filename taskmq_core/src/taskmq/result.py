@@ -115,7 +115,7 @@ class Result(Generic[R]):
         Raises `ResultTimeout` after ``timeout`` seconds and `UnknownJob` for an id the store
         does not know.
         """
-        return self._finished(timeout).state
+        return self.wait_for_record(timeout).state
 
     @overload
     def get(self, timeout: float | None = None, *, propagate: Literal[True] = True) -> R: ...
@@ -131,9 +131,9 @@ class Result(Generic[R]):
         value was not kept (``store_result=False``). With ``propagate=False``, the error of a
         finished job is returned instead of raised.
         """
-        record = self._finished(timeout)
+        record = self.wait_for_record(timeout)
         try:
-            return self._value(record)
+            return self.value_of(record)
         except ResultError as error:
             if propagate:
                 raise
@@ -141,7 +141,7 @@ class Result(Generic[R]):
 
     async def aget(self, timeout: float | None = None) -> R:
         """`get` for asyncio callers. One thread waits for all of them."""
-        return self._value(await self._afinished(timeout))
+        return self.value_of(await self._afinished(timeout))
 
     async def await_finished(self, timeout: float | None = None) -> JobState:
         """`wait` for asyncio callers; like `aget`."""
@@ -163,15 +163,17 @@ class Result(Generic[R]):
             progress.delete(self.app.transport, self.id)
         return forgotten
 
-    def _finished(self, timeout: float | None) -> JobRecord:
+    def wait_for_record(self, timeout: float | None = None) -> JobRecord:
+        """`wait`, returning the record of the finished job."""
         return _Wait(self, timeout).run()
 
     async def _afinished(self, timeout: float | None) -> JobRecord:
         if self.app.is_eager:  # waiting runs the job
-            return await in_thread(self._finished, timeout)
+            return await in_thread(self.wait_for_record, timeout)
         return await self.app.result_watcher.finished(self.id, timeout)
 
-    def _value(self, record: JobRecord) -> R:
+    def value_of(self, record: JobRecord) -> R:
+        """The return value in the record of a finished job. Raises as `get` does."""
         if record.state is JobState.SKIPPED:
             raise _skipped(self.app, record)
         if record.state is not JobState.SUCCEEDED:

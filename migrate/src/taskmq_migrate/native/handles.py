@@ -1,30 +1,88 @@
-"""Which expressions are handles of jobs."""
+"""Find the expressions that return the handle of a job or group, before and after conversion."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
 import libcst as cst
 
+from taskmq_migrate.names import dotted
 from taskmq_migrate.pythonfile import PythonFile
 
-__all__ = ["CLASSES", "is_handle"]
+from .bodies import uses_of_self
+from .canvas import CHORD, KINDS
+from .flows import method_call, uses_of
+from .references import is_any_app
+
+__all__ = ["CLASSES", "handles_in"]
 
 CLASSES = ("celery.result.AsyncResult",)
+OF_CELERY = frozenset({"delay", "apply_async"})
+OF_TASK_OR_APP = frozenset({"submit", "AsyncResult", "result", "send_task"})
+REQUESTS = frozenset({"s", "si", "call", "partial"})
+COMPOSERS = (
+    *KINDS,
+    *(f"taskmq.workflow.{name}" for name in ("chain", "chord", "group")),
+    *(f"taskmq.compat.{name}" for name in ("celery_chain", "celery_options")),
+)
 
 
-def is_handle(file: PythonFile, node: cst.BaseExpression) -> bool:
-    """Whether an expression is the result of a job, of Celery's or the engine's: where it was
-    submitted, made of an id, or put into a variable."""
-    value = node
-    if isinstance(node, cst.Name):
-        bound, _ = file.bound_to(node)
-        if bound is None:
-            return False
-        value = bound
-    if not isinstance(value, cst.Call):
-        return False
-    if file.is_submission(value) or file.is_(value.func, *CLASSES):
+def handles_in(file: PythonFile) -> list[cst.Call]:
+    """The calls that return a handle. ``delay`` and ``apply_async`` count on any receiver."""
+    found = [call for call in file.nodes(cst.Call) if _returns_handle(file, call)]
+    for call in file.nodes(cst.Call):
+        method = call.func
+        is_request = isinstance(method, cst.Attribute) and (
+            method.attr.value in REQUESTS and file.is_task(method.value)
+        )
+        if is_request or file.is_(method, *COMPOSERS):
+            found += _submissions(file, call, set())
+    for _, attribute in uses_of_self(file):
+        own = method_call(file, attribute.value)
+        if own is not None and own[0] in ("submit", "AsyncResult"):
+            found.append(own[1])
+    return list(dict.fromkeys(found))
+
+
+def _returns_handle(file: PythonFile, call: cst.Call) -> bool:
+    if file.is_(call.func, *CLASSES):
         return True
-    if not isinstance(value.func, cst.Attribute):
+    if not isinstance(call.func, cst.Attribute):
         return False
-    name, owner = value.func.attr.value, value.func.value
-    return name in {"AsyncResult", "result"} and (file.is_app(owner) or file.is_task(owner))
+    name, receiver = call.func.attr.value, call.func.value
+    if name in OF_CELERY:  # multiprocessing's pools have apply_async too
+        return file.is_task(receiver) or "pool" not in dotted(receiver).lower()
+    return name in OF_TASK_OR_APP and _starts_at_task_or_app(file, receiver)
+
+
+def _starts_at_task_or_app(file: PythonFile, node: cst.BaseExpression) -> bool:
+    while not file.is_task(node) and not is_any_app(file, node):
+        if isinstance(node, cst.Call):
+            node = node.func
+        elif isinstance(node, cst.Attribute | cst.Subscript):
+            node = node.value
+        else:
+            return False
+    return True
+
+
+def _submissions(
+    file: PythonFile, work: cst.BaseExpression, seen: set[cst.CSTNode]
+) -> Iterator[cst.Call]:
+    """The calls that submit a signature, a call or a canvas."""
+    if work in seen:
+        return
+    seen.add(work)
+    for node, _ in uses_of(file, work):
+        name, call = method_call(file, node) or ("", None)
+        parent = file.parent(node)
+        if call is not None and name == "submit":
+            yield call
+        elif call is not None and name in ("set", "options"):
+            yield from _submissions(file, call, seen)
+        elif isinstance(parent, cst.BinaryOperation):
+            yield from _submissions(file, parent, seen)
+        elif isinstance(parent, cst.Call) and (
+            not parent.args or (isinstance(work, cst.Call) and file.is_(work.func, *CHORD))
+        ):
+            yield parent

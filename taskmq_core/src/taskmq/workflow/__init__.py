@@ -4,7 +4,7 @@ from taskmq.plans import Head, Plan, PlannedNode
 from taskmq.records import LostJob
 
 from .builder import OnFailure, Workflow
-from .composition import Chain, Group, chain, chord, group
+from .composition import Chain, Chord, Group, chain, chord, group
 from .declared import InvalidWorkflow, from_data, from_file
 from .group_result import GroupResult
 from .manage import Workflows
@@ -14,6 +14,7 @@ from .status import Leg, NodeStatus, WorkflowState, WorkflowStatus
 
 __all__ = [
     "Chain",
+    "Chord",
     "Group",
     "GroupResult",
     "Head",

@@ -7,7 +7,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
 from taskmq.aside import in_thread
+from taskmq.builtin import COLLECT
 from taskmq.call import Call, Partial
+from taskmq.context import current_app
 from taskmq.errors import ConfigError
 from taskmq.result import Result
 
@@ -19,7 +21,7 @@ from .node import Node
 if TYPE_CHECKING:
     from taskmq.app import App
 
-__all__ = ["Chain", "Composition", "Group", "Step", "chain", "chord", "group"]
+__all__ = ["Chain", "Chord", "Composition", "Group", "Step", "chain", "chord", "group"]
 
 Step: TypeAlias = "Call[Any] | Partial[Any] | Composition"
 
@@ -59,7 +61,10 @@ class Composition:
 
     def expand(self, workflow: str) -> tuple[list[Call[Any]], str]:
         """For `TaskContext.replace`; see `Workflow.expand`."""
-        return self._build()[0].expand(workflow)
+        flow, _ = self._build()
+        if not flow.nodes:
+            flow.add(current_app().tasks[COLLECT], [])
+        return flow.expand(workflow)
 
     def _build(self) -> tuple[Workflow, Node | list[Node] | None]:
         flow = Workflow(type(self).__name__.lower())
@@ -73,12 +78,16 @@ class Composition:
 
 
 class Chain(Composition):
-    """Steps that run one after the other. Made by `chain` and `chord`."""
+    """Steps that run one after the other. Made by `chain`."""
 
     def _add_to(self, flow: Workflow, before: _Output) -> _Output:
         for step in self.steps:
             before = _add(flow, step, before)
         return before
+
+
+class Chord(Chain):
+    """A group and the step that follows it. Made by `chord`."""
 
 
 class Group(Composition):
@@ -116,12 +125,12 @@ def group(*steps: Step | Iterable[Step]) -> Group:
     return Group(_steps_of(steps))
 
 
-def chord(header: Step | Iterable[Step], body: Step) -> Chain:
+def chord(header: Step | Iterable[Step], body: Step) -> Chord:
     """Run a group, then ``body``. A ``task.partial(…)`` gets the list of the group's results.
 
     >>> chord([fetch.call(url) for url in urls], store.partial()).submit().get()
     """
-    return chain(group(header), body)
+    return Chord(_steps_of([group(header), body]))
 
 
 def _steps_of(given: Iterable[Any]) -> tuple[Step, ...]:

@@ -1,0 +1,75 @@
+"""Tidy the imports that the rules for canvases, results and signals leave behind."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import libcst as cst
+
+from taskmq_migrate.imports import is_unused, without_aliases
+from taskmq_migrate.model import Example, Page, Site, Target
+from taskmq_migrate.native.canvas import KINDS
+from taskmq_migrate.native.handles import CLASSES
+from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.rule import PythonRule
+
+__all__ = ["RULE"]
+
+CONVERTED = frozenset({*KINDS, *CLASSES, "celery.states", "celery.signals"})
+CONVERTED_MODULES = ("celery.states", "celery.signals")
+
+
+class LeftoverImports(PythonRule):
+    id = "TMQ131"
+    title = "unused imports of canvases, results, states and signals are removed"
+    targets = frozenset({Target.NATIVE})
+    words = ("celery", "taskmq.workflow")
+    strict_words = True
+    page = Page(
+        why="An unused import would keep Celery a dependency. Once Celery's chain, group or chord "
+        "is gone from a file, the native one takes its name.",
+        risk="None: a name that is used or listed in __all__ stays.",
+        examples=(
+            Example(
+                "views.py",
+                before="from taskmq.workflow import group as taskmq_group\n\n\n"
+                "def crawl(calls):\n    from celery import group\n"
+                "    taskmq_group(calls).submit()\n",
+                after="from taskmq.workflow import group\n\n\n"
+                "def crawl(calls):\n    group(calls).submit()\n",
+            ),
+        ),
+    )
+
+    def sites(self, file: PythonFile) -> Iterator[Site]:
+        for statement in file.nodes(cst.ImportFrom):
+            if isinstance(statement.names, cst.ImportStar):
+                continue
+            module = file.resolver.imported_module(statement)
+            if module == "taskmq.workflow":
+                for alias in statement.names:
+                    yield from self._own_name(file, alias)
+            unused = [
+                alias
+                for alias in statement.names
+                if (module in CONVERTED_MODULES or f"{module}.{alias.evaluated_name}" in CONVERTED)
+                and is_unused(file, statement, alias)
+            ]
+            if unused:
+                edits = without_aliases(file, statement, unused)
+                yield file.convert_at(statement, "an unused import", *edits)
+
+    def _own_name(self, file: PythonFile, alias: cst.ImportAlias) -> Iterator[Site]:
+        name = alias.evaluated_name
+        if alias.evaluated_alias != f"taskmq_{name}":
+            return
+        references = [
+            read for each in file.global_scope[f"taskmq_{name}"] for read in each.references
+        ]
+        scopes = [file.global_scope, *(file.resolver.scope(each) for each in references)]
+        if not any(scope is None or name in scope for scope in scopes):
+            edits = [file.swap(each, name) for each in (alias, *references)]
+            yield file.convert_at(alias, f"{name} takes its own name", *edits)
+
+
+RULE = LeftoverImports()

@@ -1,0 +1,167 @@
+"""Every use of a job's handle is the same natively, converted exactly, or marked."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+import libcst as cst
+
+from taskmq_migrate.arguments import Arguments
+from taskmq_migrate.model import Example, Page, Site, Target
+from taskmq_migrate.names import dotted, literal_text
+from taskmq_migrate.native.flows import Use, call_with, uses_of
+from taskmq_migrate.native.handles import handles_in
+from taskmq_migrate.native.references import compat_at
+from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.rule import PythonRule
+
+__all__ = ["RULE"]
+
+VIEW = "taskmq.compat.celery_result"
+SAME = frozenset({"id", "ready", "successful", "failed", "forget", "completed_count"})
+NATIVE_ONLY = frozenset({"aget", "await_finished", "created", "progress", "record", "run"})
+VIEWED = frozenset({"info", "result", "state", "status", "task_id", "traceback", "waiting"})
+WAITS = frozenset({"get", "wait", "join", "join_native"})
+LOGGING = frozenset({"debug", "info", "warning", "error", "exception", "critical", "format"})
+NOT_STR = re.compile(r"%r|!r|\{\w*[.\[]")
+"""In a format string: a value is shown by its repr, an attribute or an item."""
+HINTS = {
+    **dict.fromkeys(("children", "parent", "collect"), "a workflow's status lists its jobs"),
+    "date_done": "info of a taskmq.Result has finished_at",
+    "then": "what follows a job is a step of a chain",
+    "save": "WorkflowRun.find(app, id) finds a group without it",
+    "revoke": "it takes only terminate=",
+    **dict.fromkeys(WAITS, "compat.celery_result(handle).get takes timeout, propagate, interval"),
+}
+ESCAPES = (
+    "the handle of a job is used where it cannot be followed: a taskmq.Result has other "
+    "attributes than an AsyncResult; pass its id, or see taskmq.compat.celery_result"
+)
+TASKS = "from celery import shared_task\n\n\n@shared_task\ndef send(to): ...\n"
+
+
+class ResultUses(PythonRule):
+    id = "TMQ142"
+    title = "uses of a job's handle keep their values"
+    targets = frozenset({Target.NATIVE})
+    words = ("elery", "taskmq", ".delay(", "apply_async", "AsyncResult")
+    page = Page(
+        why="id, ready(), successful(), failed(), revoke() and forget() are the same on a native "
+        "handle. compat.celery_result(handle) gives the others as Celery does: its state names, "
+        "custom states, and the task's own exception from get(). The rule follows a handle through "
+        "the variables, lists and loops of one file; any other use is marked.",
+        risk="A plain get() stays at module level and in tests if nothing there catches its "
+        "exception. It raises RemoteError for a failed job.",
+        examples=(
+            Example(
+                "views.py",
+                before="from shop.tasks import send\n\n\ndef start(to):\n    job = send.delay(to)\n"
+                '    return {"id": job.id, "ready": job.ready(), "state": job.state}\n',
+                after="from shop.tasks import send\nfrom taskmq import compat\n\n\n"
+                "def start(to):\n    job = send.delay(to)\n"
+                '    return {"id": job.id, "ready": job.ready(), '
+                '"state": compat.celery_result(job).state}\n',
+                others={"shop/tasks.py": TASKS},
+            ),
+            Example(
+                "helpers.py",
+                before="from shop.tasks import send\n\n\n"
+                "def start(to):\n    return send.delay(to)\n",
+                after="from shop.tasks import send\n\n\ndef start(to):\n"
+                f"    # TODO(taskmq-migrate TMQ142): {ESCAPES}\n    return send.delay(to)\n",
+                others={"shop/tasks.py": TASKS},
+            ),
+        ),
+    )
+
+    def sites(self, file: PythonFile) -> Iterator[Site]:
+        waiting = [use for call in handles_in(file) for use in uses_of(file, call)]
+        seen: set[cst.CSTNode] = set()
+        for use in waiting:
+            node, parent = use.node, file.parent(use.node)
+            if node in seen:
+                continue
+            seen.add(node)
+            if use.depth > 0:
+                yield file.mark_at(node, ESCAPES)
+            elif isinstance(parent, cst.Subscript):  # a member of a group
+                waiting += uses_of(file, parent)
+            elif isinstance(parent, cst.Attribute) and parent.attr.value == "results":
+                waiting += uses_of(file, parent, 1)
+            elif isinstance(parent, cst.Attribute):
+                yield from self._attribute(file, parent)
+            elif not _is_same(file, use):
+                yield file.mark_at(node, ESCAPES)
+
+    def _attribute(self, file: PythonFile, node: cst.Attribute) -> Iterator[Site]:
+        name, call = node.attr.value, file.parent(node)
+        arguments = Arguments.of(call) if isinstance(call, cst.Call) else None
+        if name in SAME or name in NATIVE_ONLY or _is_compared_natively(file, node):
+            return
+        if name == "revoke" and arguments and _fits(arguments, 0, "terminate"):
+            return
+        is_plain_get = name == "get" and arguments is not None and _fits(arguments, 1, "timeout")
+        if is_plain_get and _nothing_catches(file, node):
+            return
+        is_wait = name in WAITS and (
+            arguments is None or _fits(arguments, 3, "timeout", "propagate", "interval")
+        )
+        if (name in VIEWED or is_wait) and not isinstance(call, cst.AssignTarget):
+            compat, imports = compat_at(file, node)
+            reads_state = name in ("state", "status") and file.facts.tracks_started
+            end = ", track_started=True)" if reads_state else ")"
+            handle = file.whole(node.value)
+            edit = file.replace(handle, f"{compat}.celery_result(", handle, end)
+            yield file.convert_at(node, f"{name} as in Celery", edit, imports=imports)
+        else:
+            yield file.mark_at(
+                node, f"{name}: {HINTS.get(name, 'a taskmq.Result has no such use')}"
+            )
+
+
+def _fits(arguments: Arguments, positional: int, *keywords: str) -> bool:
+    fits_by_name = arguments.keywords.keys() <= set(keywords)
+    return not arguments.open and len(arguments.positional) <= positional and fits_by_name
+
+
+def _nothing_catches(file: PythonFile, node: cst.CSTNode) -> bool:
+    """Whether no code can see the class of an exception that is raised here."""
+    for each in file.ancestors(node):
+        if isinstance(each, cst.Try | cst.TryStar) and each.handlers:
+            return False
+        if isinstance(each, cst.With | cst.Lambda):
+            return False
+        if isinstance(each, cst.FunctionDef):
+            return each.name.value.startswith("test")
+    return True
+
+
+def _is_compared_natively(file: PythonFile, node: cst.Attribute) -> bool:
+    """``handle.state == JobState.FAILED`` is written for the native API already."""
+    around = file.parent(node)
+    if node.attr.value != "state" or not isinstance(around, cst.Comparison):
+        return False
+    names = file.names(around.comparisons[0].comparator)
+    return any(each.startswith(("taskmq.JobState", "taskmq.states.")) for each in names)
+
+
+def _is_same(file: PythonFile, use: Use) -> bool:
+    """Whether a use drops the handle, wraps it, or shows it as text, which is its id."""
+    parent = file.parent(use.node)
+    if isinstance(parent, cst.FormattedStringExpression):
+        return parent.conversion in (None, "s") and parent.equal is None
+    if isinstance(parent, cst.Lambda):
+        taker = call_with(file, parent)
+        return taker is not None and dotted(taker.func).endswith("on_commit")
+    call = call_with(file, use.node)
+    if call is None:
+        return False
+    if isinstance(call.func, cst.Attribute) and call.func.attr.value in LOGGING:
+        template = call.func.value if call.func.attr.value == "format" else call.args[0].value
+        text = literal_text(template)
+        return text is not None and not NOT_STR.search(text)
+    return file.is_(call.func, VIEW, "builtins.str", "builtins.print")
+
+
+RULE = ResultUses()

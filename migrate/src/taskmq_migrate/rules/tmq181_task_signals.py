@@ -1,0 +1,106 @@
+"""``@task_failure.connect``: handlers of task signals are called by middleware."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import libcst as cst
+
+from taskmq_migrate.arguments import Arguments, Parts
+from taskmq_migrate.model import Example, Page, Site, Target
+from taskmq_migrate.native.handlers import SIGNALS, check_handler
+from taskmq_migrate.native.references import app_at, compat_at
+from taskmq_migrate.problems import Unclear
+from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.rule import PythonRule
+
+__all__ = ["RULE"]
+
+NAMES = {f"celery.signals.{name}": name for name in SIGNALS}
+BY_HAND = "write a taskmq.Middleware for this handler"
+APP = 'from celery import Celery\n\napp = Celery("shop")\n'
+
+
+class TaskSignals(PythonRule):
+    id = "TMQ181"
+    title = "handlers of task signals become middleware"
+    targets = frozenset({Target.NATIVE})
+    words = ("elery", "taskmq")
+    page = Page(
+        why="compat.on_signal adds one Middleware to the app. It calls the handlers of "
+        "task_prerun, task_postrun, task_success, task_failure, task_retry, before_task_publish "
+        "and after_task_publish in Celery's order, with Celery's argument names.",
+        risk="A handler that uses an argument without a native value (einfo, body, reason, most "
+        "attributes of the task) is marked. The publish signals of a workflow's steps are all sent "
+        "when it is submitted, and a result is stored after task_success and task_postrun.",
+        examples=(
+            Example(
+                "shop/alerts.py",
+                before="from celery.signals import task_failure\nfrom shop.app import app\n\n\n"
+                "@task_failure.connect\ndef alert(sender, exception, **kwargs):\n"
+                "    print(sender.name, exception)\n",
+                after="from taskmq import compat\nfrom shop.app import app\n\n\n"
+                '@compat.on_signal(app, "task_failure")\ndef alert(sender, exception, **kwargs):\n'
+                "    print(sender.name, exception)\n",
+                others={"shop/app.py": APP},
+            ),
+        ),
+    )
+
+    def sites(self, file: PythonFile) -> Iterator[Site]:
+        methods = [node for node in file.nodes(cst.Attribute) if file.is_(node.value, *NAMES)]
+        others = {file.names(node.value) for node in methods if node.attr.value != "connect"}
+        for node in methods:
+            if file.names(node.value) not in others:  # TMQ190 marks disconnect() and send()
+                try:
+                    yield self._site(file, node)
+                except Unclear as problem:
+                    yield file.mark_at(node, f"{BY_HAND}: {problem}")
+
+    def _site(self, file: PythonFile, connect: cst.Attribute) -> Site:
+        signal = NAMES[min(file.names(connect.value) & NAMES.keys())]
+        parent = file.parent(connect)
+        whole: cst.BaseExpression = parent if isinstance(parent, cst.Call) else connect
+        given = Arguments.of(parent) if isinstance(parent, cst.Call) else Arguments((), {}, False)
+        options = given.named("receiver", "sender", "weak", "dispatch_uid")
+        if options is None or not options.keys() <= {"receiver", "sender", "weak", "dispatch_uid"}:
+            raise Unclear("the arguments of connect() are not understood")
+        check_handler(file, _handler(file, whole, options.get("receiver")), signal)
+        app = app_at(file, file.statement(whole) if _is_decorator(file, whole) else whole)
+        compat, imports = compat_at(file, whole)
+        sender: Parts = (", sender=", file.whole(options["sender"])) if "sender" in options else ()
+        called: Parts = ("(", file.whole(options["receiver"]), ")") if "receiver" in options else ()
+        start = f'{compat}.on_signal({app.text}, "{signal}"'
+        return file.convert_at(
+            connect,
+            f"{signal} is sent by middleware",
+            file.replace(file.span(whole), start, *sender, ")", *called),
+            *app.edits,
+            imports=(*imports, *app.imports),
+            released=(connect.value,),
+        )
+
+
+def _is_decorator(file: PythonFile, node: cst.CSTNode) -> bool:
+    return isinstance(file.parent(node), cst.Decorator)
+
+
+def _handler(
+    file: PythonFile, connect: cst.BaseExpression, receiver: cst.BaseExpression | None
+) -> cst.FunctionDef:
+    """The function that is connected, if no decorator can have changed its arguments."""
+    function: cst.CSTNode | None = None
+    if _is_decorator(file, connect):
+        function = file.enclosing(connect, cst.FunctionDef)
+    elif isinstance(receiver, cst.Name) and len(bound := file.resolver.assignments(receiver)) == 1:
+        function = bound[0].node
+    if not isinstance(function, cst.FunctionDef):
+        raise Unclear("it is not a function of this file")
+    for each in function.decorators:
+        text = file.code(each.decorator)
+        if ".connect" not in text and ".on_signal(" not in text:
+            raise Unclear("it has another decorator")
+    return function
+
+
+RULE = TaskSignals()

@@ -1,0 +1,143 @@
+"""Read the handle of a job or group with the names and values of Celery's ``AsyncResult``."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from taskmq.errors import JobRevoked, JobSkipped, ResultError, ResultTimeout, UnknownJob
+from taskmq.records import JobRecord
+from taskmq.result import Result
+from taskmq.states import TERMINAL, JobState
+from taskmq.workflow import GroupResult
+
+from .exceptions import rebuild
+from .states import NAMES, PENDING, RETRY, STARTED
+
+__all__ = ["CeleryGroupResult", "CeleryResult", "celery_result"]
+
+
+def celery_result(handle: Any, *, track_started: bool = False) -> Any:
+    """A `CeleryResult` or `CeleryGroupResult` for a handle. Any other object, such as a mock, is
+    returned unchanged. ``track_started`` is Celery's ``task_track_started``.
+
+    >>> celery_result(app.result(job_id)).state
+    'PENDING'
+    """
+    if isinstance(handle, Result):
+        return CeleryResult(handle, track_started=track_started)
+    return CeleryGroupResult(handle) if isinstance(handle, GroupResult) else handle
+
+
+class CeleryResult:
+    """A view of a `Result`. Every read asks the store."""
+
+    def __init__(self, handle: Result[Any], *, track_started: bool = False) -> None:
+        self._handle = handle
+        self._track_started = track_started
+
+    @property
+    def task_id(self) -> str:
+        return self._handle.id
+
+    @property
+    def state(self) -> str:
+        """Celery's name for the state; while the job runs, the state of its progress report."""
+        record = self._handle.record
+        if record is not None and record.state in TERMINAL:
+            return NAMES[record.state]
+        return self._unfinished(record)[0]
+
+    @property
+    def result(self) -> Any:
+        """The return value, the exception, or the metadata of the progress report."""
+        record = self._handle.record
+        if record is not None and record.state in TERMINAL:
+            return self._outcome(record)
+        return self._unfinished(record)[1]
+
+    status = state
+    info = result
+
+    @property
+    def traceback(self) -> str | None:
+        record = self._handle.record
+        if record is None or record.state not in (JobState.FAILED, JobState.RETRYING):
+            return None
+        return record.failure.traceback if record.failure else None
+
+    def get(
+        self, timeout: float | None = None, propagate: bool = True, interval: float = 0.5
+    ) -> Any:
+        """Wait for the return value, or raise the task's own exception. An unknown id is looked up
+        again every ``interval`` seconds. Raises `ResultTimeout`."""
+        record = self._wait(timeout or None, interval)
+        outcome = self._outcome(record)
+        if propagate and record.state is not JobState.SUCCEEDED:
+            raise outcome
+        return outcome
+
+    wait = get
+
+    def _wait(self, timeout: float | None, interval: float) -> JobRecord:
+        deadline = None if timeout is None else time.monotonic() + timeout
+        while True:
+            left = None if deadline is None else max(0.0, deadline - time.monotonic())
+            try:
+                return self._handle.wait_for_record(left)
+            except UnknownJob as error:
+                if left == 0:
+                    raise ResultTimeout(f"no result after {timeout:g} s: {error}") from None
+                time.sleep(interval if left is None else min(interval, left))
+
+    def _unfinished(self, record: JobRecord | None) -> tuple[str, Any]:
+        if record is None:
+            return PENDING, None
+        if record.state in (JobState.RUNNING, JobState.WAITING):
+            progress = self._handle.progress
+            if progress is not None and progress.attempt == record.attempt:
+                return progress.state, progress.meta
+        if record.state is JobState.RUNNING and self._track_started:
+            return STARTED, {"hostname": record.worker}
+        if record.state is JobState.RETRYING or record.attempt > 1:
+            return RETRY, record.failure and rebuild(record.failure)
+        return PENDING, None
+
+    def _outcome(self, record: JobRecord) -> Any:
+        if record.state is JobState.SUCCEEDED:
+            return None if record.result is None else self._handle.value_of(record)
+        if NAMES[record.state] == NAMES[JobState.REVOKED]:
+            return JobRevoked(record.state.lower())
+        try:
+            return self._handle.value_of(record)
+        except JobSkipped as error:
+            culprit = self._handle.app.result(error.culprit).record if error.culprit else None
+            return error if culprit is None else self._outcome(culprit)
+        except ResultError as error:
+            if record.failure is None:
+                return error
+            original = rebuild(record.failure)
+            original.__cause__ = error
+            return original
+
+
+class CeleryGroupResult:
+    """A view of a `GroupResult`."""
+
+    def __init__(self, handle: GroupResult) -> None:
+        self._handle = handle
+
+    def get(
+        self, timeout: float | None = None, propagate: bool = True, interval: float = 0.5
+    ) -> list[Any]:
+        """`CeleryResult.get` of each member, within ``timeout`` for all of them."""
+        return [
+            # A timeout of 0 would mean no limit.
+            CeleryResult(member).get(None if left is None else max(left, 1e-3), propagate, interval)
+            for member, left in self._handle.with_timeouts(timeout or None)
+        ]
+
+    join = join_native = get
+
+    def waiting(self) -> bool:
+        return not self._handle.ready()

@@ -1,0 +1,121 @@
+"""Call the handlers of Celery's task signals from middleware."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping
+from typing import Any, TypeVar
+
+from taskmq.app import App
+from taskmq.builtin import COLLECT, MAP
+from taskmq.call import Call
+from taskmq.checks import one_of
+from taskmq.middleware import Middleware, Run
+from taskmq.states import JobState
+
+from .states import NAMES
+
+__all__ = ["SignalMiddleware", "on_signal"]
+
+logger = logging.getLogger("taskmq.middleware")
+
+Handler = TypeVar("Handler", bound=Callable[..., Any])
+UNAVAILABLE = {
+    "before_task_publish": ("body", "exchange", "declare", "properties", "retry_policy"),
+    "after_task_publish": ("body", "exchange"),
+    "task_prerun": (),
+    "task_postrun": (),
+    "task_success": (),
+    "task_failure": ("einfo",),
+    "task_retry": ("einfo",),
+}
+"""The signals, and their arguments that have no native value. These are passed as ``None``."""
+
+
+def on_signal(app: App, signal: str, *, sender: object = None) -> Callable[[Handler], Handler]:
+    """A decorator that connects a handler, for all tasks of ``app`` or only for ``sender``.
+
+    >>> @on_signal(app, "task_failure")
+    ... def alert(sender, exception, **kwargs): ...
+    """
+    one_of(*UNAVAILABLE)("signal", signal)
+    found = next((each for each in app.middleware if isinstance(each, SignalMiddleware)), None)
+    middleware = found or SignalMiddleware(app)
+    if found is None:
+        app.add_middleware(middleware)
+
+    def connect(handler: Handler) -> Handler:
+        if (handler, sender) not in middleware.handlers[signal]:
+            middleware.handlers[signal].append((handler, sender))
+        return handler
+
+    return connect
+
+
+class SignalMiddleware(Middleware):
+    """Sends the signals in Celery's order. An exception of a handler is logged."""
+
+    def __init__(self, app: App) -> None:
+        self._app = app
+        self.handlers: dict[str, list[tuple[Callable[..., Any], object]]] = {
+            signal: [] for signal in UNAVAILABLE
+        }
+
+    def before_submit(self, call: Call[Any]) -> Call[Any] | None:
+        if not self.handlers["before_task_publish"]:
+            return None
+        job_id = call.id or call.with_.id or self._app.new_id()
+        added = self._publish("before_task_publish", call.task.name, job_id, *self._route(call))
+        return call.options(id=job_id, headers=added or None)
+
+    def after_submit(self, call: Call[Any], job_id: str) -> None:
+        self._publish("after_task_publish", call.task.name, job_id, *self._route(call))
+
+    def before_run(self, run: Run) -> None:
+        self._send("task_prerun", run, task=run.task, **_job_of(run))
+
+    def after_run(self, run: Run, state: JobState) -> None:
+        context, error = run.context, run.error
+        if state is JobState.SUCCEEDED:
+            self._send("task_success", run, result=run.result)
+        elif state is JobState.FAILED:
+            traceback = error.__traceback__ if error else None
+            self._send("task_failure", run, exception=error, traceback=traceback, **_job_of(run))
+        elif state is JobState.RETRYING:
+            for signal in ("before_task_publish", "after_task_publish"):
+                self._publish(signal, context.task, context.id, context.queue, context.headers)
+            self._send("task_retry", run, request=context, reason=error)
+        if not run.killed:
+            outcome = {"retval": run.result if error is None else error}
+            name = NAMES.get(state, "IGNORED")
+            self._send("task_postrun", run, task=run.task, state=name, **outcome, **_job_of(run))
+
+    def _route(self, call: Call[Any]) -> tuple[str, Mapping[str, Any]]:
+        queue = call.with_.queue or call.task.policy.queue or self._app.config.default_queue
+        return queue, call.with_.headers or {}
+
+    def _publish(
+        self, signal: str, task: str, job_id: str, queue: str, headers: Mapping[str, Any]
+    ) -> dict[str, Any]:
+        """Returns the job's headers as the handlers left them."""
+        shown = {"id": job_id, "task": task, **headers}
+        self._call(signal, task, task, {"headers": shown, "routing_key": queue})
+        return {k: v for k, v in shown.items() if k in headers or k not in ("id", "task")}
+
+    def _send(self, signal: str, run: Run, /, **arguments: Any) -> None:
+        self._call(signal, run.task.name, run.task, arguments)
+
+    def _call(self, signal: str, task: str, sender: object, arguments: Mapping[str, Any]) -> None:
+        if task in (COLLECT, MAP):
+            return
+        for handler, wanted in self.handlers[signal]:
+            if wanted is None or wanted == sender:
+                missing = dict.fromkeys(("signal", *UNAVAILABLE[signal]))
+                try:
+                    handler(sender=sender, **missing, **arguments)
+                except Exception:
+                    logger.exception("the %s handler %r failed", signal, handler)
+
+
+def _job_of(run: Run) -> dict[str, Any]:
+    return {"task_id": run.context.id, "args": run.args, "kwargs": run.kwargs}
