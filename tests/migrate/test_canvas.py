@@ -1,7 +1,8 @@
 """Converted canvases return what they returned on Celery 5.7, or are marked."""
 
 import pytest
-from tests.migrate.converted import convert, outcome
+from tests.migrate.converted import RULES, convert, outcome
+from tests.migrate.tools import migrate
 
 IMPORTS = "from celery import chain, chord, group\n"
 
@@ -80,3 +81,20 @@ def test_the_native_names_replace_celerys():
 )
 def test_other_uses_are_marked(line):
     assert "TODO(taskmq-migrate TMQ130)" in convert(f"{IMPORTS}def go(xs):\n    {line}")
+
+
+@pytest.mark.parametrize(
+    "imports",
+    [
+        "from celery import chord, shared_task, group, chain\n",
+        "from celery import chain, shared_task\nfrom celery import group\n",
+        "from celery import chain, shared_task, current_app\nfrom celery import group\n",
+    ],
+)
+def test_unused_imports_go_while_others_are_added(imports):
+    code = f"{imports}\n@shared_task\ndef e(): ...\n\nchain(e.s(), e.s()).delay()\n"
+    text = migrate({"a.py": code}, to="native", only=("TMQ110", *RULES)).text
+    assert {line for line in text.splitlines() if "import" in line and "current" not in line} == {
+        "from taskmq import task",
+        "from taskmq.workflow import chain",
+    }

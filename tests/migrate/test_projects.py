@@ -54,14 +54,12 @@ LEFT_TO_PEOPLE = {
 """The tests of each project that hold a marker once they are converted: those alone are not run on
 the engine."""
 UNSAFE = {
-    "canvas": {"TMQ100": 1, "TMQ130": 1, "TMQ160": 1, "TMQ170": 1},
-    "flat": {"TMQ100": 1, "TMQ101": 1, "TMQ171": 1},
+    "canvas": {"TMQ100": 1, "TMQ160": 1, "TMQ170": 1},
+    "flat": {"TMQ100": 1, "TMQ101": 1},
     "package": {"TMQ100": 1},
     "with_django": {"TMQ100": 1},
-    "with_fastapi": {"TMQ141": 1},
 }
-"""What they need --unsafe for: settings that are loaded by name, a group made at run time, and what
-tests expect of failed jobs and of states."""
+"""What they need --unsafe for: settings that are loaded by name."""
 VARIABLES = os.environ | {"PYTHONPATH": "."}
 HOLDS = re.compile(r"(?m)^(?:@.*\n)*def (test_\w+)\(.*\n(?:(?:[ #].*)?\n)*?.*TODO\(taskmq-migrate")
 

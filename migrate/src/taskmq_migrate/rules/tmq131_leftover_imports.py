@@ -8,7 +8,7 @@ import libcst as cst
 
 from taskmq_migrate.imports import is_unused, without_aliases
 from taskmq_migrate.model import Example, Page, Site, Target
-from taskmq_migrate.native.canvas import KINDS
+from taskmq_migrate.native.canvas import KINDS, canvases_in
 from taskmq_migrate.native.handles import CLASSES
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
@@ -52,16 +52,17 @@ class LeftoverImports(PythonRule):
             unused = [
                 alias
                 for alias in statement.names
-                if (module in CONVERTED_MODULES or f"{module}.{alias.evaluated_name}" in CONVERTED)
-                and is_unused(file, statement, alias)
+                if module in CONVERTED_MODULES or f"{module}.{alias.evaluated_name}" in CONVERTED
             ]
-            if unused:
+            # While a name is in use, another rule may edit the statement in this round.
+            if unused and all(is_unused(file, statement, each) for each in statement.names):
                 edits = without_aliases(file, statement, unused)
                 yield file.convert_at(statement, "an unused import", *edits)
 
     def _own_name(self, file: PythonFile, alias: cst.ImportAlias) -> Iterator[Site]:
         name = alias.evaluated_name
-        if alias.evaluated_alias != f"taskmq_{name}":
+        # TMQ130 may write the alias again in this round while a canvas is left.
+        if alias.evaluated_alias != f"taskmq_{name}" or canvases_in(file):
             return
         references = [
             read for each in file.global_scope[f"taskmq_{name}"] for read in each.references

@@ -58,7 +58,7 @@ HINTS = (
     ("celery.signals.beat_", "a scheduler has no signals: any worker may be it"),
     (
         "celery.signals.task_",
-        "events tell of every step (app.add_sink), and class tasks have hooks",
+        "a taskmq.Middleware runs around every submit and run",
     ),
     (
         "celery.signals.after_setup_",
@@ -104,7 +104,7 @@ class NoCounterpart(PythonRule):
                 before="from celery.signals import task_success\n\n\n"
                 "@task_success.connect\ndef count(sender, **_): ...\n",
                 after="# TODO(taskmq-migrate TMQ190): celery.signals.task_success: "
-                "events tell of every step (app.add_sink), and class tasks have hooks\n"
+                "a taskmq.Middleware runs around every submit and run\n"
                 "from celery.signals import task_success\n\n\n"
                 "@task_success.connect\ndef count(sender, **_): ...\n",
             ),
