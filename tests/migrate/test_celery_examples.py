@@ -40,15 +40,15 @@ MARKED_TO_NATIVE = {
     "app": {"TMQ118": 1},
     "celery_http_gateway": {"TMQ022": 1},
     "django": {},
-    "eventlet": {"TMQ110": 1, "TMQ122": 1},
+    "eventlet": {"TMQ110": 1, "TMQ122": 1, "TMQ142": 1},
     "gevent": {},
     "next-steps": {"TMQ118": 1},
     "periodic-tasks": {"TMQ118": 1},
     "pydantic": {"TMQ110": 1},
     "quorum-queues": {"TMQ100": 1, "TMQ118": 3},
-    "resultgraph": {"TMQ122": 1, "TMQ190": 2},
+    "resultgraph": {"TMQ122": 1, "TMQ140": 1, "TMQ142": 2, "TMQ190": 2},
     "security": {"TMQ100": 1, "TMQ118": 1},
-    "stamping": {"TMQ112": 4, "TMQ118": 1, "TMQ130": 20, "TMQ190": 1},
+    "stamping": {"TMQ112": 4, "TMQ118": 1, "TMQ122": 15, "TMQ130": 31, "TMQ142": 1, "TMQ190": 1},
     "tutorial": {"TMQ118": 1},
 }
 """What is left to people. TMQ118 is ``app.start()`` in most: a program is no command line here."""
