@@ -43,9 +43,13 @@ def unowned() -> list[Task[..., Any]]:
 
 
 def set_adopter(app: App) -> None:
-    """Give ``app`` every unowned task, now and from now on."""
+    """Give ``app`` every unowned task, now and from now on, and those of the previous adopter."""
     global _adopter
-    _adopter = app
+    previous, _adopter = _adopter, app
+    for task in list(_tasks.values()):
+        if task.has_app and task.app is previous:
+            task.unbind()
+            _adopt(app, task)
     for task in unowned():
         _adopt(app, task)
 

@@ -23,7 +23,7 @@ from .codec import Codec, CodecRegistry
 from .config import Config
 from .control import author, note, revoke_where, whoami
 from .deadletters import DeadLetterBox
-from .decorators import BoundTaskDecorator, TaskBase, TaskDecorator, task_of
+from .decorators import BoundTaskDecorator, TaskBase, TaskDecorator, apply_default_base, task_of
 from .demands import refuse_jobs, refuse_program, refuse_required
 from .eager import EagerRunner, LeapingClock
 from .envelope import Envelope, Sealed
@@ -71,7 +71,8 @@ class App:
     starts, and such a task finds this app when it is submitted. With ``adopt=True`` the app also
     takes every app-less task of the process that no other app includes. ``setup`` is called
     once, before the modules are imported: for what they need, such as ``django.setup``. ``base``
-    is the default base class of the tasks that `task` makes. ``transport`` is an open store to use
+    is the default base class of the tasks that `task` makes, and of adopted ones.
+    ``transport`` is an open store to use
     instead of ``config.transport``, ``payloads`` one instead of ``config.payload_store``.
     ``middleware`` runs around submits and runs (`Middleware`); ``router`` chooses queues
     (`taskmq.routing.Router`).
@@ -110,14 +111,12 @@ class App:
         middleware: Iterable[Middleware] = (),
         router: Router | None = None,
     ) -> None:
-        self.config = config or Config.from_env()
-        self.clock: Clock = clock or SystemClock()
+        self._real_clock: Clock = clock or SystemClock()
         self.middleware = MiddlewareChain(middleware)
         self.routing = Routing(router)
         self.tasks = Registry(builtin_tasks(self))
         self.plugins = Plugins()
         """What it has from outside: see `load_plugins`."""
-        self.codecs = CodecRegistry(self.config.serializer, self.plugins.make_codec)
         self.emitter = Emitter()
         self.schedules: list[Schedule] = []
         """What is to run at which instants; see `schedule`."""
@@ -128,7 +127,7 @@ class App:
         """Waits for the coroutines that await results."""
         self.foreign: ForeignJobs | None = None
         """Runs what Celery left behind; `load` sets it if ``config.drain_celery`` is on."""
-        self._wants_foreign = self.config.drain_celery and not self.config.eager
+        self._adopts = adopt
         self._base = base
         self._setup = setup
         self._include = list(include)
@@ -138,28 +137,38 @@ class App:
         self._given = transport is not None
         self._opening = threading.Lock()
         self._no_transport = ""
-        self.load_plugins(*self.config.plugins)
-        self.offload = self._make_offload(payloads)
-        """What puts large arguments and results into a payload store, if there is one."""
-        self._sealer = Sealer(self.config, self.codecs, self.offload)
-        self.new_id = self._sealer.new_id
-        """Makes a job id in the format of ``config.id_format``."""
         self.save_progress: Callable[[progress.Report], None] = self._save_progress
         """Stores a progress report. A child process without a store replaces it."""
-        self.spool = self._make_spool()
-        """What keeps jobs on this host while the store cannot be reached, if there is one."""
-        self._eager: EagerRunner | None = None
-        if self.config.eager:
-            if transport is not None:
-                raise ConfigError("eager=True runs jobs in a store of its own: pass no transport=")
-            self.clock = leaping = LeapingClock(self.clock)
-            self._eager = EagerRunner(self, leaping)
         self._configured_sink: EventSink | None = None
+        self._configure(config or Config.from_env(), payloads)
         if transport is not None:
             refuse_required(self.config.require, self.store_name, transport.capabilities)
-        self.write_events(self.config.events)
         if adopt:
             set_adopter(self)
+
+    def _configure(self, config: Config, payloads: PayloadStore | None = None) -> None:
+        """Build everything that depends on the config."""
+        if config.eager and self._given:
+            raise ConfigError("eager=True runs jobs in a store of its own: pass no transport=")
+        self.config = config
+        self.clock: Clock = self._real_clock
+        if "codecs" not in vars(self):  # Registered types outlive a change of config.
+            self.codecs = CodecRegistry(config.serializer, self.plugins.make_codec)
+        self._wants_foreign = config.drain_celery and not config.eager
+        self.load_plugins(*config.plugins)
+        self.offload = self._make_offload(payloads)
+        """What puts large arguments and results into a payload store, if there is one."""
+        self._sealer = Sealer(config, self.codecs, self.offload)
+        self.new_id = self._sealer.new_id
+        """Makes a job id in the format of ``config.id_format``."""
+        self.spool = self._make_spool()
+        """What keeps jobs on this host while the store cannot be reached, if there is one."""
+        eager = None
+        if config.eager:
+            self.clock = leaping = LeapingClock(self.clock)
+            eager = EagerRunner(self, leaping)
+        self._eager: EagerRunner | None = eager
+        self.write_events(config.events)
 
     def _make_offload(self, payloads: PayloadStore | None) -> Offload | None:
         url, above = self.config.payload_store, self.config.offload_above
@@ -255,6 +264,8 @@ class App:
             raise ConfigError(f"{type(made).__name__}.__init__ must call super().__init__()")
         if made.is_free_for(self):
             self.tasks.add(made)
+            if self._adopts:
+                apply_default_base(made, self._base)
         made.bind(self)
         return made
 
@@ -285,6 +296,8 @@ class App:
             self._setup = None
         self.include(*self._include)
         self._include = []  # only now: after a failure the next call fails as well
+        if (loaded := sys.modules.get("django.apps")) is not None and loaded.apps.ready:
+            importlib.import_module("taskmq.integrations.django").manage_connections(self)
         for task in self.tasks:
             if task.policy.codec is not None:
                 self.codecs.want(task.policy.codec)
@@ -357,9 +370,10 @@ class App:
 
     # -- schedules ---------------------------------------------------------------------------
 
-    def schedule(self, *schedules: Schedule) -> None:
+    def schedule(self, *schedules: Schedule, default_tz: str = "UTC") -> None:
         """Run tasks when they are due, wherever a worker or ``taskmq beat`` runs. Raises
-        `ConfigError` for a name that is taken.
+        `ConfigError` for a name that is taken. ``default_tz`` replaces the default time zone,
+        ``UTC``, in cron schedules.
 
         >>> app.schedule(cron("shop.report", "0 9 * * *"), every("shop.clean_up", seconds=300))
         """
@@ -370,9 +384,20 @@ class App:
                     f"there are two schedules {schedule.name!r}: give one of them another name="
                 )
             names.add(schedule.name)
-            self.schedules.append(schedule)
+            self.schedules.append(schedule.with_default_tz(default_tz))
 
     # -- submitting --------------------------------------------------------------------------
+
+    def call(self, name: str, /, *args: Any, **kwargs: Any) -> Call[Any]:
+        """A call of a task by its name. The task need not be known in this process.
+
+        >>> app.call("shop.send", "a@b.com").options(queue="email").submit()
+        """
+        task = self.tasks.find(name)
+        if task is None:
+            task = FunctionTask(lambda *args, **kwargs: None, name=name)
+            task.bind(self)
+        return Call(task, args, kwargs)
 
     def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
         """Store one job; see `Task.submit`."""

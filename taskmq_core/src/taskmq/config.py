@@ -67,6 +67,7 @@ Kubernetes sets in every container beside a service that is called ``taskmq``.""
 DURATIONS = (
     *("lease", "heartbeat_interval", "shutdown_timeout", "publish_timeout", "block_timeout"),
     *("result_ttl", "key_ttl", "dedup_ttl", "park_ttl", "dead_letter_ttl"),
+    *("task_timeout", "task_hard_timeout"),
 )
 SIZES = ("max_memory_per_child", "max_message_bytes", "max_result_bytes", "offload_above")
 URLS = ("transport", "payload_store", "celery_result_backend")
@@ -160,6 +161,10 @@ class Config:
     heartbeat_interval: float = 10.0
     shutdown_timeout: float = 30.0
     """How long a stopping worker waits for what is running."""
+    task_timeout: float | None = None
+    """The ``timeout`` of tasks that set none."""
+    task_hard_timeout: float | None = None
+    """The ``hard_timeout`` of tasks that set none. Only the processes pool enforces it."""
     store_results: bool = True
     """Keep return values (the state is always kept). A task can decide for itself."""
     result_ttl: float = DAY
@@ -198,6 +203,8 @@ class Config:
     ``stdout``, ``stderr``; or the sink that is told of them, ``plugin:NAME``."""
     eager: bool = False
     """Run jobs in the calling thread when they are submitted. For tests of task logic."""
+    eager_propagates: bool = False
+    """In eager mode, submitting a job raises the exception that it fails with."""
     drain_celery: bool = False
     """Workers also run the Celery messages and canvases that wait in the same Redis, through
     taskmq's ``celery`` package. For the time after an app was converted."""
@@ -210,6 +217,8 @@ class Config:
     ``("durable", "shared")``: with another one, nothing starts and nothing is submitted."""
 
     def __post_init__(self) -> None:
+        if self.eager and not self.transport:  # Test settings often name no store.
+            object.__setattr__(self, "transport", "memory://")
         _convert_and_check(self, _CHECKS)
         if self.heartbeat_interval > self.lease:
             raise ConfigError(
@@ -424,6 +433,8 @@ _CHECKS: dict[str, Check] = {
     "lease": positive,
     "heartbeat_interval": positive,
     "shutdown_timeout": not_negative,
+    "task_timeout": optional(positive),
+    "task_hard_timeout": optional(positive),
     "store_results": boolean,
     "result_ttl": not_negative,
     "key_ttl": positive,
@@ -443,6 +454,7 @@ _CHECKS: dict[str, Check] = {
     "log_format": one_of("json", "pretty"),
     "events": _built_in_or_plugin("none", "stdout", "stderr"),
     "eager": boolean,
+    "eager_propagates": boolean,
     "drain_celery": boolean,
     "celery_result_backend": optional(name_of),
     "plugins": _names,

@@ -11,7 +11,7 @@ from .errors import ConfigError
 from .policy import TaskPolicy
 from .tasks import POLICY, CoroutineTask, FunctionTask, Task
 
-__all__ = ["BoundTaskDecorator", "TaskBase", "TaskDecorator", "task_of"]
+__all__ = ["BoundTaskDecorator", "TaskBase", "TaskDecorator", "apply_default_base", "task_of"]
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -57,6 +57,20 @@ def task_of(
         options = {each: getattr(base, each) for each in POLICY} | options
         kind = type(base.__name__, (base, kind), {"__module__": base.__module__})
     return kind(function, name=name, policy=_policy(options), bind=bind)
+
+
+def apply_default_base(task: Task[..., Any], base: TaskBase | None) -> None:
+    """Give an adopted function task the ``run`` and hooks of its app's base, unless it names a base
+    itself. Its policy stays. Raises `ConfigError`."""
+    kind = getattr(task, "_plain_class", type(task))
+    if not isinstance(task, FunctionTask) or kind not in (FunctionTask, CoroutineTask):
+        return
+    if base is not None:
+        _check(base, task.__wrapped__)
+        kind = type(base.__name__, (base, kind), {"_plain_class": kind})
+    task.__class__ = kind
+    task.body = task.function if base is None or base.run is Task.run else task.run
+    vars(task).pop("hooks", None)
 
 
 def _check(base: TaskBase, function: Callable[..., Any]) -> None:

@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING
 
 from .clock import Clock
 from .executor import Executor
+from .middleware import Middleware, Run
 from .plugins import open_transport
-from .states import TERMINAL
+from .states import TERMINAL, JobState
 from .transport import Reservation, Transport
 
 if TYPE_CHECKING:
@@ -39,6 +40,16 @@ class LeapingClock:
         self._ahead += max(0.0, at - self.now())
 
 
+class _Failures(Middleware, threading.local):
+    """Keeps the exception of the first job that fails in this thread."""
+
+    first: BaseException | None = None
+
+    def after_run(self, run: Run, state: JobState) -> None:
+        if state is JobState.FAILED and self.first is None:
+            self.first = run.error
+
+
 class EagerRunner:
     """Runs whatever is in the store until nothing is left, delayed jobs included.
 
@@ -50,6 +61,12 @@ class EagerRunner:
         self._clock = clock
         self._executor = Executor(app, worker="eager")
         self._thread = threading.local()
+        self._failures: _Failures | None = None
+        if app.config.eager_propagates:
+            self._failures = next((m for m in app.middleware if isinstance(m, _Failures)), None)
+            if self._failures is None:
+                self._failures = _Failures()
+                app.add_middleware(self._failures)
 
     def open(self) -> Transport:
         """A private memory transport on the leaping clock."""
@@ -60,12 +77,16 @@ class EagerRunner:
         if getattr(self._thread, "busy", False):
             return
         self._thread.busy = True
-        self._app.load()
+        failures = self._failures or _Failures()
+        failures.first = None
         try:
+            self._app.load()
             while self._step(transport):
                 pass
         finally:
             self._thread.busy = False
+        if failures.first is not None:
+            raise failures.first
 
     def finish(self, transport: Transport, job_id: str) -> None:
         """Run until that job is finished or nothing is left: a task waits for another's result."""

@@ -176,8 +176,10 @@ class Sealer:
             priority=_or(options.priority, policy.priority),
             eta=None if options.eta is None else instant("eta", options.eta, now),
             expires_at=None if expires is None else instant("expires", expires, now),
-            timeout=_or(options.timeout, policy.timeout),
-            hard_timeout=_or(options.hard_timeout, policy.hard_timeout),
+            timeout=_or(options.timeout, _or(policy.timeout, config.task_timeout)),
+            hard_timeout=_or(
+                options.hard_timeout, _or(policy.hard_timeout, config.task_hard_timeout)
+            ),
             ack=options.ack or policy.ack,
             max_attempts=options.max_attempts,
             max_deliveries=options.max_deliveries or policy.max_deliveries,

@@ -297,6 +297,10 @@ class Task(Generic[P, R]):
         if self.policy.router is not None:
             app.routing.active = True
 
+    def unbind(self) -> None:
+        """Let another app register the task."""
+        self._app = None
+
     @property
     def has_app(self) -> bool:
         """Whether an app has registered the task."""

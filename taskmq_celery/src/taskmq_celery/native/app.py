@@ -76,8 +76,9 @@ class EngineApp(App):
             app._pending.append(promise(register_counterpart, (app, made)))
         return made
 
-    def schedule(self, *schedules: Schedule) -> None:
+    def schedule(self, *schedules: Schedule, default_tz: str = "UTC") -> None:
         """Add native schedules to ``beat_schedule``."""
+        schedules = tuple(each.with_default_tz(default_tz) for each in schedules)
         entries = import_module("celery.app.native_schedules")
         for schedule in schedules:
             if schedule.overlap != "allow" or schedule.misfire != "run_once" or schedule.jitter:

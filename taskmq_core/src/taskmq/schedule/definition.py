@@ -75,6 +75,12 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         found = self.rule.next_after(instant)
         return None if found is None or (self.end is not None and found > self.end) else found
 
+    def with_default_tz(self, tz: str) -> Schedule:
+        """This schedule in the zone ``tz``, if it is a cron schedule in the default zone."""
+        if not isinstance(self.rule, Cron) or self.rule.tz != "UTC" or tz == "UTC":
+            return self
+        return msgspec.structs.replace(self, rule=Cron(self.rule.expression, tz))
+
     def delay(self, due: datetime) -> float:
         """Seconds by which the run of an instant is put off, from 0 to ``jitter``."""
         if not self.jitter:

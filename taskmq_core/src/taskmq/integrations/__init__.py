@@ -1,0 +1,1 @@
+"""Optional support for web frameworks. Each module imports its framework."""

@@ -1,0 +1,34 @@
+"""A worker renews Django's database connections; an eager job leaves them alone."""
+
+import subprocess
+import sys
+
+PROGRAM = """
+import django
+from django.conf import settings
+from django.db import connection
+from taskmq import App, Config
+from taskmq.testing import eager, worker_for
+
+settings.configure(DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "db"}})
+app = App(Config(), setup=django.setup)
+seen = []
+
+@app.task
+def ask():
+    connection.ensure_connection()
+    seen.append(connection.connection)
+
+with worker_for(app, pool="solo", concurrency=1) as worker:
+    ask.delay(), ask.delay()
+    worker.run_until_idle()
+with eager(app):
+    ask.delay(), ask.delay()
+print(seen[0] is seen[1], seen[2] is seen[3])
+"""
+
+
+def test_connections_are_closed_between_jobs(tmp_path):
+    command = [sys.executable, "-c", PROGRAM]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
+    assert done.stdout.split() == ["False", "True"], done.stderr
