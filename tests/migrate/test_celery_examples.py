@@ -38,17 +38,25 @@ MARKED_FOR_SHIM = {"celery_http_gateway": {"TMQ022": 1}}
 
 MARKED_TO_NATIVE = {
     "app": {"TMQ118": 1},
-    "celery_http_gateway": {"TMQ022": 1},
+    "celery_http_gateway": {"TMQ022": 1, "TMQ190": 2},
     "django": {},
     "eventlet": {"TMQ110": 1, "TMQ122": 1, "TMQ142": 1},
     "gevent": {},
     "next-steps": {"TMQ118": 1},
     "periodic-tasks": {"TMQ118": 1},
     "pydantic": {"TMQ110": 1},
-    "quorum-queues": {"TMQ100": 1, "TMQ118": 3},
+    "quorum-queues": {"TMQ100": 1, "TMQ101": 1, "TMQ118": 4, "TMQ190": 1},
     "resultgraph": {"TMQ122": 1, "TMQ140": 1, "TMQ142": 2, "TMQ190": 2},
-    "security": {"TMQ100": 1, "TMQ118": 1},
-    "stamping": {"TMQ112": 4, "TMQ118": 1, "TMQ122": 15, "TMQ130": 31, "TMQ142": 1, "TMQ190": 1},
+    "security": {"TMQ100": 1, "TMQ118": 2},
+    "stamping": {
+        "TMQ112": 4,
+        "TMQ116": 2,
+        "TMQ118": 1,
+        "TMQ122": 15,
+        "TMQ130": 31,
+        "TMQ142": 1,
+        "TMQ190": 6,
+    },
     "tutorial": {"TMQ118": 1},
 }
 """What is left to people. TMQ118 is ``app.start()`` in most: a program is no command line here."""
@@ -159,4 +167,5 @@ def command(arguments: list[str], folder: Path) -> str:
 
 
 def variables() -> dict[str, str]:
-    return {**os.environ, "DJANGO_SETTINGS_MODULE": "proj.settings", "PYTHONPATH": "."}
+    added = {"DJANGO_SETTINGS_MODULE": "proj.settings", "CELERY_RESULT_BACKEND": "rpc://"}
+    return {**os.environ, **added, "PYTHONPATH": "."}

@@ -19,17 +19,8 @@ def test_a_pool_is_compared_with_its_own_name() -> None:
 
 def test_a_setting_that_is_changed_later_is_marked() -> None:
     text = native("conftest.py", "from shop.app import app\n\napp.conf.task_always_eager = True\n")
-    assert "TODO(taskmq-migrate TMQ101): with taskmq.testing.eager(app)" in text
+    assert "TODO(taskmq-migrate TMQ101): a Config cannot be changed; in tests" in text
     assert "app.conf.task_always_eager = True" in text
-
-
-def test_a_factory_may_set_what_the_app_is_made_with() -> None:
-    text = (
-        "from celery import Celery\n\n\ndef make(url):\n"
-        '    app = Celery("shop")\n    app.conf.update(broker_url=url)\n    return app\n'
-    )
-    made = migrate({"app.py": text}, to="native", unsafe=True).text
-    assert "    app = App(Config(transport=url))\n    return app\n" in made
 
 
 def test_a_setting_under_a_condition_is_marked() -> None:
@@ -41,17 +32,9 @@ def test_a_setting_under_a_condition_is_marked() -> None:
     assert made.messages() == ["TMQ100 marked"]
 
 
-def test_a_class_of_shared_tasks_is_not_given_to_the_app() -> None:
-    text = (
-        "from celery import Celery, Task, shared_task\n\n\nclass Base(Task): ...\n\n\n"
-        'app = Celery("shop", task_cls=Base)\n\n\n@shared_task\ndef add(): ...\n'
-    )
-    assert "TMQ100): task_cls: tasks of @shared_task" in migrate({"app.py": text}, to="native").text
-
-
 def test_apply_outside_of_tests_is_marked() -> None:
     text = native("view.py", "from shop.tasks import add\n\n\ndef view():\n    add.apply((1, 2))\n")
-    assert "TMQ170): apply: call the task to run it here and now" in text
+    assert "TMQ170): apply: call the task directly" in text
 
 
 def test_fields_of_entries_that_are_added_later_join_them() -> None:
@@ -67,7 +50,9 @@ def test_fields_of_entries_that_are_added_later_join_them() -> None:
         '    every("shop.a", seconds=5, name="a", args=(1,)),\n'
         '    every("shop.b", seconds=7, name="b"),\n]\n'
     )
-    assert made["shop/app.py"].endswith("app = App()\napp.schedule(*beat_schedule)\n")
+    assert made["shop/app.py"].endswith(
+        "app.schedule(*config.beat_schedule, default_tz=app.config.timezone)\n"
+    )
 
 
 def test_entries_that_are_changed_under_a_condition_are_marked() -> None:
@@ -77,7 +62,7 @@ def test_entries_that_are_changed_under_a_condition_are_marked() -> None:
     )
     app = 'from celery import Celery\n\napp = Celery("shop", config_source="shop.config")\n'
     made = migrate({"shop/config.py": settings, "shop/app.py": app}, to="native", unsafe=True).files
-    assert "TMQ160): the entries are changed later" in made["shop/config.py"]
+    assert "TMQ160): the beat schedule becomes a list" in made["shop/config.py"]
 
 
 def test_what_is_required_brings_the_engine() -> None:

@@ -67,7 +67,10 @@ def moved(command: str, path: str = "start.sh", before: str = "", unsafe: bool =
 @pytest.mark.parametrize("command", WORKERS)
 def test_a_command_that_the_engine_takes(command: str) -> None:
     after = moved(command)
-    assert after == WORKERS[command]
+    added = ([] if " -B" in command else ["--no-scheduler"]) + (
+        [] if "-Q" in command else ["-Q celery"]
+    )
+    assert after == WORKERS[command].replace(" worker", " ".join([" worker", *added]))
     words = shlex.split(after)
     program = next(n for n, word in enumerate(words) if word.endswith("taskmq"))
     build_parser().parse_args(words[program + 1 :])
@@ -97,9 +100,10 @@ def test_every_form_of_file() -> None:
         ("Makefile", "w:\n\t"),
     ):
         found = moved("celery -A shop worker -E", path, before)
-        assert found == "taskmq -A shop:application worker", path
+        assert found == "taskmq -A shop:application worker --no-scheduler -Q celery", path
     listed = '["celery", "-A", "shop", "worker", "-l", "INFO"]'
-    after = '["taskmq", "-A", "shop:application", "worker", "--log-level", "info"]'
+    after = '["taskmq", "-A", "shop:application", "worker", "--no-scheduler", "-Q", "celery", '
+    after += '"--log-level", "info"]'
     assert moved(listed, "Dockerfile", "FROM python:3.12\nCMD ") == after
     assert moved(listed, "compose.yaml", "services:\n  w:\n    command: ") == after
     assert moved(listed, "run.py", "import subprocess\n\nargs = ") == after
@@ -107,4 +111,6 @@ def test_every_form_of_file() -> None:
 
 def test_lines_that_are_continued_keep_their_form() -> None:
     after = moved("celery -A shop \\\n    worker \\\n    -E \\\n    -c 2")
-    assert after == "taskmq -A shop:application \\\n    worker \\\n    -c 2"
+    assert (
+        after == "taskmq -A shop:application \\\n    worker --no-scheduler -Q celery \\\n    -c 2"
+    )

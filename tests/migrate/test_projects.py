@@ -35,7 +35,7 @@ SITES = {
 
 MARKED_TO_NATIVE = {
     "canvas": {"TMQ101": 1, "TMQ130": 1, "TMQ150": 1, "TMQ190": 1},
-    "flat": {"TMQ101": 2},
+    "flat": {"TMQ101": 1},
     "package": {"TMQ101": 2},
     "with_django": {},
     "with_fastapi": {"TMQ101": 1},
@@ -54,12 +54,11 @@ LEFT_TO_PEOPLE = {
 """The tests of each project that hold a marker once they are converted: those alone are not run on
 the engine."""
 UNSAFE = {
-    "canvas": {"TMQ100": 1, "TMQ160": 1, "TMQ170": 1},
-    "flat": {"TMQ100": 1, "TMQ101": 1},
-    "package": {"TMQ100": 1},
-    "with_django": {"TMQ100": 1},
+    "canvas": {"TMQ170": 1},
+    "flat": {"TMQ101": 1},
+    "with_flask": {"TMQ100": 1},
 }
-"""What they need --unsafe for: settings that are loaded by name."""
+"""What they need --unsafe for: apply(), reading result_expires, and a broker that no file shows."""
 VARIABLES = os.environ | {"PYTHONPATH": "."}
 HOLDS = re.compile(r"(?m)^(?:@.*\n)*def (test_\w+)\(.*\n(?:(?:[ #].*)?\n)*?.*TODO\(taskmq-migrate")
 

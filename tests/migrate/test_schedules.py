@@ -20,21 +20,6 @@ def check(): ...
 def set_up(sender, **kwargs):
     at = hash("shop") % 1440
 """
-DJANGO = """from celery import Celery, shared_task
-from celery.schedules import crontab
-
-app = Celery("shop")
-app.config_from_object("django.conf:settings", namespace="CELERY")
-
-
-@app.task
-def check(): ...
-
-
-@app.on_after_finalize.connect
-def set_up(sender, **kwargs):
-    sender.add_periodic_task(crontab(hour=7, minute=0), check.s())
-"""
 
 
 @pytest.mark.parametrize(
@@ -49,7 +34,7 @@ def set_up(sender, **kwargs):
         ("timedelta(minutes=2)", "every(check.name, seconds=120)"),
         (
             "crontab(hour=at // 60, minute=at % 60)",
-            'cron(check.name, f"{at % 60} {at // 60} * * *")',
+            'cron(check.name, f"{at % 60} {at // 60} * * *", tz=sender.config.timezone)',
         ),
         ("at", ""),
         ("interval()", ""),
@@ -67,26 +52,15 @@ def test_when_a_task_runs(when: str, after: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("settings", "after"),
+    ("fields", "line"),
     [
-        ("CELERY_BROKER_URL = 'redis://'\n", 'cron(check.name, "0 7 * * *")'),
-        ("CELERY_TIMEZONE = 'UTC'\n", 'cron(check.name, "0 7 * * *")'),
-        (
-            "CELERY_ENABLE_UTC = False\nCELERY_TIMEZONE = 'Europe/Oslo'\n",
-            'cron(check.name, "0 7 * * *", tz="Europe/Oslo")',
-        ),
-        ("CELERY_ENABLE_UTC = True\n", 'cron(check.name, "0 7 * * *")'),
-        ("CELERY_ENABLE_UTC = False\n", ""),
-        ("CELERY_TIMEZONE = TIME_ZONE\n", ""),
-        ("CELERY_TIMEZONE = 'UTC'\nif x:\n    CELERY_TIMEZONE = zone\n", ""),
-        ("class Base:\n    CELERY_TIMEZONE = 'UTC'\n", ""),
-        ("", ""),
+        ('0, 9, day_of_week="Monday", day_of_month="1-7"', '"0 9 1-7 * mon", days="and"'),
+        ('0, "22-2"', '"0 22,23,0,1,2 * * *"'),
+        ('0, 0, day_of_week="fri-mon"', '"0 0 * * 5,6,0,1"'),
+        ('"*/60"', '"0 * * * *"'),
     ],
 )
-def test_the_time_zone_of_djangos_settings(settings: str, after: str) -> None:
-    files = {"shop/__init__.py": "", "shop/app.py": DJANGO}
-    if settings:
-        files["shop/settings.py"] = settings
-    run = migrate(files, to="native")
-    assert ("sender.schedule(" in run.files["shop/app.py"]) == bool(after)
-    assert after in run.files["shop/app.py"]
+def test_a_crontab_keeps_its_meaning(fields, line):
+    before = f"{HEAD}    sender.add_periodic_task(crontab({fields}), check.s())\n"
+    text = migrate({"shop.py": before}, to="native", only=("TMQ161",)).text
+    assert f"cron(check.name, {line}, tz=sender.config.timezone)" in text

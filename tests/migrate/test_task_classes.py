@@ -100,7 +100,7 @@ def test_what_a_task_class_becomes(before: str, after: str) -> None:
     ],
 )
 def test_methods_of_task_classes_that_are_left(body: str) -> None:
-    text = hook_of(body)
+    text = native(CLASS + body, "TMQ116").removeprefix(CLASS)
     assert text.startswith("    # TODO(taskmq-migrate TMQ116)")
     assert text.endswith(body)
 

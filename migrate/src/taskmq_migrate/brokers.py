@@ -1,4 +1,4 @@
-"""Which brokers a file names: the schemes of the URLs that settings and apps are given."""
+"""Find out which brokers a repository uses: the URL schemes that its files show."""
 
 from __future__ import annotations
 
@@ -7,51 +7,52 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from .names import dotted, literal_text
 from .pythonfile import PythonFile
+from .settingfacts import named_values
 
-__all__ = ["brokers_of"]
+__all__ = ["brokers_in_text", "brokers_of"]
 
-SETTINGS = ("broker_url", "broker_read_url", "broker_write_url")
+SETTINGS = ("broker", "broker_url", "broker_read_url", "broker_write_url")
 SCHEME = re.compile(r"([a-z][a-z0-9+]*)://")
+VARIABLES = re.compile(r"(?i)(?:^|_)(?:(redis|valkey)|rabbit(?:mq)?|(?:cloud)?amqp)(?:_|$)")
+IN_TEXT = re.compile(
+    r"""(?im)^[^#\n]*BROKER(?:_URL)?["']?(?:\s*\n\s*value)?[ \t]*[=: ][ \t]*["']?"""
+    r"(?:\$\{\w+:?-)?([a-z][a-z0-9+]*)://"
+)
+EXTRA = re.compile(r"""(?im)^[^#\n]*\bcelery\s*(?:\[|=.*extras\s*=\s*\[)([^\]]*)\]""")
 
 
 def brokers_of(file: PythonFile) -> Iterator[str]:
-    """Schemes of all URLs inside of values that a broker is given, in any order."""
+    """The schemes in a file's broker settings. A name such as ``REDIS_URL`` counts as one."""
     if "broker" not in file.text.lower():
         return
-    for value in _values(file):
-        pending: list[cst.CSTNode] = [value]
-        while pending:
-            node = pending.pop()
-            text = literal_text(node) if isinstance(node, cst.SimpleString) else None
-            if isinstance(node, cst.FormattedStringText):
-                text = node.value
-            found = SCHEME.match(text or "")
-            if found:
-                yield found[1]
-            pending += node.children
+    for _, name, value in named_values(file):
+        if name.lower().endswith(SETTINGS):
+            texts = list(_texts(file, value, set()))
+            schemes = [found[1] for each in texts if (found := SCHEME.match(each))]
+            named = [found for each in texts if (found := VARIABLES.search(each))]
+            yield from schemes or ["redis" if each[1] else "amqp" for each in named]
 
 
-def _values(file: PythonFile) -> Iterator[cst.BaseExpression]:
-    for assign in file.nodes(cst.Assign):
-        target = assign.targets[0].target
-        if isinstance(target, cst.Subscript):
-            index = target.slice[0].slice
-            name = literal_text(index.value) if isinstance(index, cst.Index) else None
-        else:
-            name = dotted(target).rpartition(".")[2]
-        if _is_broker(name):
-            yield assign.value
-    for argument in file.nodes(cst.Arg):
-        if argument.keyword is not None and (
-            argument.keyword.value == "broker" or _is_broker(argument.keyword.value)
-        ):
-            yield argument.value
-    for element in file.nodes(cst.DictElement):
-        if _is_broker(literal_text(element.key)):
-            yield element.value
+def brokers_in_text(text: str) -> frozenset[str]:
+    """The schemes that an env file, a compose file or a list of requirements shows."""
+    extras = {each for found in EXTRA.findall(text) for each in re.findall(r"\w+", found)}
+    return frozenset(IN_TEXT.findall(text)) | (extras & {"redis", "sqs"})
 
 
-def _is_broker(name: str | None) -> bool:
-    return name is not None and name.lower().endswith(SETTINGS)
+def _texts(file: PythonFile, node: cst.CSTNode, seen: set[cst.CSTNode]) -> Iterator[str]:
+    """The strings and names in an expression, and in the values of the variables that it uses."""
+    if node in seen:
+        return
+    seen.add(node)
+    if isinstance(node, cst.SimpleString):
+        yield node.raw_value
+    elif isinstance(node, cst.FormattedStringText):
+        yield node.value
+    elif isinstance(node, cst.Name):
+        yield node.value
+        value, _ = file.bound_to(node)
+        if value is not None:
+            yield from _texts(file, value, seen)
+    for child in node.children:
+        yield from _texts(file, child, seen)

@@ -11,11 +11,10 @@ from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from .routes import queue_by
-
-__all__ = ["ConfigSource", "Facts", "ModuleFacts"]
+__all__ = ["ConfigSource", "Facts", "ModuleFacts", "SettingFact"]
 
 APP_CLASSES = frozenset({"celery.Celery", "celery.app.Celery", "celery.app.base.Celery"})
+DJANGO_APP = "taskmq.integrations.django.DjangoApp"
 APP_OBJECTS = frozenset(
     {
         "celery.current_app",
@@ -66,6 +65,17 @@ class ConfigSource:
 
 
 @dataclass(frozen=True)
+class SettingFact:
+    """A value of a setting. ``owner`` is empty at a module's top level; see `settingfacts`."""
+
+    owner: str
+    name: str
+    code: str
+    always: bool = False
+    """Whether it is assigned at the top level, outside of any condition."""
+
+
+@dataclass(frozen=True)
 class ModuleFacts:
     """What one Python file says of itself."""
 
@@ -94,15 +104,9 @@ class ModuleFacts:
     configuration: tuple[ConfigSource, ...] = ()
     django_settings: tuple[str, ...] = ()
     """Modules that are named as ``DJANGO_SETTINGS_MODULE``."""
-    task_names: dict[str, str | None] = field(default_factory=dict)
-    """Decorated functions and the names that their decorators give: `routereading.task_name_of`."""
-    routes: tuple[tuple[str, str] | None, ...] = ()
-    """Names or patterns of tasks and their queues; None for routes that cannot be read."""
+    settings: tuple[SettingFact, ...] = ()
     brokers: frozenset[str] = frozenset()
     """Schemes of the URLs that brokers are given, as far as they are written out."""
-    zones: dict[str, str | None] = field(default_factory=dict)
-    """Settings at the top level that say in which time zone schedules are: the value of a literal
-    (``True`` and ``False`` as text), None for what cannot be read."""
     names: frozenset[str] = frozenset()
     """Everything bound at the top level."""
     tracks_started: bool = False
@@ -380,7 +384,7 @@ class Facts:
     def has_shared_tasks(self) -> bool:
         """Whether there are tasks that belong to no app by their decorator."""
         return any(
-            self.canonical(each, module.path) in TASK_DECORATORS
+            self.canonical(each, module.path) in TASK_DECORATORS | {"taskmq.task"}
             for module in self.modules.values()
             for decorators in module.decorated.values()
             for each in decorators
@@ -401,49 +405,12 @@ class Facts:
             return roots <= FOREIGN
         return module.module.removeprefix("src.").partition(".")[0] not in roots
 
-    def task_modules(self) -> list[str]:
-        """Modules of the project that are named ``tasks`` and define tasks."""
-        found = []
-        for module in self.modules.values():
-            name = module.module
-            if name.rpartition(".")[2] == "tasks" and any(
-                self.is_task(f"{name}.{each}", module.path) for each in module.decorated
-            ):
-                found.append(name.removeprefix("src."))
-        return sorted(found)
-
     # ---------------------------------------------------------------------- configuration
 
     @cached_property
     def configuration(self) -> tuple[ConfigSource, ...]:
         """Every way in which an app of the project gets its settings."""
         return tuple(each for module in self.modules.values() for each in module.configuration)
-
-    @cached_property
-    def routes(self) -> dict[str, str]:
-        """Patterns of names and the queues that jobs of such tasks go to, where all routes can be
-        read and each is one of tasks of this project; otherwise nothing."""
-        found = [each for module in self.modules.values() for each in module.routes]
-        routes = {each[0]: each[1] for each in found if each is not None}
-        if None in found or len(routes) < len(found):
-            return {}
-        known = [
-            (module.module, function, name)
-            for module in self.modules.values()
-            for function, name in module.task_names.items()
-        ]
-        for pattern, queue in routes.items():
-            if not any(queue_by({pattern: queue}, *each) for each in known):
-                return {}
-        return routes
-
-    def queue_of(self, path: str, function: str) -> str | None:
-        """The queue that routes name for a task of a file."""
-        module = self.modules.get(path)
-        if module is None or function not in module.task_names:
-            return None
-        name = module.task_names[function]
-        return queue_by(self.routes, module.module, function, name)
 
     @cached_property
     def broker(self) -> str:

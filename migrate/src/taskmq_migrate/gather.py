@@ -7,13 +7,13 @@ from collections.abc import Iterable
 
 import libcst as cst
 
-from .brokers import brokers_of
-from .facts import ConfigSource, ModuleFacts
+from .brokers import brokers_in_text, brokers_of
+from .facts import DJANGO_APP, ConfigSource, ModuleFacts
 from .names import dotted, literal_text
 from .pythonfile import PythonFile
-from .routereading import routes_of, task_name_of
+from .settingfacts import key_of, setting_facts
 
-__all__ = ["gather"]
+__all__ = ["gather", "gather_text"]
 
 APP = "celery.Celery"
 ONLY_OF_APPS = frozenset({"autodiscover_tasks", "config_from_object"})
@@ -27,6 +27,12 @@ def gather(file: PythonFile) -> ModuleFacts:
     return _Gatherer(file).facts()
 
 
+def gather_text(path: str, text: str) -> ModuleFacts | None:
+    """The facts of a file that is not Python: the brokers that it shows, if any."""
+    brokers = brokers_in_text(text)
+    return ModuleFacts(path, "<text>", brokers=brokers) if brokers else None
+
+
 class _Gatherer:
     def __init__(self, file: PythonFile) -> None:
         self.file = file
@@ -38,8 +44,6 @@ class _Gatherer:
         self.classes: dict[str, tuple[str, ...]] = {}
         self.attributes: dict[str, tuple[str, ...]] = {}
         self.methods: dict[str, tuple[str, ...]] = {}
-        self.task_names: dict[str, str | None] = {}
-        self.zones: dict[str, str | None] = {}
         self.names: set[str] = set()
 
     def facts(self) -> ModuleFacts:
@@ -62,10 +66,8 @@ class _Gatherer:
             methods=self.methods,
             configuration=tuple(self._configuration()),
             django_settings=tuple(self._django_settings()),
-            task_names=self.task_names,
-            routes=tuple(routes_of(self.file)),
+            settings=tuple(setting_facts(self.file)),
             brokers=frozenset(brokers_of(self.file)),
-            zones=self.zones,
             names=frozenset(self.names),
             tracks_started=TRACKS_STARTED.search(self.file.text) is not None,
         )
@@ -89,8 +91,6 @@ class _Gatherer:
             self.decorated[node.name.value] = tuple(
                 name for each in decorators for name in self._full(each)
             )
-            if node.decorators:
-                self.task_names[node.name.value] = task_name_of(node)
             self.factories[node.name.value] = self._returned(node)
         elif isinstance(node, cst.ClassDef):
             self.names.add(node.name.value)
@@ -132,12 +132,12 @@ class _Gatherer:
             return
         name = target.value
         self.names.add(name)
-        if name.endswith(("TIMEZONE", "ENABLE_UTC")):
-            name_of = value.value if isinstance(value, cst.Name) else ""
-            read = name_of if name_of in ("True", "False") else literal_text(value)
-            self.zones[name] = read if self.zones.get(name, read) == read else None
         if isinstance(value, cst.Call):
-            self.results[name] = self.results.get(name, ()) + self._full(value.func)
+            made = ["taskmq.App" if each == DJANGO_APP else each for each in self._full(value.func)]
+            self.results[name] = (*self.results.get(name, ()), *made)
+        elif isinstance(value, cst.Subscript) and key_of(value.value) == "extensions":
+            if key_of(value) == "celery":  # where a Flask app keeps it
+                self.results[name] = (APP,)
         elif isinstance(value, cst.Name | cst.Attribute):
             full = self._full(value)
             if len(full) == 1 and not full[0].startswith("builtins."):

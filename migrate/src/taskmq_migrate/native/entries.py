@@ -2,18 +2,82 @@
 
 from __future__ import annotations
 
+import json
+from dataclasses import dataclass, field
+
 import libcst as cst
 
-from taskmq_migrate.arguments import dict_items
-from taskmq_migrate.model import Edit
+from taskmq_migrate.arguments import dict_items, is_literal
+from taskmq_migrate.model import Edit, NewImport
 from taskmq_migrate.names import literal_text
+from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
+from .schedules import rule_of
 from .signatures import references_to
 
-__all__ = ["Fields", "changed_later", "entries_of"]
+__all__ = ["Schedules", "changed_later", "entries_of"]
 
 Fields = dict[str, cst.BaseExpression]
+
+
+FIELDS = frozenset({"task", "schedule", "args", "kwargs", "options", "relative"})
+
+
+@dataclass
+class Schedules:
+    """The calls of ``cron`` and ``every`` that replace the entries of a beat schedule."""
+
+    calls: list[str] = field(default_factory=list)
+    imports: list[NewImport] = field(default_factory=list)
+    released: list[cst.CSTNode] = field(default_factory=list)
+    values: list[cst.BaseExpression] = field(default_factory=list)
+
+    @classmethod
+    def of(
+        cls,
+        file: PythonFile,
+        value: cst.BaseExpression,
+        zone: str,
+        entries: dict[str, Fields | None] | None = None,
+    ) -> Schedules:
+        """``zone`` is the code that reads the app's time zone, if any. Raises `Unclear`."""
+        entries = entries_of(value) if entries is None else entries
+        if entries is None:
+            raise Unclear("write the beat schedule as one dict literal")
+        made = cls(values=[value])
+        for name, fields in entries.items():
+            try:
+                made._add(file, name, fields or {}, zone)
+            except Unclear as problem:
+                raise Unclear(f"schedule {name!r}: {problem}") from None
+        return made
+
+    def lines(self, newline: str) -> str:
+        """One call per line, to go between brackets."""
+        return "".join(f"{newline}    {each}," for each in self.calls) + newline * bool(self.calls)
+
+    def _add(self, file: PythonFile, name: str, fields: Fields, zone: str) -> None:
+        if not {"task", "schedule"} <= fields.keys() <= FIELDS:
+            raise Unclear("write the entry as a dict with task, schedule, args, kwargs and options")
+        if "relative" in fields and not is_literal(fields["relative"], "False"):
+            raise Unclear("taskmq has no relative intervals; use a crontab")
+        options = dict_items(fields["options"]) if "options" in fields else {}
+        if options is None or not options.keys() <= {"queue", "expires"}:
+            raise Unclear("only the options queue and expires can be converted")
+        rule = rule_of(file, fields["schedule"])
+        function, imports = file.import_as(f"taskmq.schedule.{rule.function}", fields["task"])
+        arguments = [file.source(file.whole(fields["task"])), rule.arguments(file, zone)]
+        arguments.append(f"name={json.dumps(name, ensure_ascii=False)}")
+        given = [key for key in ("args", "kwargs", "options") if key in fields]
+        arguments += [
+            f"{key}={file.source(file.whole(fields[key]))}"
+            for key in given
+            if not is_literal(fields[key], "None")
+        ]
+        self.calls.append(f"{function}({', '.join(arguments)})")
+        self.imports += imports
+        self.released += rule.released
 
 
 def entries_of(value: cst.BaseExpression) -> dict[str, Fields | None] | None:

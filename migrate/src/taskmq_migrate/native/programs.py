@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import re
+import string
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import pairwise
 
 from taskmq_migrate.commands import Command
 from taskmq_migrate.document import Document
@@ -11,6 +14,9 @@ from taskmq_migrate.facts import Facts
 from taskmq_migrate.model import Edit
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.shellwords import GLOBAL_WITH_VALUE, PROGRAM_NAME
+
+from .settings import literal
+from .sources import all_values
 
 __all__ = ["Rewriting", "rewritten"]
 
@@ -87,29 +93,28 @@ RENAMED = {
     "--queues": "--queues",
 }
 WHY_NOT = {
-    "--broker": "the store is in the app's Config",
-    "--detach": "let a service manager start it: taskmq does not detach itself",
-    "--exclude-queues": "name the queues to serve: -Q",
-    "--include": "modules with tasks are App(include=[…])",
-    "--logfile": "it logs to stderr: redirect that",
-    "--pidfile": "there are no pid files: a service manager knows its processes",
-    "--purge": "`taskmq purge --queue` is a command of its own",
-    "--scheduler": "schedules are in the store: app.schedule(…) and `taskmq schedule`",
-    "--soft-time-limit": "timeout= stands at each task",
-    "--time-limit": "hard_timeout= stands at each task",
+    "--broker": "set CELERY_BROKER_URL instead",
+    "--detach": "taskmq stays in the foreground; start it with a service manager",
+    "--exclude-queues": "list the queues to serve with -Q",
+    "--include": "list the modules in the app's include=",
+    "--logfile": "taskmq logs to stderr; redirect that",
+    "--pidfile": "taskmq writes no pid file; remove the option",
+    "--purge": "run `taskmq purge --queue QUEUE` before the worker",
+    "--scheduler": "taskmq has its own scheduler; move the entries to app.schedule(...)",
+    "--soft-time-limit": "set task_soft_time_limit in the app's settings instead",
+    "--time-limit": "set task_time_limit in the app's settings instead",
     "--uid": "let a service manager choose the user",
-    "--workdir": "start it in that folder",
+    "--workdir": "change to that folder before the command",
 }
 COMMANDS = {
-    "call": "`taskmq call TASK` wants an app that knows the task",
-    "control": "`taskmq pause`, `revoke` and app.pause(…) are stored for all workers",
-    "events": "events are given to sinks: --events, app.add_sink(…)",
-    "flower": "flower reads Celery's events: see `taskmq status` and the dashboards",
-    "inspect": "probes are `taskmq health --socket PATH` with worker --health-socket; people "
-    "have `taskmq status`",
-    "multi": "let a service manager start several `taskmq worker`",
-    "purge": "`taskmq purge --queue QUEUE` deletes what waits in a queue",
-    "shell": "import the app in a shell of Python",
+    "call": "use `taskmq call TASK`",
+    "control": "use `taskmq pause`, `taskmq resume` or `taskmq revoke`",
+    "events": "use worker --events, or app.add_sink(...)",
+    "flower": "Flower needs Celery's events; use `taskmq status`",
+    "inspect": "use `taskmq status`, or `taskmq health --socket PATH` for probes",
+    "multi": "start each `taskmq worker` with a service manager",
+    "purge": "use `taskmq purge --queue QUEUE`",
+    "shell": "import the app in a Python shell",
 }
 
 
@@ -136,16 +141,48 @@ def rewritten(file: Document, command: Command, celery: int, place: int) -> Rewr
     name = command.words[place].value
     if name not in DROPPED and name != "status":
         why = COMMANDS.get(name, "see `taskmq --help`")
-        raise Unclear(f"celery {name} has no counterpart of that name: {why}")
+        raise Unclear(f"celery {name} cannot be converted: {why}")
     program = command.words[celery]
     head = program.value.removesuffix(PROGRAM_NAME)
     if not program.value.endswith(PROGRAM_NAME):
-        raise Unclear("the program is named by a variable: let it be taskmq")
+        raise Unclear("a variable names the program; write celery here")
     made = Rewriting()
     _put(file, command, celery, f"{head}taskmq", made)
-    for option in _options(command, celery, place):
+    options = list(_options(command, celery, place))
+    for option in options:
         _option(file, command, name, option, made)
+    given = {each.name for each in options}
+    if "--app" not in given:
+        raise Unclear("name the app with -A module:app")
+    if name == "worker":
+        _add(file, command, place, _worker_defaults(file.facts, given, made), made)
     return made
+
+
+def _worker_defaults(facts: Facts, given: set[str], made: Rewriting) -> list[str]:
+    """A Celery worker serves only the default queue, and runs no scheduler without ``-B``."""
+    words = [] if "--beat" in given else ["--no-scheduler"]
+    if "--queues" not in given:
+        queues = [literal(each) for each in set(all_values(facts, "task_default_queue"))]
+        queue = queues[0] if queues else "celery"
+        if len(queues) < 2 and isinstance(queue, str) and re.fullmatch(r"[\w.-]+", queue):
+            words += ["-Q", queue]
+        else:
+            made.guessed = True  # It will serve every queue that the app knows.
+    return words
+
+
+def _add(file: Document, command: Command, place: int, words: list[str], made: Rewriting) -> None:
+    """Insert words after the subcommand, in the style of the words around it."""
+    spans, gap, quote = [each.span for each in command.words], " ", ""
+    if command.listed and words:
+        gaps = [file.text[one.end : two.start] for one, two in pairwise(spans)][place - 1 :]
+        gap = next((each for each in gaps[:2] if re.fullmatch(r",\s*|\s+-\s+", each)), "")
+        if not gap:
+            raise Unclear(f"add {' '.join(words)} to the command, and call taskmq")
+        quote = file.text[spans[place].start].strip(string.ascii_letters)
+    text = "".join(f"{gap}{quote}{each}{quote}" for each in words)
+    made.edits.append(file.insert(spans[place].end, text))
 
 
 def _options(command: Command, celery: int, place: int) -> Iterator[_Option]:
@@ -157,7 +194,7 @@ def _options(command: Command, celery: int, place: int) -> Iterator[_Option]:
             position += 1
             continue
         if text == "--" or not text.startswith("-"):
-            raise Unclear(f"{text}: settings are in the app's Config")
+            raise Unclear(f"{text}: move this to the app's settings")
         if text.startswith("--"):
             name, equals, value = text.partition("=")
         else:

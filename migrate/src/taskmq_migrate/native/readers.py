@@ -6,18 +6,19 @@ from dataclasses import dataclass
 
 import libcst as cst
 
+from taskmq_migrate.facts import APP_CLASSES
 from taskmq_migrate.names import literal_text
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
-from taskmq_migrate.settingnames import NEW_NAMES, OLD_TO_NEW
+from taskmq_migrate.settingnames import OLD_TO_NEW
 
-from .settings import POOLS, RENAMED, WHY_NOT
+from .settings import POOLS, RENAMED
 
 __all__ = ["Reading", "is_made_here", "reading_of"]
 
-NO_SETTING = "the engine has no such setting"
-NOT_LATER = "settings are arguments of Config: App(Config(…)); none is changed later"
-EAGERLY = "with taskmq.testing.eager(app) jobs run at once; settings are not changed later"
+NO_SETTING = "Config has no such setting; keep the value in a variable of your own"
+NOT_LATER = "a Config cannot be changed; set this where the app is created"
+EAGERLY = "a Config cannot be changed; in tests, use `with taskmq.testing.eager(app):`"
 COLLECTIONS = ("builtins.list", "builtins.set", "builtins.sorted", "builtins.tuple")
 METHODS = frozenset(
     {"add_defaults", "changes", "clear", "copy", "defaults", "finalize", "find_option", "humanize"}
@@ -43,8 +44,10 @@ def reading_of(file: PythonFile, conf: cst.Attribute) -> Reading | None:
     """What reads a setting of ``app.conf``; None if nothing does. Raises `Unclear`."""
     whole, name = _setting(file, conf)
     if whole is None:
-        return None
+        raise Unclear("conf: a native app has app.config; read one setting at a time by its name")
     name = OLD_TO_NEW.get(name, name)
+    if name == "beat_schedule" and isinstance(file.parent(whole), cst.AssignTarget):
+        return None  # TMQ160
     if _is_changed(file, whole):
         if is_made_here(file, conf.value):
             return None  # TMQ100 passes it to Config, or says why not
@@ -57,15 +60,17 @@ def reading_of(file: PythonFile, conf: cst.Attribute) -> Reading | None:
         return Reading(whole, "(not ", ".config.store_results)")
     if name in RENAMED:
         return Reading(whole, "", f".config.{RENAMED[name]}", guessed=name == "result_expires")
-    if name in NEW_NAMES:
-        raise Unclear(f"{name}: {WHY_NOT.get(name, NO_SETTING)}")
-    raise Unclear(f"{name}: a Config has no settings of a program's own")
+    raise Unclear(f"{name}: {NO_SETTING}")
 
 
 def is_made_here(file: PythonFile, app: cst.BaseExpression) -> bool:
-    """Whether an app is made in this file: TMQ100 looks at what is done with its settings then."""
+    """Whether ``Celery(...)`` made the app in this scope. TMQ100 handles its settings then."""
     value, _ = file.bound_to(app)
-    return isinstance(value, cst.Call)
+    return (
+        isinstance(value, cst.Call)
+        and file.is_(value.func, *APP_CLASSES)
+        and file.resolver.scope(value) is file.resolver.scope(app)
+    )
 
 
 def _setting(file: PythonFile, conf: cst.Attribute) -> tuple[cst.BaseExpression | None, str]:
@@ -115,7 +120,7 @@ def _compared(file: PythonFile, whole: cst.BaseExpression) -> cst.SimpleString:
             and literal_text(other.comparator) in POOLS
         ):
             return other.comparator
-    raise Unclear("worker_pool: pools are processes, threads, asyncio and solo")
+    raise Unclear("worker_pool: compare app.config.pool with processes, threads or solo")
 
 
 def _schedules(file: PythonFile, whole: cst.BaseExpression) -> Reading:
@@ -129,4 +134,4 @@ def _schedules(file: PythonFile, whole: cst.BaseExpression) -> Reading:
     )
     if collected or looked_for:
         return Reading(whole, *names)
-    raise Unclear("beat_schedule: app.schedules is a list of schedules, which have a name")
+    raise Unclear("beat_schedule: use app.schedules, a list of schedules with a name each")

@@ -2,24 +2,30 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Part, dict_items, is_literal, number, spread
-from taskmq_migrate.configstyle import django_style, is_django_settings
-from taskmq_migrate.facts import Facts
+from taskmq_migrate.arguments import Arguments, Part, number
 from taskmq_migrate.names import literal_text
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
-__all__ = ["Rule", "rule_of", "zone_of"]
+__all__ = ["Rule", "rule_of"]
 
 CRONTAB = ("celery.schedules.crontab",)
 SCHEDULE = ("celery.schedules.schedule",)
 FIELDS = ("minute", "hour", "day_of_month", "month_of_year", "day_of_week")
 # Celery's parameters in their order, which is not that of the fields of a cron line.
 PARAMETERS = ("minute", "hour", "day_of_week", "day_of_month", "month_of_year")
+RANGES: dict[str, tuple[int, int, list[str]]] = {
+    "minute": (0, 59, []),
+    "hour": (0, 23, []),
+    "day_of_month": (1, 31, []),
+    "month_of_year": (1, 12, re.findall("...", "janfebmaraprmayjunjulaugsepoctnovdec")),
+    "day_of_week": (0, 6, re.findall("...", "sunmontuewedthufrisat")),
+}
 TIMEDELTA = {"days": 86_400, "hours": 3_600, "minutes": 60, "seconds": 1, "weeks": 604_800}
 
 
@@ -31,9 +37,10 @@ class Rule:
     when: tuple[Part, ...]
     released: tuple[cst.CSTNode, ...] = ()
 
-    @property
-    def has_zone(self) -> bool:
-        return self.function == "cron"
+    def arguments(self, file: PythonFile, zone: str) -> str:
+        """The arguments that say when. ``zone`` is the code that reads the app's time zone."""
+        when = "".join(each if isinstance(each, str) else file.source(each) for each in self.when)
+        return f"{when}, tz={zone}" if zone and self.function == "cron" else when
 
 
 def rule_of(file: PythonFile, node: cst.BaseExpression) -> Rule:
@@ -41,7 +48,7 @@ def rule_of(file: PythonFile, node: cst.BaseExpression) -> Rule:
     if _is_number(file, node):
         return Rule("every", ("seconds=", file.whole(node)))
     if not isinstance(node, cst.Call):
-        raise Unclear("the schedule is not written out here")
+        raise Unclear("write the schedule as a number, a timedelta(...) or a crontab(...)")
     if file.is_(node.func, *CRONTAB):
         return Rule("cron", (_cron_line(file, node),), (node.func,))
     if file.is_(node.func, "datetime.timedelta"):
@@ -54,19 +61,20 @@ def rule_of(file: PythonFile, node: cst.BaseExpression) -> Rule:
         if given is not None and given.keys() == {"run_every"}:
             inner = rule_of(file, given["run_every"])
             return Rule(inner.function, inner.when, (node.func, *inner.released))
-    raise Unclear("the engine has crontabs, intervals and instants only")
+    raise Unclear("taskmq has cron and interval schedules; use one of them")
 
 
 def _cron_line(file: PythonFile, call: cst.Call) -> str:
     given = Arguments.of(call).named(*PARAMETERS)
     if given is None or not given.keys() <= set(PARAMETERS):
-        raise Unclear("the crontab has arguments that a cron line does not")
+        raise Unclear("give the crontab only its five fields")
     computed = [each for each in FIELDS if _is_computed(given.get(each))]
     fields = [
-        "{" + file.code(given[each]) + "}" if each in computed else _field(given.get(each))
+        "{" + file.code(given[each]) + "}" if each in computed else _field(each, given.get(each))
         for each in FIELDS
     ]
-    return f'{"f" if computed else ""}"{" ".join(fields)}"'
+    both = ', days="and"' if "*" not in (fields[2], fields[4]) else ""
+    return f'{"f" if computed else ""}"{" ".join(fields)}"{both}'
 
 
 def _is_computed(node: cst.CSTNode | None) -> bool:
@@ -78,7 +86,7 @@ def _is_computed(node: cst.CSTNode | None) -> bool:
     )
 
 
-def _field(node: cst.BaseExpression | None) -> str:
+def _field(name: str, node: cst.BaseExpression | None) -> str:
     if node is None:
         return "*"
     value = number(node)
@@ -86,12 +94,29 @@ def _field(node: cst.BaseExpression | None) -> str:
         return str(int(value))
     text = literal_text(node)
     if text is not None and text.strip():
-        return "".join(text.lower().split())
+        return ",".join(_part(name, each) for each in "".join(text.lower().split()).split(","))
     if isinstance(node, cst.List | cst.Tuple | cst.Set):
-        members = [_field(each.value) for each in node.elements]
+        members = [_field(name, each.value) for each in node.elements]
         if members and "*" not in members:
             return ",".join(members)
-    raise Unclear("a field of the crontab is not written out")
+    raise Unclear(f"write the crontab's {name} as a literal")
+
+
+def _part(field: str, text: str) -> str:
+    """One item of a field. Celery also takes long names, and ranges that wrap around."""
+    first, last, names = RANGES[field]
+    text = re.sub(r"[a-z]+", lambda word: word[0][:3], text)
+    found = re.fullmatch(r"(\*|\w+)(?:-(\w+))?(?:/(\d+))?", text)
+    ends = [each for each in found.group(1, 2) if each not in (None, "*")] if found else []
+    if found is None or not all(each.isdigit() or each in names for each in ends):
+        raise Unclear(f"the crontab's {field} {text!r} is not valid")
+    numbers = [int(each) if each.isdigit() else names.index(each) + first for each in ends]
+    start, end = (numbers[0], numbers[-1]) if numbers else (first, last)
+    step = int(found[3] or 1)
+    if start <= end and step <= last:
+        return text
+    values = [*range(start, last + 1), *range(first, end + 1)] if start > end else [start]
+    return ",".join(str(each) for each in values[::step])
 
 
 def _seconds(call: cst.Call) -> str | None:
@@ -116,63 +141,3 @@ def _is_number(file: PythonFile, node: cst.CSTNode | None) -> bool:
         value, _ = file.bound_to(node)
         return value is not None and not isinstance(value, cst.Name) and _is_number(file, value)
     return number(node) is not None
-
-
-def zone_of(file: PythonFile) -> str | None:
-    """The time zone that this file gives its app, or Django's settings do: ``UTC`` where they set
-    none. None where it cannot be seen.
-    """
-    for assign in file.nodes(cst.Assign):
-        for each in assign.targets:
-            if _is_of_conf(file, each.target, "timezone"):
-                return literal_text(assign.value)
-    for call in file.nodes(cst.Call):
-        if _is_of_conf(file, call.func, "update"):
-            value = Arguments.of(call).keywords.get("timezone")
-            if value is not None:
-                return literal_text(value)
-    return _zone_of_django(file.facts) if file.facts.configuration else "UTC"
-
-
-def _zone_of_django(facts: Facts) -> str | None:
-    """The time zone in Django's settings, where all apps read those with the usual namespace.
-
-    Every file that says ``CELERY_`` is among the facts; with another namespace, that is not so.
-    """
-    style = django_style(facts)
-    modules = [each for each in facts.modules.values() if is_django_settings(facts, each)]
-    if style is None or style.adds_namespace or style.namespace != "CELERY" or not modules:
-        return None
-    if any(each.how != "django" for each in facts.configuration):
-        return None
-    zone, utc = "CELERY_TIMEZONE", "CELERY_ENABLE_UTC"
-    for module in modules:
-        for names in module.attributes.values():
-            if zone in names or utc in names:
-                return None
-    zones = {each.zones.get(zone) for each in modules if zone in each.names}
-    if not zones and all(each.zones.get(utc, "True") == "True" for each in modules):
-        return "UTC"
-    return zones.pop() if len(zones) == 1 else None
-
-
-def _is_of_conf(file: PythonFile, node: cst.CSTNode, name: str) -> bool:
-    return isinstance(node, cst.Attribute) and node.attr.value == name and file.is_conf(node.value)
-
-
-def options_of(file: PythonFile, node: cst.BaseExpression | None) -> tuple[Part, ...] | None:
-    """``options`` of a beat entry, as far as both have them: the queue and how long it is good."""
-    items = dict_items(node)
-    if items is None or not items.keys() <= {"queue", "expires"}:
-        return None
-    parts: list[Part] = ["{"]
-    for number_, (name, value) in enumerate(items.items()):
-        parts += [", " if number_ else "", f'"{name}": ', file.whole(value)]
-    return (*parts, "}")
-
-
-def arguments_of(file: PythonFile, node: cst.BaseExpression | None) -> tuple[Part, ...]:
-    """``args`` of a beat entry."""
-    if node is None or is_literal(node, "None") or not (spread(file, node) or []):
-        return ()
-    return (file.whole(node),)

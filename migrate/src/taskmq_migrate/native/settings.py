@@ -1,77 +1,85 @@
-"""Celery's settings as arguments of the engine's ``Config``."""
+"""Translate Celery's settings into the arguments of ``Config``. Unknown settings are refused."""
 
 from __future__ import annotations
 
-import libcst as cst
+import ast
+import re
+from dataclasses import dataclass
 
-from taskmq_migrate.arguments import Parts, is_literal, number
-from taskmq_migrate.configstyle import is_django_settings, renames, style_of
-from taskmq_migrate.facts import ConfigSource, Facts
-from taskmq_migrate.names import literal_text
+from taskmq_migrate.facts import Facts
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
-from taskmq_migrate.settingnames import NEW_NAMES
 
 __all__ = [
-    "DJANGO",
+    "DEFAULT",
+    "NOT_IN_CONFIG",
     "POOLS",
     "RENAMED",
     "WHY_NOT",
-    "config_by_name",
-    "config_of",
-    "is_loaded",
-    "names_of",
+    "Setting",
+    "check",
+    "config_arguments",
+    "is_broker_known",
+    "literal",
 ]
 
-DJANGO = "django.conf.settings"
+DEFAULT = "\0"
+"""In the code of a setting that may be absent: the place of the default value."""
+UNKNOWN = object()
+FOREVER = '"3650d"'
 
 RENAMED = {
     "broker_url": "transport",
     "result_expires": "result_ttl",
     "task_always_eager": "eager",
     "task_default_queue": "default_queue",
+    "task_eager_propagates": "eager_propagates",
+    "task_soft_time_limit": "task_timeout",
+    "task_time_limit": "task_hard_timeout",
     "timezone": "timezone",
     "worker_concurrency": "concurrency",
     "worker_max_tasks_per_child": "max_jobs_per_child",
     "worker_pool": "pool",
 }
+NOT_IN_CONFIG = frozenset({"beat_schedule", "imports", "include", "task_routes"})
+TRANSLATED = frozenset(
+    {*RENAMED, *NOT_IN_CONFIG, "enable_utc", "result_backend", "task_ignore_result"}
+    | {"worker_max_memory_per_child"}
+)
 POOLS = {"prefork": '"processes"', "threads": '"threads"', "solo": '"solo"'}
-# What the engine does anyway, or has no use for.
-DROPPED = frozenset(
+HARMLESS = frozenset(
     {
-        "beat_max_loop_interval",
-        "beat_schedule_filename",
-        "beat_scheduler",
+        # Connection handling, which each store does itself.
         "broker_connection_max_retries",
         "broker_connection_retry",
         "broker_connection_retry_on_startup",
         "broker_connection_timeout",
         "broker_heartbeat",
         "broker_pool_limit",
-        "cache_backend",
-        "deprecated_settings",
-        "enable_utc",
-        "event_queue_expires",
-        "event_queue_ttl",
         "redis_max_connections",
+        "redis_socket_keepalive",
         "redis_socket_timeout",
-        "result_backend",
-        "result_backend_transport_options",
+        "task_publish_retry",
+        "task_publish_retry_policy",
+        "worker_cancel_long_running_tasks_on_connection_loss",
+        # Details that the store always records.
         "result_extended",
         "result_persistent",
+        "task_store_eager_result",
+        "task_track_started",
+        # Celery's events. Their readers are marked.
+        "event_queue_expires",
+        "event_queue_ttl",
+        "task_send_sent_event",
+        "worker_send_task_events",
+        # Exchanges have no effect on Redis.
         "task_create_missing_queues",
         "task_default_exchange",
         "task_default_exchange_type",
         "task_default_routing_key",
-        "task_eager_propagates",
-        "task_publish_retry",
-        "task_publish_retry_policy",
-        "task_reject_on_worker_lost",
-        "task_send_sent_event",
-        "task_store_eager_result",
-        "task_track_started",
-        "worker_cancel_long_running_tasks_on_connection_loss",
-        "worker_disable_rate_limits",
+        # Tuning of Celery's own processes.
+        "beat_max_loop_interval",
+        "beat_schedule_filename",
+        "cache_backend",
         "worker_enable_remote_control",
         "worker_hijack_root_logger",
         "worker_log_color",
@@ -79,173 +87,231 @@ DROPPED = frozenset(
         "worker_prefetch_multiplier",
         "worker_proc_alive_timeout",
         "worker_redirect_stdouts",
-        "worker_send_task_events",
     }
 )
-JSON_ONLY = frozenset(
-    {
-        "accept_content",
-        "event_serializer",
-        "result_accept_content",
-        "result_serializer",
-        "task_serializer",
-    }
-)
-WHY_NOT = {
-    "beat_schedule": "schedules are app.schedule(cron(...), every(...))",
-    "broker_transport_options": "options of the store are parts of its URL",
-    "task_annotations": "options stand at each task",
-    "task_queues": "queues are those that tasks name; QueueConfig has their limits",
-    "task_routes": "queue= stands at each task",
-    "task_soft_time_limit": "timeout= stands at each task",
-    "task_time_limit": "hard_timeout= stands at each task",
-    "task_default_rate_limit": "rate_limit= stands at each task",
+JSON = ("json", "application/json")
+ONLY_AS: dict[str, tuple[object, ...]] = {
+    "accept_content": JSON,
+    "beat_scheduler": ("celery.beat:PersistentScheduler", "celery.beat.PersistentScheduler"),
+    "broker_transport_options": ("visibility_timeout",),
+    "event_serializer": JSON,
+    "result_accept_content": JSON,
+    "result_backend_transport_options": ("visibility_timeout",),
+    "result_serializer": JSON,
+    "task_acks_late": (True,),
+    "task_reject_on_worker_lost": (True,),
+    "task_serializer": JSON,
+    "worker_disable_rate_limits": (False,),
 }
-SCHEMES = ("redis://", "rediss://", "sentinel://", "memory://", "sqlite://", "postgresql://")
+"""Settings that can be dropped if they have only these values, items or keys."""
+ONLY_JSON = "taskmq sends JSON; switch to json, and use app.register_codec for other types"
+WHY_NOT = {
+    **{name: ONLY_JSON for name, values in ONLY_AS.items() if values is JSON},
+    "beat_scheduler": "taskmq has its own scheduler; move the entries to app.schedule(...)",
+    "broker_transport_options": "put the store's options into its URL",
+    "broker_use_ssl": "use a rediss:// URL with the TLS options in it",
+    "task_acks_late": 'remove it, and give ack="on_receipt" to tasks that must not run twice',
+    "task_annotations": "set these options on each task",
+    "task_default_rate_limit": "set rate_limit= on each task",
+    "task_queues": "remove it, and name the queues with -Q in each worker command",
+    "task_routes": 'write the routes as a dict such as {"shop.mail.*": {"queue": "mail"}}',
+    "worker_pool": 'write "prefork", "threads" or "solo" here, or choose the pool with -P',
+}
+STORES = frozenset({"memory", "postgres", "postgresql", "redis", "rediss", "sqlite"})
+BACKENDS = STORES | {"cache+memory", "disabled", "rpc"}
+BACKEND = re.compile(r"""["'](?:([a-z][a-z0-9+]*)://|(django[-_]\w+))""")
 
 
-def config_of(file: PythonFile, name: str, value: cst.BaseExpression) -> dict[str, Parts]:
-    """Arguments of ``Config`` that say what a setting says. Raises `Unclear`."""
-    if name == "broker_url":
-        url = literal_text(value)
-        if url is not None and not url.startswith(SCHEMES):
-            raise Unclear(
-                f"broker_url: a store of the engine is wanted; {url.partition('://')[0]} delivers "
-                "with a store beside it (amqp://…?state=…)"
-            )
-    if name in JSON_ONLY:
-        return _json(name, value)
-    if name == "result_expires" and is_literal(value, "None"):
-        raise Unclear("result_expires: results are kept for a time, in seconds")
-    if name == "result_expires" and number(value) is None and isinstance(value, cst.Call):
-        return {"result_ttl": (file.whole(value), ".total_seconds()")}
-    if name == "worker_pool":
-        pool = POOLS.get(literal_text(value) or "")
-        if pool is None:
-            raise Unclear("worker_pool: pools are processes, threads, asyncio and solo")
-        return {"pool": (pool,)}
-    if name == "worker_max_memory_per_child":
-        return {"max_memory_per_child": (file.whole(value), " * 1024")}
-    if name == "task_ignore_result":
-        return {"store_results": ("not ", file.whole(value))}
-    if name == "task_acks_late":
-        if is_literal(value, "True"):
-            return {}
-        raise Unclear(
-            'task_acks_late: ack="on_receipt" stands at each task that rather be lost than run '
-            "twice"
-        )
-    if name in RENAMED:
-        return {RENAMED[name]: (file.whole(value),)}
-    if name in DROPPED or _is_at_tasks(file, name) or _is_of_nobody(name):
-        return {}
-    raise Unclear(f"{name}: {WHY_NOT.get(name, 'Config has no such setting')}")
+@dataclass(frozen=True)
+class Setting:
+    """The code that reads one setting, and the source of every value that the project gives it."""
+
+    code: str
+    values: tuple[str, ...]
+
+    def read(self, default: str = "None") -> str:
+        """The code, safe to use as an operand."""
+        code = self.code.replace(DEFAULT, default)
+        loose = ast.BinOp | ast.BoolOp | ast.Compare | ast.IfExp | ast.Tuple | ast.UnaryOp
+        return f"({code})" if isinstance(_parsed(code), loose) else code
+
+    def over(self, other: Setting | None) -> Setting:
+        """This setting where it is present, otherwise ``other``."""
+        if other is None or DEFAULT not in self.code:
+            return self
+        return Setting(self.code.replace(DEFAULT, other.code), self.values + other.values)
 
 
-def _is_at_tasks(file: PythonFile, name: str) -> bool:
-    """Whether a setting is routes that TMQ110 writes to each task."""
-    return name == "task_routes" and bool(file.facts.routes)
+def _parsed(code: str) -> ast.expr:
+    return ast.parse(f"({code.replace(DEFAULT, 'None')}\n)", mode="eval").body
 
 
-def _is_of_nobody(name: str) -> bool:
-    """Whether a setting is a present name behind CELERY_, which without a namespace is none."""
-    bare = name.removeprefix("celery_")
-    return bare != name and bare in NEW_NAMES
-
-
-def _json(name: str, value: cst.BaseExpression) -> dict[str, Parts]:
-    values = [value]
-    if isinstance(value, cst.List | cst.Tuple | cst.Set):
-        values = [each.value for each in value.elements]
-    if all(literal_text(each) in {"json", "application/json"} for each in values):
-        return {}
-    raise Unclear(
-        f"{name}: arguments and results are JSON; other types are taken by register_codec"
-    )
-
-
-def names_of(file: PythonFile, source: ConfigSource) -> list[tuple[str, str]] | None:
-    """Full names of the settings that ``config_from_object`` loads, each with Celery's name.
-
-    Names are those that they have once TMQ030 has renamed them. None where they are not those of a
-    module of this project, or of Django's with a namespace.
-    """
-    facts = file.facts
-    if source.how == "module" and source.namespace == "":
-        found = facts.module(source.reference, source.path)
-        modules, owner, prefix = [found], source.reference, ""
-    elif source.how == "object" and source.namespace == "":
-        return _names_of_class(facts, source)
-    elif source.how == "django" and source.namespace:
-        modules = [each for each in facts.modules.values() if is_django_settings(facts, each)]
-        owner, prefix = DJANGO, f"{source.namespace}_"
-    else:
-        return None
-    if not modules or None in modules:
-        return None
-    renamed = renames(facts)
-    names: dict[str, str] = {}
-    for module in modules:
-        for name in module.names if module is not None else ():
-            full = f"{module.module}.{name}" if module is not None else ""
-            present = renamed.names.get(full, name)
-            if full not in renamed.doubled and present.startswith(prefix):
-                names[f"{owner}.{present}"] = present.removeprefix(prefix)
-    if prefix:
-        return sorted((full, name.lower()) for full, name in names.items())
-    return sorted((full, name) for full, name in names.items() if name.islower())
-
-
-def _names_of_class(facts: Facts, source: ConfigSource) -> list[tuple[str, str]] | None:
-    """The same for a class; None if it derives from what is not seen."""
-    renamed, names = renames(facts).names, set[str]()
-    left = [(source.reference, source.path)]
-    while left:
-        name, near = left.pop()
-        if name == "builtins.object":
-            continue
-        owner, _, last = facts.canonical(name, near).rpartition(".")
-        module = facts.module(owner, near)
-        if module is None or last not in module.classes:
-            return None
-        for each in module.attributes.get(last, ()):
-            present = renamed.get(f"{module.module}.{last}.{each}", each)
-            names |= {present} if present.islower() else set()
-        left += [(each, module.path) for each in module.classes[last]]
-    return [(f"{source.reference}.{each}", each) for each in sorted(names)]
-
-
-def is_loaded(file: PythonFile) -> bool:
-    """Whether a module's settings are those of the one app of the project, and all of them can be
-    passed to it by their names."""
-    sources = file.facts.configuration
-    module = file.facts.modules.get(file.path)
-    if len(sources) != 1 or module is None or style_of(file.facts, module) is None:
-        return False
-    found = names_of(file, sources[0])
+def literal(code: str) -> object:
+    """The value of a literal, otherwise `UNKNOWN`."""
     try:
-        for _, name in found or ():
-            config_by_name(file, name)
-    except Unclear:
-        return False
-    return found is not None
+        return ast.literal_eval(_parsed(code))
+    except (TypeError, ValueError):
+        return UNKNOWN
 
 
-def config_by_name(file: PythonFile, name: str) -> tuple[str, str] | None:
-    """Argument of ``Config`` and the form of its value for a setting whose value is not seen.
+def check(name: str, setting: Setting) -> None:
+    """Raises `Unclear` unless the engine can honour the setting with each of its values."""
+    if not all(_is_allowed(name, each) for each in setting.values):
+        why = WHY_NOT.get(name, "taskmq has no such setting; remove it if you do not need it")
+        raise Unclear(f"{name}: {why}")
+    for value in setting.values if name == "result_backend" else ():
+        for scheme, package in BACKEND.findall(value):
+            if scheme not in BACKENDS and not scheme.startswith("db+"):
+                raise Unclear(
+                    f"result_backend: taskmq keeps results in its own store, not in "
+                    f"{scheme or package}; read them with app.result(id), then remove the setting"
+                )
 
-    None if there is nothing to say. Raises `Unclear` for a setting that is lost otherwise.
-    """
-    forms = {
-        "task_ignore_result": ("store_results", "not {}"),
-        "worker_max_memory_per_child": ("max_memory_per_child", "{} * 1024"),
-    }
-    if name in forms:
-        return forms[name]
-    if name in RENAMED and name != "worker_pool":
-        return RENAMED[name], "{}"
-    if name in WHY_NOT and name != "beat_schedule" and not _is_at_tasks(file, name):
-        raise Unclear(f"{name}: {WHY_NOT[name]}")
+
+def _is_allowed(name: str, code: str) -> bool:
+    if name in ONLY_AS:
+        return all(each in ONLY_AS[name] for each in _members(_parsed(code)))
     if name == "worker_pool":
-        raise Unclear("worker_pool: pools are processes, threads, asyncio and solo")
-    return None
+        return literal(code) in tuple(POOLS)
+    if name == "task_routes":
+        routes = _parsed(code)
+        return isinstance(routes, ast.Dict) and all(
+            key is not None and _names_a_queue(route)
+            for key, route in zip(routes.keys, routes.values, strict=True)
+        )
+    return name in TRANSLATED or name in HARMLESS
+
+
+def _members(node: ast.expr) -> list[object]:
+    """The items of a list, the keys of a dict, or the one value."""
+    items: list[ast.expr | None] = [node]
+    if isinstance(node, ast.Dict):
+        items = [*node.keys]
+    elif isinstance(node, ast.List | ast.Set | ast.Tuple):
+        items = [*node.elts]
+    return [each.value if isinstance(each, ast.Constant) else UNKNOWN for each in items]
+
+
+def _names_a_queue(route: ast.expr) -> bool:
+    if isinstance(route, ast.Dict):
+        return _members(route) == ["queue"]
+    if isinstance(route, ast.Call):
+        keys = [each.arg for each in route.keywords]
+        return ast.unparse(route.func) == "dict" and not route.args and keys == ["queue"]
+    return isinstance(route, ast.Constant) and isinstance(route.value, str)
+
+
+def is_broker_known(facts: Facts, broker: Setting | None) -> bool:
+    """Whether the repository shows that the broker is a store. Raises `Unclear` for other ones."""
+    schemes = {each for module in facts.modules.values() for each in module.brokers}
+    if others := schemes - STORES:
+        raise Unclear(
+            f"broker_url: {min(others)}:// is not a job store. Use Redis, PostgreSQL or SQLite, or "
+            "add a store to RabbitMQ: Config(transport='amqp://...?state=redis://...')"
+        )
+    values = broker.values if broker is not None else ()
+    written = bool(values) and all(isinstance(literal(each), str) for each in values)
+    return written or bool(schemes - {"memory"})
+
+
+def config_arguments(settings: dict[str, Setting], os: str, zone: str = "") -> dict[str, str]:
+    """The arguments of ``Config``. ``os`` is that module's name here; ``zone`` reads the time
+    zone that applies if no setting names one. Raises `Unclear`."""
+    for name, setting in settings.items():
+        check(name, setting)
+    backend = _overridden("CELERY_RESULT_BACKEND", settings.get("result_backend"), os)
+    found = {
+        "transport": _transport(settings, os),
+        "default_queue": _or(settings.get("task_default_queue"), '"celery"'),
+        "pool": _pool(settings.get("worker_pool")),
+        "concurrency": _number(settings.get("worker_concurrency"), f"{os}.cpu_count() or 1"),
+    }
+    for name in ("task_always_eager", "task_eager_propagates"):
+        if name in settings:
+            code = settings[name].read()
+            found[RENAMED[name]] = code if code in ("True", "False") else f"bool({code})"
+    found |= _results(settings, backend, found.get("eager"))
+    for name in ("task_soft_time_limit", "task_time_limit", "worker_max_tasks_per_child"):
+        if name in settings:
+            found[RENAMED[name]] = _optional_number(settings[name])
+    if "worker_max_memory_per_child" in settings:
+        kibibytes = _number(settings["worker_max_memory_per_child"], "0")
+        found["max_memory_per_child"] = f"{kibibytes} * 1024 or None"
+    if "timezone" in settings or zone:
+        found["timezone"] = _zone(settings.get("timezone"), zone)
+    elif any(each != "True" for each in settings.get("enable_utc", Setting("", ())).values):
+        raise Unclear("enable_utc: schedules use the host's time zone; set timezone to name it")
+    return found | {
+        "serializer": '"typed"',
+        "id_format": '"uuid"',
+        "max_message_bytes": '"64M"',
+        "drain_celery": "True",
+        "celery_result_backend": f"{backend} or None" if "://" not in backend else backend,
+    }
+
+
+def _overridden(variable: str, setting: Setting | None, os: str) -> str:
+    """Celery lets an environment variable override this setting."""
+    from_environment = f'{os}.environ.get("{variable}")'
+    if setting is None:
+        return from_environment
+    code = setting.read()
+    if re.match(rf"""[\w.]*(environ\.get|getenv)\(\s*["']{variable}["']""", code):
+        return code
+    return f"{from_environment} or {code}"
+
+
+def _transport(settings: dict[str, Setting], os: str) -> str:
+    if "broker_url" in settings or "task_always_eager" in settings:
+        return _overridden("CELERY_BROKER_URL", settings.get("broker_url"), os)
+    return f'{os}.environ["CELERY_BROKER_URL"]'
+
+
+def _results(settings: dict[str, Setting], backend: str, eager: str | None) -> dict[str, str]:
+    """Celery stores no result without a backend, but an eager call always has one."""
+    found, conditions = {}, []
+    if "result_backend" not in settings:
+        conditions.append(f"bool({backend})")
+    if "task_ignore_result" in settings:
+        conditions.append(f"not {settings['task_ignore_result'].read()}")
+    if conditions and eager != "True":
+        stored = " and ".join(conditions).replace("not True", "False").replace("not False", "True")
+        found["store_results"] = stored if eager in (None, "False") else f"{eager} or ({stored})"
+    if "result_expires" in settings:
+        code = settings["result_expires"].read('"1d"')
+        value = literal(code)
+        is_set = re.match(r"[\w.]*timedelta\(", code) if value is UNKNOWN else value
+        otherwise = f"{code} or {FOREVER}" if value is UNKNOWN else FOREVER
+        found["result_ttl"] = code if is_set else otherwise
+    return found
+
+
+def _or(setting: Setting | None, default: str) -> str:
+    if setting is None:
+        return default
+    code = setting.read()
+    value = literal(code)
+    return f"{code} or {default}" if value is UNKNOWN else code if value else default
+
+
+def _zone(setting: Setting | None, zone: str) -> str:
+    code = _or(setting, zone or '"UTC"')
+    is_text = setting is None or all(isinstance(literal(each), str) for each in setting.values)
+    return code if is_text else f"str({code})"
+
+
+def _number(setting: Setting | None, default: str) -> str:
+    code = _or(setting, default)
+    return code if code == default or code.isdigit() else f"int({code})"
+
+
+def _optional_number(setting: Setting) -> str:
+    code = _or(setting, "None")
+    is_number = all(not isinstance(_parsed(each), ast.Call) for each in setting.values)
+    return code if is_number else f"{_number(setting, '0')} or None"
+
+
+def _pool(setting: Setting | None) -> str:
+    code = '"prefork"' if setting is None else setting.read('"prefork"')
+    value = literal(code)
+    return POOLS[value] if isinstance(value, str) else f'{code}.replace("prefork", "processes")'

@@ -6,10 +6,11 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Parts
+from taskmq_migrate.arguments import Arguments
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.settingfacts import key_of
 
 __all__ = [
     "ENGINE",
@@ -24,6 +25,10 @@ __all__ = [
 ]
 
 ENGINE = "taskmq.Task"
+OPTIONS = RETRY_OPTIONS | {
+    *("ack", "acks_late", "expires", "hard_timeout", "ignore_result", "priority", "queue"),
+    *("rate_limit", "retry", "soft_time_limit", "store_result", "time_limit", "timeout"),
+}
 
 
 def bases(node: cst.ClassDef) -> list[cst.BaseExpression]:
@@ -62,15 +67,25 @@ def task_classes(file: PythonFile) -> Iterator[cst.ClassDef]:
             yield node
 
 
-def base_of_all(file: PythonFile, node: cst.BaseExpression) -> Parts:
-    """``task_cls`` of an app, as ``base=`` of the engine's. Raises `Unclear`."""
-    if file.facts.has_shared_tasks:
-        raise Unclear("task_cls: tasks of @shared_task name it themselves: @task(base=…)")
+def base_of_all(file: PythonFile, node: cst.BaseExpression) -> str:
+    """The default task class of an app, as ``base=`` of the native one. Raises `Unclear`."""
     bound = file.resolver.assignments(node) if isinstance(node, cst.Name) else []
-    local = len(bound) == 1 and any(each is bound[0].node for each in task_classes(file))
+    local = [each for each in task_classes(file) if [each] == [one.node for one in bound]]
     if not local and not is_known_base(file, node):
-        raise Unclear("task_cls: App(base=…) takes a class of this project")
-    return (file.whole(node),)
+        raise Unclear("task_cls: pass a task class of this project, not its name")
+    members = _members(file, node).union(*(_bound_in(each) for each in local))
+    if members & OPTIONS:
+        raise Unclear(
+            f"task_cls: the class sets {min(members & OPTIONS)}; name it with base= on each task, "
+            "so that their options can be combined"
+        )
+    return file.code(node)
+
+
+def _bound_in(node: cst.ClassDef) -> set[str]:
+    lines = [each for each in node.body.body if isinstance(each, cst.SimpleStatementLine)]
+    assigns = [each for line in lines for each in line.body if isinstance(each, cst.Assign)]
+    return {key_of(each.targets[0].target) for each in assigns}
 
 
 def methods(node: cst.ClassDef) -> Iterator[tuple[cst.FunctionDef, cst.Param]]:

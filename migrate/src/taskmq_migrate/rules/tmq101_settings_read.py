@@ -27,17 +27,15 @@ APP = (
 
 class SettingsRead(PythonRule):
     id = "TMQ101"
-    title = "what reads app.conf asks app.config"
+    title = "reads of app.conf become reads of app.config"
     targets = frozenset({Target.NATIVE})
     words = ("elery", "conf", "timezone", "import_default_modules")
     page = Page(
-        why="The settings of an app are its Config, under the engine's names. The names of its "
-        "schedules are those of app.schedules; tasks of included modules are there once app.load() "
-        "was called.",
-        risk="A setting that the project does not set has the engine's default. result_expires may "
-        "have been a timedelta: config.result_ttl is seconds, so that waits for --unsafe, and so "
-        "does current_app outside of tasks, for which the app of the project is imported. Settings "
-        "that the engine does not have are marked.",
+        why="A native app keeps its settings in app.config, under taskmq's names. app.schedules "
+        "lists its schedules, and app.load() imports its task modules.",
+        risk="config.result_ttl is in seconds, while result_expires may be a timedelta, so reading "
+        "it needs --unsafe. So does current_app outside of tasks, which becomes an import of the "
+        "project's app. Other settings, and changes at run time, are marked.",
         examples=(
             Example(
                 "status.py",
@@ -59,8 +57,8 @@ class SettingsRead(PythonRule):
                 "prefetch.py",
                 before="from shop.app import app\n\nprint(app.conf.worker_prefetch_multiplier)\n",
                 after="from shop.app import app\n\n"
-                "# TODO(taskmq-migrate TMQ101): worker_prefetch_multiplier: the engine has no such "
-                "setting\n"
+                "# TODO(taskmq-migrate TMQ101): worker_prefetch_multiplier: Config has no such "
+                "setting; keep the value in a variable of your own\n"
                 "print(app.conf.worker_prefetch_multiplier)\n",
                 others={"shop/app.py": APP},
             ),
@@ -69,12 +67,15 @@ class SettingsRead(PythonRule):
 
     def sites(self, file: PythonFile) -> Iterator[Site]:
         for node in file.nodes(cst.Attribute):
-            if file.is_conf(node):
-                yield from self._conf(file, node)
-            elif node.attr.value == "timezone" and file.is_app(node.value):
-                yield from self._zone(file, node)
-            elif node.attr.value == "import_default_modules":
-                yield from self._loading(file, node)
+            try:
+                if file.is_conf(node):
+                    yield from self._conf(file, node)
+                elif node.attr.value == "timezone" and file.is_app(node.value):
+                    yield from self._zone(file, node)
+                elif node.attr.value == "import_default_modules":
+                    yield from self._loading(file, node)
+            except Unclear as problem:
+                yield file.mark_at(node, str(problem))
 
     def _conf(self, file: PythonFile, conf: cst.Attribute) -> Iterator[Site]:
         try:
@@ -104,7 +105,7 @@ class SettingsRead(PythonRule):
 
     def _zone(self, file: PythonFile, node: cst.Attribute) -> Iterator[Site]:
         if isinstance(file.parent(node), cst.AssignTarget):
-            return
+            raise Unclear("timezone: set app.conf.timezone where the app is created")
         owner, imports, guessed = _owner(file, node.value)
         zone, more = file.import_as("zoneinfo.ZoneInfo", node)
         yield file.convert_at(
@@ -147,7 +148,7 @@ def _owner(file: PythonFile, app: cst.BaseExpression) -> tuple[Parts, tuple[NewI
     ):
         text, imports = file.import_as("taskmq.current_app", app)
         return (f"{text}()",), imports, False
-    only = file.facts.only_app
+    only = file.facts.app_import_name(file.path)
     if only is None:
         raise Unclear("current_app: import the app, or taskmq.current_app() inside a task")
     text, imports = file.import_as(only, app)

@@ -19,10 +19,9 @@ class TaskLogger(PythonRule):
     targets = frozenset({Target.NATIVE})
     words = ("get_task_logger",)
     page = Page(
-        why="Ordinary logging works in tasks of the engine; a logger that knows the job is "
-        "current_task().log.",
-        risk="The logger is no longer a child of celery.task: filters and handlers for that name "
-        "see it no more.",
+        why="Standard logging works in native tasks. current_task().log also adds the job's id.",
+        risk="The logger is no longer a child of celery.task. Logging configuration that uses that "
+        "name is marked (TMQ190).",
         examples=(
             Example(
                 "tasks.py",

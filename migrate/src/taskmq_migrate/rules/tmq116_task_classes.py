@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 import libcst as cst
 
 from taskmq_migrate.arguments import comma_separated, is_literal
-from taskmq_migrate.model import Edit, Example, NewImport, Page, Safety, Site, Target
+from taskmq_migrate.model import Action, Edit, Example, NewImport, Page, Safety, Site, Target
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
 from taskmq_migrate.native.retrying import policy_of
 from taskmq_migrate.native.taskclasses import (
@@ -27,19 +28,42 @@ from taskmq_migrate.rule import PythonRule
 __all__ = ["RULE"]
 
 AROUND = "__call__"
-SUBMITS = "jobs come from delay(), submit() and workflows alike: do it where the task is called"
+SUBMITS = "move this to Middleware.before_submit, which sees every submission"
 WHY_NOT = {
-    "__init__": "the engine makes one task for each function: use class attributes, or "
-    "functools.cached_property",
-    "apply": "Config(eager=True) runs jobs where they are submitted",
+    "__init__": "use class attributes or functools.cached_property instead",
+    "apply": "remove it; Config(eager=True) runs jobs when they are submitted",
     "apply_async": SUBMITS,
     "delay": SUBMITS,
-    "on_bound": "a task belongs to its app when that registers it: override bind(app)",
-    "retry": "retries are what the policy says: retry = Retry(…)",
-    "send_events": "app.add_sink(…) is told of every event",
-    "shadow_name": "jobs bear the name of their task",
-    "update_state": "a job has no states of a program's own",
+    "on_bound": "override bind(app) instead",
+    "retry": "describe retries with retry = Retry(...), and observe them in on_retry",
+    "send_events": "remove it; app.add_sink(...) receives every event",
+    "shadow_name": "remove it; a job always has its task's name",
+    "update_state": "remove the override; tasks report progress through their context",
 }
+CELERY_ONLY = frozenset(
+    {
+        *(
+            "AsyncResult",
+            "Request",
+            "Strategy",
+            "add_to_chord",
+            "add_trail",
+            "apply_async_on_commit",
+        ),
+        *(
+            "backend",
+            "bind",
+            "compression",
+            "delay_on_commit",
+            "exchange",
+            "on_replace",
+            "priority",
+        ),
+        *("replace", "routing_key", "s", "send_event", "si", "signature", "start_strategy"),
+        *("signature_from_request", "subtask"),
+    }
+)
+NATIVE_ONLY = frozenset({"body", "call", "check", "flow", "function", "hooks", "policy", "submit"})
 
 
 class TaskClasses(PythonRule):
@@ -48,12 +72,11 @@ class TaskClasses(PythonRule):
     targets = frozenset({Target.NATIVE})
     words = ("elery", "taskmq")
     page = Page(
-        why="The engine's Task has the same hooks, and base= of its decorators takes such a class. "
-        "A hook is given the context of the job and what it tells of: ctx.id, ctx.arguments. What "
-        "__call__ put around a task is in run(), whose super().run(…) is the function.",
-        risk="on_retry of a retry that the task asked for is told None where that names no "
-        "exception: where it looks at that, it waits for --unsafe. A hook that raises is logged "
-        "and changes nothing.",
+        why="taskmq.Task has the same hooks, and base= takes such a class. A hook gets the job's "
+        "context (ctx.id, ctx.arguments) and the result or exception. Code in __call__ moves to "
+        "run(), where super().run(...) calls the task's function.",
+        risk="on_retry gets None if the task asked for a retry without an exception, so a hook "
+        "that uses the exception needs --unsafe. Exceptions of hooks are logged and ignored.",
         examples=(
             Example(
                 "base.py",
@@ -78,12 +101,10 @@ class TaskClasses(PythonRule):
                 before="from shop.base import Committed\n\n\n"
                 "class Later(Committed):\n    max_retries = 5\n\n"
                 "    def apply_async(self, *args, **kwargs):\n        return None\n",
-                after="from shop.base import Committed\nfrom taskmq import Retry\n\n\n"
-                "class Later(Committed):\n"
-                '    retry = Retry(max_attempts=6, backoff="fixed", base=180, jitter=False, '
-                "retry_on=())\n\n"
-                "    # TODO(taskmq-migrate TMQ116): apply_async: jobs come from delay(), submit() "
-                "and workflows alike: do it where the task is called\n"
+                after="from shop.base import Committed\n\n\n"
+                "class Later(Committed):\n    max_retries = 5\n\n"
+                "    # TODO(taskmq-migrate TMQ116): apply_async: move this to "
+                "Middleware.before_submit, which sees every submission\n"
                 "    def apply_async(self, *args, **kwargs):\n        return None\n",
                 others={
                     "shop/base.py": "from celery import Task\n\n\nclass Committed(Task):\n"
@@ -95,21 +116,28 @@ class TaskClasses(PythonRule):
 
     def sites(self, file: PythonFile) -> Iterator[Site]:
         for node in task_classes(file):
-            for each in bases(node):
-                if is_base(file, each):
-                    yield self._base(file, each)
-            yield from self._options(file, node)
-            for function, _ in methods(node):
-                name = function.name.value
-                try:
-                    if name in HOOKS:
-                        yield from self._hook(file, function)
-                    elif name == AROUND:
-                        yield self._around(file, node, function)
-                    elif name in WHY_NOT:
-                        raise Unclear(f"{name}: {WHY_NOT[name]}")
-                except Unclear as problem:
-                    yield file.mark_at(function, str(problem))
+            found = [*self._options(file, node), *self._methods(file, node)]
+            if marks := [each for each in found if each.action is Action.MARK]:
+                yield from marks  # A class that is half converted would run on neither side.
+                continue
+            found += [self._base(file, each) for each in bases(node) if is_base(file, each)]
+            safety = max((each.safety for each in found if each.safety), default=None)
+            yield from (replace(each, safety=safety) for each in found)
+
+    def _methods(self, file: PythonFile, node: cst.ClassDef) -> Iterator[Site]:
+        for function, _ in methods(node):
+            name = function.name.value
+            try:
+                if name in HOOKS:
+                    yield from self._hook(file, function)
+                elif name == AROUND:
+                    yield self._around(file, node, function)
+                elif name in WHY_NOT:
+                    raise Unclear(f"{name}: {WHY_NOT[name]}")
+                else:
+                    _check_member(file, node, name)
+            except Unclear as problem:
+                yield file.mark_at(function, str(problem))
 
     def _base(self, file: PythonFile, node: cst.BaseExpression) -> Site:
         text, imports = file.import_as(ENGINE, node)
@@ -144,7 +172,7 @@ class TaskClasses(PythonRule):
             if inside.start <= file.span(each).start < inside.end and _is_task_itself(each)
         ]
         if "run" in own or not inner:
-            raise Unclear("__call__: run() is what is called; put around it what has to be there")
+            raise Unclear("__call__: move this code into run()")
         return file.convert_at(
             function,
             "what is around a task",
@@ -169,6 +197,7 @@ class TaskClasses(PythonRule):
                 retrying[name] = (line, value)
                 continue
             try:
+                _check_member(file, node, name)
                 edit = _option(file, name, line, value)
             except Unclear as problem:
                 yield file.mark_at(line, str(problem))
@@ -223,6 +252,16 @@ def _bound(line: cst.SimpleStatementLine) -> tuple[str, cst.BaseExpression | Non
     else:
         return "", None
     return (target.value, statement.value) if isinstance(target, cst.Name) else ("", None)
+
+
+def _check_member(file: PythonFile, node: cst.ClassDef, name: str) -> None:
+    """Raises `Unclear` for a member that only Celery uses, or that would hide a native one."""
+    if any(file.is_(each, ENGINE) for each in bases(node)):
+        return
+    if name in CELERY_ONLY:
+        raise Unclear(f"{name}: taskmq.Task does not use this; remove it or set it on the tasks")
+    if name in NATIVE_ONLY:
+        raise Unclear(f"{name}: taskmq.Task has its own member of this name; rename yours")
 
 
 def _code(value: cst.BaseExpression) -> str:

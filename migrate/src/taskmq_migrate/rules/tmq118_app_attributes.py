@@ -1,4 +1,4 @@
-"""``app.control``, ``app.tasks``: what is asked of an app that the engine's does not have."""
+"""Uses of the app object. A use that is not known to work on a native app is marked."""
 
 from __future__ import annotations
 
@@ -6,99 +6,173 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.model import Example, Page, Safety, Site, Target
+from taskmq_migrate.arguments import Arguments, comma_separated, spread, spread_keywords
+from taskmq_migrate.model import Example, Page, Site, Target
+from taskmq_migrate.native.options import options_of
+from taskmq_migrate.native.readers import is_made_here
+from taskmq_migrate.native.signatures import references_to
+from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
+from taskmq_migrate.settingfacts import key_of
 
 __all__ = ["RULE"]
 
-CONNECTIONS = "app.transport is the store, and nobody else's connection"
+OTHER_RULES = frozenset(
+    {
+        *("AsyncResult", "add_periodic_task", "conf", "current_task", "on_after_configure"),
+        *("on_after_finalize", "task", "timezone"),
+    }
+)
+NATIVE = frozenset(
+    {
+        *("add_hook", "add_middleware", "add_sink", "call", "close", "config", "dead_letters"),
+        *("load", "pause", "register", "register_codec", "result", "resume", "revoke"),
+        *("schedule", "schedules", "submit", "submit_many", "transport"),
+    }
+)
+SETUP = frozenset(
+    {"Task", "autodiscover_tasks", "config_from_object", "set_current", "set_default"}
+)
+"""TMQ100 converts these in the scope that creates the app."""
+WORKER = "use taskmq.worker.Worker(app).run()"
 WHY_NOT = {
-    "GroupResult": "a group is a workflow: its WorkflowRun has results and states",
-    "WorkController": "taskmq.worker.Worker(app).run()",
-    "Worker": "taskmq.worker.Worker(app).run()",
-    "amqp": CONNECTIONS,
-    "annotations": "policies are options of the tasks",
-    "backend": "results are in the store: app.result(id)",
-    "broker_connection": CONNECTIONS,
-    "connection": CONNECTIONS,
-    "connection_for_read": CONNECTIONS,
-    "connection_for_write": CONNECTIONS,
-    "connection_or_acquire": CONNECTIONS,
-    "control": "app.result(id).revoke() takes a job out, app.pause(queue) stops a queue, and "
-    "`taskmq status` shows workers and jobs",
-    "events": "app.add_sink(…) is told of every event",
-    "gen_task_name": "the name of a task is its module and function",
-    "loader": "App(include=[…]) and app.load() import the modules with tasks",
-    "producer_or_acquire": CONNECTIONS,
-    "producer_pool": CONNECTIONS,
-    "send_task": "import the task and submit it: app.submit(task.call(…))",
-    "signature": "task.call(…) is a request as a value",
-    "start": "programs of the engine are started by `taskmq`",
-    "steps": "WorkerHook has the life of a worker: app.add_hook()",
-    "tasks": "app.tasks.names() has the names, once app.load() was called",
-    "worker_main": "taskmq.worker.Worker(app).run()",
+    **dict.fromkeys(SETUP, "move this next to the Celery(...) call"),
+    **dict.fromkeys(("WorkController", "Worker", "worker_main"), WORKER),
+    "GroupResult": "keep the id of the workflow run instead",
+    "backend": "read results with app.result(id)",
+    "config_from_envvar": "load the module by its name, with config_from_object",
+    "control": "use app.result(id).revoke(), app.pause(queue) or `taskmq status`",
+    "events": "use app.add_sink(...)",
+    "loader": "use App(include=[...]) and app.load()",
+    "signature": "use app.call(name, ...)",
+    "start": "start the worker with the taskmq command",
+    "steps": "use a WorkerHook, added with app.add_hook(...)",
+    "tasks": "use app.tasks.names(), after app.load()",
 }
+APP = {"shop/app.py": 'from celery import Celery\n\napp = Celery("shop")\n'}
 
 
 class AppAttributes(PythonRule):
     id = "TMQ118"
-    title = "what is asked of an app, and the engine's app does not have"
-    safety = Safety.REPORT_ONLY
+    title = "other uses of the app are converted or marked"
     targets = frozenset({Target.NATIVE})
     words = ("elery", "taskmq")
     page = Page(
-        why="An app of the engine has other methods: each use of one that Celery's has alone gets "
-        "a marker, with what there is in its place. What is asked of celery.current_app is marked "
-        "once, where that is imported (TMQ190).",
-        risk="None: nothing is changed but for the marker.",
+        why="send_task becomes app.call(...).submit(), and app.engine becomes the app itself. Any "
+        "other attribute that a native app lacks is marked, and so is passing the app to code that "
+        "may expect Celery's. Uses of celery.current_app are marked at the import (TMQ190).",
+        risk="If the process knows the task, app.call applies its queue and limits; send_task "
+        "ignored them. send_task is marked if its result is used for more than id and get().",
         examples=(
             Example(
-                "names.py",
+                "send.py",
                 before="from shop.app import app\n\n"
-                'print("send" in app.tasks, app.tasks["send"])\nprint(app.tasks.keys())\n',
+                'app.send_task("mail.send", args=[7], queue="mail")\n',
                 after="from shop.app import app\n\n"
-                'print("send" in app.tasks, app.tasks["send"])\n'
-                "# TODO(taskmq-migrate TMQ118): tasks: app.tasks.names() has the names, once "
-                "app.load() was called\nprint(app.tasks.keys())\n",
-                others={"shop/app.py": 'from celery import Celery\n\napp = Celery("shop")\n'},
+                'app.call("mail.send", 7).options(queue="mail").submit()\n',
+                others=APP,
             ),
             Example(
-                "stop.py",
-                before="from shop.app import app\n\n\n"
-                "def stop(job_id):\n    app.control.revoke(job_id)\n",
-                after="from shop.app import app\n\n\n"
-                "def stop(job_id):\n"
-                "    # TODO(taskmq-migrate TMQ118): control: app.result(id).revoke() takes a job "
-                "out, app.pause(queue) stops a queue, and `taskmq status` shows workers and jobs\n"
-                "    app.control.revoke(job_id)\n",
-                others={"shop/app.py": 'from celery import Celery\n\napp = Celery("shop")\n'},
+                "names.py",
+                before="from shop.app import app\n\nprint(app.tasks.keys())\n",
+                after="from shop.app import app\n\n"
+                "# TODO(taskmq-migrate TMQ118): tasks: use app.tasks.names(), after app.load()\n"
+                "print(app.tasks.keys())\n",
+                others=APP,
             ),
         ),
     )
 
     def sites(self, file: PythonFile) -> Iterator[Site]:
         for node in file.nodes(cst.Attribute):
-            name = node.attr.value
-            if name not in WHY_NOT or not file.is_app(node.value):
-                continue
-            if name == "tasks" and _is_looked_up(file, node):
-                continue
-            if not _is_celerys(file, node.value):
-                yield file.mark_at(node, f"{name}: {WHY_NOT[name]}")
+            if _is_app(file, node.value):
+                try:
+                    yield from _attribute(file, node)
+                except Unclear as problem:
+                    yield file.mark_at(node, f"{node.attr.value}: {problem}")
+        for call in file.nodes(cst.Call):
+            for each in call.args:
+                is_named = isinstance(each.value, cst.Name | cst.Attribute)
+                if is_named and _is_app(file, each.value) and not _accepts_app(file, call):
+                    why = "may expect a Celery app; check that it works with a taskmq.App"
+                    yield file.mark_at(each, f"{key_of(call.func) or 'this call'} {why}")
 
 
-def _is_looked_up(file: PythonFile, tasks: cst.Attribute) -> bool:
-    """Whether it is asked for one task by its name, as both have it."""
-    around = file.parent(tasks)
-    if isinstance(around, cst.ComparisonTarget):
-        return isinstance(around.operator, cst.In | cst.NotIn)
-    return isinstance(around, cst.Subscript) and around.value is tasks
+def _is_app(file: PythonFile, node: cst.BaseExpression) -> bool:
+    if isinstance(node, cst.Subscript):
+        return key_of(node) == "celery" and key_of(node.value) == "extensions"
+    return file.is_app(node) and not any(each.startswith("celery.") for each in file.names(node))
 
 
-def _is_celerys(file: PythonFile, node: cst.BaseExpression) -> bool:
-    """Whether an app is one that Celery's own modules name."""
-    return any(each.startswith("celery.") for each in file.names(node))
+def _attribute(file: PythonFile, node: cst.Attribute) -> Iterator[Site]:
+    name, around = node.attr.value, file.parent(node)
+    following = key_of(around) if isinstance(around, cst.Attribute) else ""
+    if name == "engine":
+        if following != "task":  # TMQ110
+            yield file.convert_at(node, "the app itself", file.swap(node, node.value))
+    elif name == "send_task" and isinstance(around, cst.Call):
+        yield _send_task(file, node, around)
+    elif not (
+        name in NATIVE
+        or (name in OTHER_RULES and not isinstance(node.value, cst.Subscript))
+        or (name in SETUP and is_made_here(file, node.value))
+        or (name == "Task" and isinstance(file.parent(around or node), cst.ClassDef))
+        or (name == "loader" and following == "import_default_modules")
+        or (name == "tasks" and (following == "names" or _is_looked_up(around)))
+    ):
+        raise Unclear(WHY_NOT.get(name, "a native app has no such attribute; replace this use"))
+
+
+def _is_looked_up(around: cst.CSTNode | None) -> bool:
+    """Whether this is ``name in app.tasks``."""
+    return isinstance(around, cst.ComparisonTarget) and isinstance(
+        around.operator, cst.In | cst.NotIn
+    )
+
+
+def _accepts_app(file: PythonFile, call: cst.Call) -> bool:
+    """Whether the callee is taskmq's, another rule's, or a receiver that TMQ161 has converted."""
+    if any(each.startswith(("taskmq.", "celery.")) for each in file.names(call.func)):
+        return True
+    return any(
+        each.name.value == key_of(call.func) and ".schedule(" in file.code(each)
+        for each in file.nodes(cst.FunctionDef)
+    )
+
+
+def _send_task(file: PythonFile, method: cst.Attribute, call: cst.Call) -> Site:
+    given = Arguments.of(call).named("name", "args", "kwargs")
+    if given is None or "name" not in given:
+        raise Unclear("write its arguments out, or use app.call(name, ...).submit()")
+    if not _is_result_compatible(file, call):
+        raise Unclear("use app.call(name, ...).submit(), and adapt the uses of its result")
+    arguments = [(file.whole(given.pop("name")),), *spread(file, given.pop("args", None))]
+    arguments += spread_keywords(file, given.pop("kwargs", None))[0]
+    options = [(f"{name}=", *value) for name, value in options_of(file, given).items()]
+    chosen = (".options(", *comma_separated(options), ")") if options else ()
+    parts = (file.whole(method.value), ".call(", *comma_separated(arguments), ")", *chosen)
+    return file.convert_at(
+        call, "a job by name", file.replace(file.span(call), *parts, ".submit()")
+    )
+
+
+def _is_result_compatible(file: PythonFile, value: cst.CSTNode) -> bool:
+    around = file.parent(value)
+    if isinstance(around, cst.Assign) and isinstance(value, cst.Call):
+        target = around.targets[0].target
+        if len(around.targets) > 1 or not isinstance(target, cst.Name):
+            return False
+        uses = [each for each in references_to(file, target) if each is not target]
+        return all(_is_result_compatible(file, each) for each in uses)
+    if isinstance(around, cst.Attribute) and around.attr.value == "get":
+        call = file.parent(around)
+        given = Arguments.of(call).named("timeout") if isinstance(call, cst.Call) else None
+        is_caught = any(isinstance(each, cst.Try | cst.With) for each in file.ancestors(around))
+        return given is not None and given.keys() <= {"timeout"} and not is_caught
+    return isinstance(around, cst.Expr) or (
+        isinstance(around, cst.Attribute) and around.attr.value == "id"
+    )
 
 
 RULE = AppAttributes()

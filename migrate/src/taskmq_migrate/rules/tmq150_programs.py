@@ -24,13 +24,12 @@ class Programs(TextRule):
     kinds = OPTION_ORDER.kinds
     words = ("celery", "CELERY_BIN")
     page = Page(
-        why="Workers of the engine are started by its own program. -c, -Q and --autoscale are the "
-        "same, levels are written small, a pool of processes is --pool processes; options about "
-        "gossip, events and prefetching go. Schedules run in every worker: -B goes, and beat is a "
-        "convenience.",
-        risk="--app wants the module that holds the app, as module:name: it is looked for in this "
-        "repository, and where it is not found the conversion waits for --unsafe. Pid files, log "
-        "files, users and time limits on the command line are marked.",
+        why="Native workers are started with taskmq. A Celery worker runs no scheduler without -B, "
+        "and serves only the default queue without -Q, so --no-scheduler and -Q are added. Options "
+        "for gossip, events and prefetching are removed.",
+        risk="The conversion needs --unsafe if the app is not found in this repository, or if the "
+        "log level or the default queue is computed. Pid files, log files, users and time limits "
+        "are marked.",
         examples=(
             Example(
                 "Procfile",
@@ -39,11 +38,11 @@ class Programs(TextRule):
                 "beat: celery -A shop.app beat --loglevel=info -s /tmp/beat.db\n"
                 "probe: celery -A shop.app inspect ping\n",
                 after="web: gunicorn shop.wsgi\n"
-                "worker: taskmq -A shop.app worker --log-level info -P processes -Q mail,celery\n"
+                "worker: taskmq -A shop.app worker --no-scheduler --log-level info -P processes "
+                "-Q mail,celery\n"
                 "beat: taskmq -A shop.app beat --log-level=info\n"
-                "# TODO(taskmq-migrate TMQ150): celery inspect has no counterpart of that name: "
-                "probes are `taskmq health --socket PATH` with worker --health-socket; people have "
-                "`taskmq status`\n"
+                "# TODO(taskmq-migrate TMQ150): celery inspect cannot be converted: use "
+                "`taskmq status`, or `taskmq health --socket PATH` for probes\n"
                 "probe: celery -A shop.app inspect ping\n",
             ),
             Example(
@@ -51,19 +50,20 @@ class Programs(TextRule):
                 before="services:\n  worker:\n    command:\n      - celery\n      - -A\n"
                 "      - shop.app\n      - worker\n      - --without-gossip\n      - -c4\n",
                 after="services:\n  worker:\n    command:\n      - taskmq\n      - -A\n"
-                "      - shop.app\n      - worker\n      - --concurrency=4\n",
+                "      - shop.app\n      - worker\n      - --no-scheduler\n      - -Q\n"
+                "      - celery\n      - --concurrency=4\n",
             ),
             *in_files(
                 OPTION_ORDER.kinds - {Kind.PROCFILE, Kind.YAML},
                 "/srv/bin/celery -A shop.app worker -Ofair -l INFO",
-                "/srv/bin/taskmq -A shop.app worker --log-level info",
+                "/srv/bin/taskmq -A shop.app worker --no-scheduler -Q celery --log-level info",
             ),
             Example(
                 "manage.py",
                 before='import subprocess\n\nsubprocess.run(["celery", "-A", "shop.app", "worker", '
                 '"-B", "-c", str(n)])\n',
                 after='import subprocess\n\nsubprocess.run(["taskmq", "-A", "shop.app", "worker", '
-                '"-c", str(n)])\n',
+                '"-Q", "celery", "-c", str(n)])\n',
             ),
         ),
     )

@@ -2,26 +2,21 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Part, comma_separated, is_literal
-from taskmq_migrate.model import Example, NewImport, Page, Safety, Site, Target
-from taskmq_migrate.names import literal_text
-from taskmq_migrate.native.entries import Fields, changed_later, entries_of
-from taskmq_migrate.native.schedules import arguments_of, options_of, rule_of, zone_of
-from taskmq_migrate.native.settings import is_loaded
+from taskmq_migrate.model import Example, Page, Site, Target
+from taskmq_migrate.native.entries import Schedules, changed_later, entries_of
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.settingsites import settings_in
+from taskmq_migrate.settingfacts import CONF, key_of, named_values, owner_of
 
 __all__ = ["RULE"]
 
 NAMES = frozenset({"beat_schedule", "CELERYBEAT_SCHEDULE", "CELERY_BEAT_SCHEDULE"})
-FIELDS = frozenset({"task", "schedule", "args", "kwargs", "options", "relative"})
+USED = "the beat schedule becomes a list of schedules; define all entries in one dict literal"
 
 
 class BeatSchedule(PythonRule):
@@ -30,13 +25,11 @@ class BeatSchedule(PythonRule):
     targets = frozenset({Target.NATIVE})
     words = ("eat_schedule", "BEAT_SCHEDULE", "config_from_object")
     page = Page(
-        why="The engine's schedules are values: cron lines and intervals, with the task they run. "
-        "Any worker runs them, one at a time, and each run becomes one job.",
-        risk="Intervals are counted from fixed instants, not from the start of a process, and a "
-        "run that was missed "
-        "is made up for once (misfire=). Where the time zone of a crontab cannot be seen in the "
-        "file, the conversion waits for --unsafe and takes UTC. Entries in a module of settings "
-        "become a list of schedules, with --unsafe, which TMQ100 passes to app.schedule(...).",
+        why="Native schedules are values: a cron expression or an interval, and a task name. "
+        "Entries in a settings module become a list, which the app reads (TMQ100). A crontab "
+        "keeps the app's time zone, and both of its day fields must match, as in Celery.",
+        risk="Intervals count from fixed instants, not from the start of beat. A missed run is "
+        "made up once (misfire=). Entries that are computed or changed elsewhere are marked.",
         examples=(
             Example(
                 "app.py",
@@ -53,7 +46,8 @@ class BeatSchedule(PythonRule):
                 after="from celery import Celery\nfrom taskmq.schedule import cron, every\n\n"
                 'app = Celery("shop")\n'
                 "app.schedule(\n"
-                '    cron("shop.report", "0 7 * * mon-fri", name="report", args=("daily",)),\n'
+                '    cron("shop.report", "0 7 * * mon-fri", tz=app.config.timezone, '
+                'name="report", args=("daily",)),\n'
                 '    every("shop.sweep", seconds=30.0, name="sweep"),\n'
                 ")\n",
             ),
@@ -75,133 +69,85 @@ class BeatSchedule(PythonRule):
                 'app = Celery("shop")\napp.conf.beat_schedule = entries()\n',
                 after="from celery import Celery\n\n"
                 'app = Celery("shop")\n'
-                "# TODO(taskmq-migrate TMQ160): the entries are not written out here: pass "
-                "schedules to app.schedule(...)\n"
+                "# TODO(taskmq-migrate TMQ160): write the beat schedule as one dict literal\n"
                 "app.conf.beat_schedule = entries()\n",
             ),
         ),
     )
 
     def sites(self, file: PythonFile) -> Iterator[Site]:
-        for assign in file.nodes(cst.Assign):
-            target = assign.targets[0].target
-            name = (
-                target.attr.value
-                if isinstance(target, cst.Attribute)
-                else target.value
-                if isinstance(target, cst.Name)
-                else ""
-            )
-            if name not in NAMES or len(assign.targets) > 1 or _is_done(file, assign.value):
-                continue
-            yield self._site(file, assign, target)
-
-    def _site(self, file: PythonFile, assign: cst.Assign, target: cst.BaseExpression) -> Site:
-        loaded = isinstance(target, cst.Name) and is_loaded(file)
-        entries = entries_of(assign.value)
-        if entries is None:
-            return file.mark_at(
-                assign,
-                "the entries are not written out here: pass schedules to app.schedule(...)",
-            )
-        conf = target.value if isinstance(target, cst.Attribute) else None
-        changes = changed_later(file, target, entries)
-        if loaded and changes is None:
-            return file.mark_at(
-                assign, "the entries are changed later: pass schedules to app.schedule(...)"
-            )
-        if not loaded and (not isinstance(conf, cst.Attribute) or not file.is_conf(conf)):
-            return file.mark_at(
-                assign, "schedules belong to the app: app.schedule(cron(...), every(...))"
-            )
-        place: cst.CSTNode = assign
-        parts: list[Part] = ["[", file.newline]
-        if isinstance(conf, cst.Attribute) and not loaded:
-            parts = [file.whole(conf.value), ".schedule(", file.newline]
-        else:
-            place = assign.value
-        imports: list[NewImport] = []
-        released: list[cst.CSTNode] = []
-        zone = _zone_beside(file) if loaded else zone_of(file)
-        zoned = False
-        try:
-            for name, fields in entries.items():
-                shown, wanted, gone, has_zone = self._entry(file, assign, name, fields, zone)
-                parts += ["    ", *shown, ",", file.newline]
-                imports += wanted
-                released += gone
-                zoned = zoned or has_zone
-        except Unclear as problem:
-            return file.mark_at(assign, f"{problem}")
-        indent = file.text[file.line_start(file.span(assign).start) : file.span(assign).start]
-        if indent:
-            parts = [f"{each}{indent}" if each == file.newline else each for each in parts]
-        return file.convert_at(
-            assign,
-            "schedules of the app",
-            file.replace(file.span(place), *parts, "]" if loaded else ")"),
-            *(changes or ()),
-            imports=tuple(imports),
-            released=tuple(released),
-            safety=Safety.UNSAFE if loaded or (zoned and zone is None) else None,
-        )
-
-    def _entry(
-        self,
-        file: PythonFile,
-        at: cst.CSTNode,
-        name: str,
-        fields: Fields | None,
-        zone: str | None,
-    ) -> tuple[list[Part], tuple[NewImport, ...], tuple[cst.CSTNode, ...], bool]:
-        if fields is None or not {"task", "schedule"} <= fields.keys():
-            raise Unclear(f"{name!r} is not written out here")
-        if not fields.keys() <= FIELDS:
-            raise Unclear(f"{name!r} has fields that a schedule does not have")
-        if "relative" in fields and not is_literal(fields["relative"], "False"):
-            raise Unclear(f"{name!r}: relative has no counterpart")
-        rule = rule_of(file, fields["schedule"])
-        function, imports = file.import_as(f"taskmq.schedule.{rule.function}", at)
-        task: Part = file.whole(fields["task"])
-        if literal_text(fields["task"]) is None and not _is_name_of_task(fields["task"]):
-            raise Unclear(f"{name!r}: a schedule wants the name of its task")
-        arguments: list[tuple[Part, ...]] = [(task,), rule.when]
-        if rule.has_zone and zone not in {None, "UTC"}:
-            arguments.append((f'tz="{zone}"',))
-        arguments.append((f"name={json.dumps(name)}",))
-        args = arguments_of(file, fields.get("args"))
-        if args:
-            arguments.append(("args=", *args))
-        if "kwargs" in fields:
-            arguments.append(("kwargs=", file.whole(fields["kwargs"])))
-        if "options" in fields:
-            options = options_of(file, fields["options"])
-            if options is None:
-                raise Unclear(f"{name!r} has options that cannot be seen or have no counterpart")
-            arguments.append(("options=", *options))
-        shown: list[Part] = [f"{function}(", *comma_separated(arguments), ")"]
-        return shown, imports, rule.released, rule.has_zone
+        found = [(node, value) for node, name, value in named_values(file) if name in NAMES]
+        on_app = [node for node, _ in found if owner_of(file, node, "") == CONF]
+        for node, value in found:
+            try:
+                if node in on_app:
+                    yield from _on_app(file, node, value, len(on_app))
+                elif not isinstance(value, cst.List):
+                    yield _in_settings(file, node, value)
+            except Unclear as problem:
+                yield file.mark_at(node, str(problem))
+        defined = {node for node, _ in found}
+        if all(isinstance(value, cst.List) for _, value in found):
+            for node in file.references() if "_SCHEDULE" in file.text.upper() else ():
+                if node not in defined and _is_used_as_dict(file, node):
+                    yield file.mark_at(node, USED)
 
 
-def _is_done(file: PythonFile, value: cst.BaseExpression) -> bool:
-    """Whether these are schedules of the engine already."""
-    return isinstance(value, cst.List) and any(
-        isinstance(each.value, cst.Call)
-        and file.is_(each.value.func, "taskmq.schedule.cron", "taskmq.schedule.every")
-        for each in value.elements
+def _is_used_as_dict(file: PythonFile, node: cst.Name | cst.Attribute) -> bool:
+    is_method = isinstance(node, cst.Attribute) and key_of(node.value) in NAMES
+    named = node.value if isinstance(node, cst.Attribute) and is_method else node
+    if key_of(named) not in NAMES or (
+        isinstance(named, cst.Attribute) and key_of(named.value) == "conf"  # TMQ101
+    ):
+        return False
+    around = file.parent(node)
+    return not isinstance(around, cst.Arg) or (around.keyword is not node and around.star != "*")
+
+
+def _on_app(
+    file: PythonFile, target: cst.CSTNode, value: cst.BaseExpression, count: int
+) -> Iterator[Site]:
+    if not isinstance(target, cst.Attribute | cst.Subscript):
+        return  # an argument, which TMQ100 converts
+    conf, assign = target.value, file.enclosing(target, cst.Assign)
+    if not isinstance(conf, cst.Attribute) or assign is None or len(assign.targets) > 1:
+        raise Unclear("assign the beat schedule to app.conf.beat_schedule alone")
+    if count > 1:
+        raise Unclear("the beat schedule is assigned more than once; keep one assignment")
+    app = file.code(conf.value)
+    made = Schedules.of(file, value, f"{app}.config.timezone")
+    yield file.convert_at(
+        assign,
+        "the app's schedules",
+        file.swap(assign, f"{app}.schedule({made.lines(_newline(file, assign))})"),
+        imports=tuple(made.imports),
+        released=tuple(made.released),
     )
 
 
-def _zone_beside(file: PythonFile) -> str | None:
-    """The time zone that the same module of settings names, if it does."""
-    for _, name, value in settings_in(file):
-        if name == "timezone":
-            return literal_text(value)
-    return None
+def _in_settings(file: PythonFile, holder: cst.CSTNode, value: cst.BaseExpression) -> Site:
+    entries = entries_of(value)
+    changes = None
+    if entries is not None and isinstance(holder, cst.Name):
+        changes = changed_later(file, holder, entries)
+        if changes is None:
+            raise Unclear(USED)
+    made = Schedules.of(file, value, "", entries)
+    return file.convert_at(
+        holder,
+        "a list of schedules",
+        file.swap(value, f"[{made.lines(_newline(file, holder))}]"),
+        *(changes or ()),
+        imports=tuple(made.imports),
+        released=tuple(made.released),
+    )
 
 
-def _is_name_of_task(node: cst.BaseExpression) -> bool:
-    return isinstance(node, cst.Attribute) and node.attr.value == "name"
+def _newline(file: PythonFile, node: cst.CSTNode) -> str:
+    """A line break with the indentation of the node's line."""
+    start = file.span(node).start
+    line = file.text[file.line_start(start) : start]
+    return file.newline + line[: len(line) - len(line.lstrip())]
 
 
 RULE = BeatSchedule()

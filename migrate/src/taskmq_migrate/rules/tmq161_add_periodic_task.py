@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import libcst as cst
 
 from taskmq_migrate.arguments import Arguments, Part, Parts, comma_separated, is_literal
-from taskmq_migrate.model import Edit, Example, NewImport, Page, Safety, Site, Span, Target
-from taskmq_migrate.native.schedules import rule_of, zone_of
+from taskmq_migrate.model import Edit, Example, NewImport, Page, Site, Span, Target
+from taskmq_migrate.native.schedules import rule_of
 from taskmq_migrate.native.signatures import is_signature, plain
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
@@ -18,10 +18,7 @@ __all__ = ["RULE"]
 
 SIGNALS = ("on_after_configure", "on_after_finalize")
 PARAMETERS = ("schedule", "sig", "args", "kwargs", "name")
-BY_HAND = (
-    "write app.schedule(every(task, seconds=…), cron(task, …)) at the top of a module, with the "
-    "names of the tasks"
-)
+BY_HAND = "add the schedules with app.schedule(every(...), cron(...)) at the top level of a module"
 
 
 class AddPeriodicTask(PythonRule):
@@ -30,12 +27,11 @@ class AddPeriodicTask(PythonRule):
     targets = frozenset({Target.NATIVE})
     words = ("add_periodic_task", "on_after_configure", "on_after_finalize")
     page = Page(
-        why="The engine's schedules name their task, so no receiver has to wait until the app is "
-        "complete: the function that added them is called at the end of its module.",
-        risk="It runs when the module is imported, where Celery called it later. A receiver that "
-        "does anything else with the app is marked. Intervals are counted from fixed instants. "
-        "Where the time zone of a crontab cannot be seen in the file, the conversion waits for "
-        "--unsafe and takes UTC.",
+        why="A native schedule names its task, so it needs no signal. The function that added the "
+        "schedules is called at the end of its module.",
+        risk="The function runs when the module is imported, which is earlier than in Celery. It "
+        "is marked if it imports anything or uses the app in another way. Intervals count from "
+        "fixed instants.",
         examples=(
             Example(
                 "app.py",
@@ -51,7 +47,8 @@ class AddPeriodicTask(PythonRule):
                 "@app.task\ndef check(x): ...\n\n\n"
                 "def set_up(sender, **kwargs):\n"
                 '    sender.schedule(every(check.name, seconds=10.0, args=(1,), name="often"))\n'
-                "    sender.schedule(cron(check.name, \"* 7 * * *\", args=(2,), name='daily'))\n"
+                '    sender.schedule(cron(check.name, "* 7 * * *", tz=sender.config.timezone, '
+                "args=(2,), name='daily'))\n"
                 "\n\nset_up(app)\n",
             ),
             Example(
@@ -63,8 +60,8 @@ class AddPeriodicTask(PythonRule):
                 "    sender.add_periodic_task(interval(), check.s())\n",
                 after="from celery import Celery\n\n"
                 'app = Celery("shop")\n\n\n'
-                "# TODO(taskmq-migrate TMQ161): write app.schedule(every(task, seconds=…), "
-                "cron(task, …)) at the top of a module, with the names of the tasks\n"
+                "# TODO(taskmq-migrate TMQ161): add the schedules with app.schedule(every(...), "
+                "cron(...)) at the top level of a module\n"
                 "@app.on_after_configure.connect\n"
                 "def set_up(sender, **kwargs):\n"
                 "    sender.add_periodic_task(interval(), check.s())\n",
@@ -109,6 +106,11 @@ class AddPeriodicTask(PythonRule):
         only = len(function.decorators) == 1 and len(parameters) == 1
         if not only or not isinstance(block, cst.Module) or function.params.kwonly_params:
             raise Unclear("its signature")
+        if any(
+            _is_inside(file, each, function)
+            for each in (*file.nodes(cst.Import), *file.nodes(cst.ImportFrom))
+        ):
+            raise Unclear("its imports would run too early")
         sender = parameters[0].name
         schedules = []
         for name in file.nodes(cst.Name):
@@ -148,7 +150,6 @@ class AddPeriodicTask(PythonRule):
         edits: tuple[Edit, ...],
     ) -> Site:
         imports = tuple(each for one in schedules for each in one.imports)
-        zoned = any(each.zoned for each in schedules) and zone_of(file) is None
         return file.convert_at(
             where,
             "schedules of the app",
@@ -156,7 +157,6 @@ class AddPeriodicTask(PythonRule):
             *(each.edit for each in schedules),
             imports=imports,
             released=tuple(each for one in schedules for each in one.released),
-            safety=Safety.UNSAFE if zoned else None,
         )
 
 
@@ -168,12 +168,10 @@ class _Schedule:
         edit: Edit,
         imports: tuple[NewImport, ...],
         released: tuple[cst.CSTNode, ...],
-        zoned: bool,
     ) -> None:
         self.edit = edit
         self.imports = imports
         self.released = released
-        self.zoned = zoned
 
     @classmethod
     def of(cls, file: PythonFile, call: cst.Call, app: cst.BaseExpression) -> _Schedule:
@@ -189,18 +187,20 @@ class _Schedule:
             raise Unclear("its options")
         rule = rule_of(file, given["schedule"])
         function, imports = file.import_as(f"taskmq.schedule.{rule.function}", call)
-        arguments: list[Parts] = [(file.whole(method.value), ".name"), rule.when]
-        zone = zone_of(file)
-        if rule.has_zone and zone not in {None, "UTC"}:
-            arguments.append((f'tz="{zone}"',))
+        when = rule.arguments(file, f"{file.code(app)}.config.timezone")
+        arguments: list[Parts] = [(file.whole(method.value), ".name"), (when,)]
         arguments += _arguments(file, made, given)
         if "name" in given and not is_literal(given["name"], "None"):
             arguments.append(("name=", file.whole(given["name"])))
+        elif file.enclosing(call, cst.For) is not None:
+            raise Unclear("its schedules would share a name")
+        elif file.text.count(f"{file.code(made.func)}(") > 1:
+            arguments.append((f"name={file.code(signature)!r}",))
         if "queue" in given:
             arguments.append(('options={"queue": ', file.whole(given["queue"]), "}"))
         text = (f"{function}(", *comma_separated(arguments), ")")
         edit = file.replace(file.span(call), file.whole(app), ".schedule(", *text, ")")
-        return cls(edit, imports, rule.released, rule.has_zone)
+        return cls(edit, imports, rule.released)
 
 
 def _arguments(

@@ -6,39 +6,29 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, is_literal
+from taskmq_migrate.arguments import Arguments
 from taskmq_migrate.model import Example, NewImport, Page, Safety, Site, Target
+from taskmq_migrate.names import literal_text
 from taskmq_migrate.native.canvas import is_canvas
 from taskmq_migrate.native.signatures import is_signature
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
+from taskmq_migrate.settingfacts import is_setting, key_of, named_values
+from taskmq_migrate.settingnames import OLD_TO_NEW
 
 __all__ = ["RULE"]
 
-OVERRIDES = ("django.test.override_settings", "django.test.utils.override_settings")
-EAGER = frozenset({"CELERY_ALWAYS_EAGER", "CELERY_TASK_ALWAYS_EAGER", "TASK_ALWAYS_EAGER"})
-GOES_WITH_IT = frozenset(
-    {
-        "CELERY_EAGER_PROPAGATES",
-        "CELERY_EAGER_PROPAGATES_EXCEPTIONS",
-        "CELERY_TASK_EAGER_PROPAGATES",
-        "CELERY_TASK_STORE_EAGER_RESULT",
-    }
-)
 EAGERLY = "taskmq.testing.eager"
-APPLY = (
-    "apply: call the task to run it here and now; with taskmq.testing.eager(app) jobs run at once"
-)
-BY_HAND = "with taskmq.testing.eager(app) jobs run at once; worker_for(app) has a worker"
+APPLY = "apply: call the task directly, or submit it inside `with taskmq.testing.eager(app):`"
+OVERRIDE = "the app does not notice this change; use django.test.override_settings"
+WORKER = "use the taskmq_worker fixture, and call its run_until_idle()"
 FIXTURES = {
-    "celery_app": "taskmq_app of taskmq.testing.pytest_plugin; isolated(app) for the app of a "
-    "program",
-    "celery_config": "App(Config(…)) in a fixture taskmq_app",
-    "celery_session_app": "taskmq_app of taskmq.testing.pytest_plugin, in each test",
-    "celery_session_worker": "taskmq_worker, which runs when told to: run_until_idle()",
-    "celery_worker": "taskmq_worker of taskmq.testing.pytest_plugin, which runs when told to: "
-    "run_until_idle()",
-    "celery_worker_parameters": "worker_for(app, pool=…, concurrency=…)",
+    "celery_app": "use the taskmq_app fixture, or taskmq.testing.isolated(app)",
+    "celery_config": "return App(Config(...)) from a fixture named taskmq_app",
+    "celery_session_app": "use the taskmq_app fixture",
+    "celery_session_worker": WORKER,
+    "celery_worker": WORKER,
+    "celery_worker_parameters": "use taskmq.testing.worker_for(app, pool=..., concurrency=...)",
 }
 
 
@@ -47,36 +37,13 @@ class Testing(PythonRule):
     title = "tests run jobs at once by taskmq.testing.eager"
     safety = Safety.UNSAFE
     targets = frozenset({Target.NATIVE})
-    words = ("elery", "ALWAYS_EAGER", *sorted(FIXTURES))
+    words = ("elery", "CELERY_", *sorted(FIXTURES))
     page = Page(
-        why="Settings are read when the app of the engine is made, so a test cannot change them "
-        "later: eager(app) lets an app run its jobs at once for a while, as a decorator of a "
-        "function or in a with statement. A test that runs tasks by apply() is decorated. "
-        "Celery's fixtures start a worker in a thread; "
-        "taskmq_worker runs in the test's own thread, when it is told to.",
-        risk="The app of the project is imported, and errors of jobs are in their results: "
-        "delay() does not raise them as task_eager_propagates does. Fixtures are marked.",
+        why="A test that runs tasks with apply() is decorated with eager(app), which runs jobs "
+        "when they are submitted. Django's override_settings keeps working and is left alone. "
+        "Other changes to Django's settings, and Celery's pytest fixtures, are marked.",
+        risk="eager(app) also applies to the test's other jobs, so this needs --unsafe.",
         examples=(
-            Example(
-                "tests.py",
-                before="from django.test import override_settings\n\n\n"
-                "@override_settings(CELERY_TASK_ALWAYS_EAGER=True)\n"
-                "def test_order():\n    assert order() == 1\n\n\n"
-                "def test_mail():\n"
-                "    with override_settings(CELERY_TASK_ALWAYS_EAGER=True, DEBUG=True):\n"
-                "        assert mail() == 1\n",
-                after="from django.test import override_settings\n"
-                "from shop.celery import app\nfrom taskmq.testing import eager\n\n\n"
-                "@eager(app)\n"
-                "def test_order():\n    assert order() == 1\n\n\n"
-                "def test_mail():\n"
-                "    with eager(app), override_settings(DEBUG=True):\n"
-                "        assert mail() == 1\n",
-                others={
-                    "shop/__init__.py": "",
-                    "shop/celery.py": 'from celery import Celery\n\napp = Celery("shop")\n',
-                },
-            ),
             Example(
                 "test_order.py",
                 before="from shop.tasks import order\n\n\n"
@@ -95,17 +62,16 @@ class Testing(PythonRule):
             Example(
                 "test_worker.py",
                 before="def test_add(celery_worker):\n    assert add.delay(1, 2).get() == 3\n",
-                after="# TODO(taskmq-migrate TMQ170): celery_worker: taskmq_worker of "
-                "taskmq.testing.pytest_plugin, which runs when told to: run_until_idle()\n"
+                after="# TODO(taskmq-migrate TMQ170): celery_worker: use the taskmq_worker "
+                "fixture, and call its run_until_idle()\n"
                 "def test_add(celery_worker):\n    assert add.delay(1, 2).get() == 3\n",
             ),
         ),
     )
 
     def sites(self, file: PythonFile) -> Iterator[Site]:
-        for call in file.nodes(cst.Call):
-            if file.is_(call.func, *OVERRIDES):
-                yield from self._override(file, call)
+        if any(each.how == "django" for each in file.facts.configuration):
+            yield from _changed_settings(file)
         yield from self._applied(file)
         for function in file.nodes(cst.FunctionDef):
             if function.name.value in FIXTURES and function.decorators:
@@ -155,48 +121,36 @@ class Testing(PythonRule):
         imports: tuple[NewImport, ...] = ()
         if not any(file.is_(_callee(each), EAGERLY) for each in test.decorators):
             name, imports = file.import_as(EAGERLY, test)
-            app, more = file.import_as(str(file.facts.only_app), test)
+            app, more = file.import_as(str(file.facts.app_import_name(file.path)), test)
             first = file.span(test.decorators[0] if test.decorators else test).start
             indent = file.text[file.line_start(first) : first]
             edits.append(file.insert(first, f"@{name}({app}){file.newline}{indent}"))
             imports += more
         return file.convert_at(nodes[0], "jobs run at once", *edits, imports=imports)
 
-    def _override(self, file: PythonFile, call: cst.Call) -> Iterator[Site]:
-        given = {each.keyword.value: each for each in call.args if each.keyword is not None}
-        eager = [each for name, each in given.items() if name in EAGER]
-        if not eager:
-            return
-        around = file.parent(call)
-        app = file.facts.only_app
-        decorated = file.parent(around) if isinstance(around, cst.Decorator) else None
-        if (
-            app is None
-            or len(given) != len(call.args)
-            or not is_literal(eager[0].value, "True")
-            or not isinstance(decorated if decorated is not None else around, HOLDERS)
-        ):
-            yield file.mark_at(call, BY_HAND)
-            return
-        name, imports = file.import_as("taskmq.testing.eager", call)
-        shown, more = file.import_as(app, call)
-        left = [each for key, each in given.items() if key not in EAGER | GOES_WITH_IT]
-        if not left:
-            edit = file.replace(file.span(call), f"{name}({shown})")
-            released: tuple[cst.CSTNode, ...] = (call.func,)
-        else:
-            rest = [part for each in left for part in (", ", file.span(each))][1:]
-            kept = (file.span(call.func), "(", *rest, ")")
-            gap = f"{file.newline}{self._indent(file, call)}@" if decorated is not None else ", "
-            edit = file.replace(file.span(call), f"{name}({shown}){gap}", *kept)
-            released = ()
-        yield file.convert_at(
-            call, "jobs run at once", edit, imports=(*imports, *more), released=released
-        )
 
-    def _indent(self, file: PythonFile, call: cst.Call) -> str:
-        start = file.line_start(file.span(call).start)
-        return file.text[start : file.span(call).start].rpartition("@")[0]
+def _changed_settings(file: PythonFile) -> Iterator[Site]:
+    """Changes to Django's settings that a ``DjangoApp`` would miss."""
+    for node, name, _ in named_values(file):
+        if not _is_celery_setting(name):
+            continue
+        if isinstance(node, cst.Attribute) and file.is_(node.value, "django.conf.settings"):
+            yield file.mark_at(node, f"{name}: {OVERRIDE}")
+        elif isinstance(node, cst.Attribute | cst.Arg) and name in OLD_TO_NEW:
+            current = f"CELERY_{OLD_TO_NEW[name].upper()}"
+            if current != name:
+                yield file.mark_at(node, f"{name}: rename it to {current}")
+    for call in file.nodes(cst.Call):
+        if key_of(call.func) in ("object", "patch", "setattr"):
+            for each in call.args[:2]:
+                name = (literal_text(each.value) or "").rpartition(".")[2]
+                if _is_celery_setting(name):
+                    yield file.mark_at(call, f"{name}: {OVERRIDE}")
+
+
+def _is_celery_setting(name: str) -> bool:
+    bare = name.removeprefix("CELERY_").lower()
+    return name.startswith("CELERY") and (name in OLD_TO_NEW or is_setting(bare))
 
 
 def _callee(decorator: cst.Decorator) -> cst.BaseExpression:
@@ -204,5 +158,4 @@ def _callee(decorator: cst.Decorator) -> cst.BaseExpression:
     return called.func if isinstance(called, cst.Call) else called
 
 
-HOLDERS = (cst.FunctionDef, cst.WithItem)
 RULE = Testing()

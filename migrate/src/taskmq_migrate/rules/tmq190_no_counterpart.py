@@ -1,14 +1,17 @@
-"""What the engine has otherwise, or not at all: named, with where to look."""
+"""Mark what is left of Celery, kombu, billiard and the packages built on them."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.model import Example, Page, Safety, Site, Target
+from taskmq_migrate.document import Document
+from taskmq_migrate.model import Example, Kind, Page, Safety, Site, Target
+from taskmq_migrate.names import dotted
 from taskmq_migrate.pythonfile import PythonFile
-from taskmq_migrate.rule import PythonRule
+from taskmq_migrate.rule import TextRule
 
 __all__ = ["RULE"]
 
@@ -43,95 +46,157 @@ LEFT = frozenset(
         "celery.exceptions.Retry",
     }
 )
+REMOVED_IF_UNUSED = ("celery.chain", "celery.chord", "celery.group", "celery.canvas.")
+"""TMQ131 removes these imports."""
+PACKAGES = (
+    r"(?:django|flask|pytest)[-_]celery[-_\w]*|djcelery\w*|flower|redbeat|celery[-_](?:batches|"
+    r"haystack|once|progress|prometheus[-_]exporter|redbeat|singleton|sqlalchemy[-_]scheduler)"
+)
+FOREIGN = re.compile(
+    rf"(?:celery|kombu|billiard|{PACKAGES})(?:[.:][\w.:]+)?"
+    r"|[\w.]+\.(?:contrib|instrumentation|integrations)\.celery[\w.]*"
+)
+NOT_CODE = re.compile(r"celery|flower|.*\.(?:conf|db|ini|json|log|pid|py|service|sh|txt|ya?ml)")
+REQUIREMENT = re.compile(rf"""(?i)(?:^\s*|["'])({PACKAGES})(?=\s*(?:$|[\[=<>~!;@#"']))""")
+HOOK = "use a WorkerHook, added with app.add_hook(...)"
+TESTING = "use the worker, clock and fixtures of taskmq.testing"
 HINTS = (
-    ("celery.exceptions.Ignore", "return from the task, or raise RejectJob for a dead letter"),
-    ("celery.exceptions.Retry", "raise what current_task().retry(…) gives"),
-    (
-        "celery.exceptions.MaxRetriesExceededError",
-        "a job whose attempts are used up is a dead letter; on_failure of a class task is told",
-    ),
-    (
-        "celery.signals.worker_process_",
-        "WorkerHook.on_child_start and on_child_stop, app.add_hook()",
-    ),
-    ("celery.signals.worker_", "WorkerHook has the life of a worker: app.add_hook()"),
-    ("celery.signals.beat_", "a scheduler has no signals: any worker may be it"),
-    (
-        "celery.signals.task_",
-        "a taskmq.Middleware runs around every submit and run",
-    ),
-    (
-        "celery.signals.after_setup_",
-        "taskmq configures no logging of its own in programs that do; see plugins and hooks",
-    ),
-    (
-        "celery.signals",
-        "WorkerHook (app.add_hook) has the life of a worker, hooks of class tasks that of a job",
-    ),
-    ("celery.current_app", "import the app, or taskmq.current_app() inside a task"),
-    ("celery.canvas.", "taskmq.workflow.Workflow"),
-    ("celery.chunks", "taskmq.workflow.Workflow.map"),
-    ("celery.xmap", "taskmq.workflow.Workflow.map"),
-    ("celery.xstarmap", "taskmq.workflow.Workflow.map"),
-    ("celery.signature", "task.call(…) is a request as a value"),
-    ("celery.subtask", "task.call(…) is a request as a value"),
-    ("celery.contrib.abortable", "result.revoke() and current_task().check_cancelled()"),
-    ("celery.contrib.pytest", "taskmq.testing has a worker, a clock and fixtures for tests"),
-    ("celery.contrib.testing", "taskmq.testing has a worker, a clock and fixtures for tests"),
-    ("celery.app.control", "app.pause, app.revoke and `taskmq status`"),
-    ("celery.events", "app.add_sink(…) is told of every event"),
-    ("celery.bootsteps", "WorkerHook has the life of a worker: app.add_hook()"),
-    ("celery.worker", "taskmq.worker.Worker and WorkerHook"),
-    ("celery.beat", "schedules are app.schedule(…), and any worker runs them"),
-    ("celery.backends", "results are in the store"),
-    ("celery.utils", "a helper of Celery's own: use the standard library"),
+    ("celery.exceptions.Ignore", "return from the task, or raise taskmq.RejectJob"),
+    ("celery.exceptions.Retry", "raise the result of current_task().retry(...)"),
+    ("celery.exceptions.MaxRetriesExceededError", "use on_failure of the task's class"),
+    ("celery.signals.task_", "use a taskmq.Middleware, added with app.add_middleware(...)"),
+    ("celery.signals.after_setup_", "configure logging with the standard library"),
+    ("celery.signals", HOOK),
+    ("celery.current_app", "import the app, or call taskmq.current_app() inside a task"),
+    ("celery.canvas.", "use taskmq.workflow"),
+    ("celery.chunks", "use taskmq.workflow.Workflow.map"),
+    ("celery.xmap", "use taskmq.workflow.Workflow.map"),
+    ("celery.xstarmap", "use taskmq.workflow.Workflow.map"),
+    ("celery.signature", "use task.call(...) or app.call(name, ...)"),
+    ("celery.subtask", "use task.call(...) or app.call(name, ...)"),
+    ("celery.contrib.abortable", "use result.revoke() and current_task().check_cancelled()"),
+    ("celery.contrib.pytest", TESTING),
+    ("celery.contrib.testing", TESTING),
+    ("celery.app.control", "use app.pause, app.revoke and `taskmq status`"),
+    ("celery.events", "use app.add_sink(...)"),
+    ("celery.bootsteps", HOOK),
+    ("celery.worker", HOOK),
+    ("celery.beat", "use app.schedule(...)"),
+    ("celery.backends", "read results with app.result(id)"),
+    ("celery.utils", "use the standard library"),
+    ("billiard", "use multiprocessing"),
+    ("django_celery_beat", "move its schedules to app.schedule(...), then remove it"),
+    ("django_celery_results", "read results with app.result(id), then remove it"),
+    ("flower", "use `taskmq status`, then remove it"),
 )
 
 
-class NoCounterpart(PythonRule):
+class NoCounterpart(TextRule):
     id = "TMQ190"
-    title = "names of Celery's that the engine does not have"
+    title = "remaining uses of Celery and its packages are marked"
     safety = Safety.REPORT_ONLY
     targets = frozenset({Target.NATIVE})
-    words = ("celery",)
+    kinds = frozenset({Kind.PYTHON, Kind.REQUIREMENTS, Kind.TOML})
+    words = ("celery", "Celery", "kombu", "billiard", "flower", "redbeat")
     page = Page(
-        why="Everything that no other rule converts gets a marker where it is imported, with what "
-        "the engine has in its place.",
-        risk="None: nothing is changed but for the marker.",
+        why="Imports, dotted names in strings and requirements that need a Celery app are marked, "
+        "with the native replacement. Names that other rules convert are marked where they are "
+        "used. The celery requirement stays: it installs the engine and drain_celery.",
+        risk="None. Only markers are added.",
         examples=(
             Example(
                 "hooks.py",
                 before="from celery.signals import task_success\n\n\n"
                 "@task_success.connect\ndef count(sender, **_): ...\n",
                 after="# TODO(taskmq-migrate TMQ190): celery.signals.task_success: "
-                "a taskmq.Middleware runs around every submit and run\n"
+                "use a taskmq.Middleware, added with app.add_middleware(...)\n"
                 "from celery.signals import task_success\n\n\n"
                 "@task_success.connect\ndef count(sender, **_): ...\n",
+            ),
+            Example(
+                "requirements.txt",
+                before="flower>=2\n",
+                after="# TODO(taskmq-migrate TMQ190): flower: use `taskmq status`, then remove it\n"
+                "flower>=2\n",
+            ),
+            Example(
+                "pyproject.toml",
+                before='[project]\ndependencies = ["flower"]\n',
+                after="[project]\n# TODO(taskmq-migrate TMQ190): flower: use `taskmq status`, then "
+                'remove it\ndependencies = ["flower"]\n',
             ),
         ),
     )
 
-    def sites(self, file: PythonFile) -> Iterator[Site]:
-        for statement in file.nodes(cst.ImportFrom):
-            module = file.resolver.imported_module(statement)
-            if module.partition(".")[0] != "celery":
+    def sites(self, file: Document) -> Iterator[Site]:
+        if isinstance(file, PythonFile):
+            yield from _imports(file)
+            yield from _strings(file)
+            return
+        for line in file.lines():
+            found = REQUIREMENT.search(file.source(line).partition("#")[0])
+            if found and not file.source(line).startswith("name"):
+                yield file.mark(line, _message([found[1].lower().replace("-", "_")]))
+
+
+def _imports(file: PythonFile) -> Iterator[Site]:
+    statements: list[cst.Import | cst.ImportFrom] = [*file.nodes(cst.Import)]
+    for statement in (*statements, *file.nodes(cst.ImportFrom)):
+        prefix = ""
+        if isinstance(statement, cst.ImportFrom):
+            if statement.relative:
                 continue
-            if isinstance(statement.names, cst.ImportStar):
-                yield file.mark_at(statement, f"{module}: imports that name nothing")
-                continue
-            names = [f"{module}.{each.evaluated_name}" for each in statement.names]
-            left = [each for each in names if not _is_elsewhere(each)]
-            if left:
-                yield file.mark_at(statement, _message(left))
-        for imported in file.nodes(cst.Import):
-            left = [
-                each.evaluated_name
-                for each in imported.names
-                if each.evaluated_name.startswith("celery.")
-                and not _is_elsewhere(f"{each.evaluated_name}.")
-            ]
-            if left:
-                yield file.mark_at(imported, _message(left))
+            prefix = f"{dotted(statement.module)}."
+        if isinstance(statement.names, cst.ImportStar):
+            if _is_foreign(file, prefix[:-1]):
+                yield file.mark_at(statement, f"{prefix}*: import the names that you use")
+            continue
+        left = [
+            name
+            for each in statement.names
+            if _is_foreign(file, full := prefix + each.evaluated_name)
+            for name in _left(file, statement, each, full)
+        ]
+        if left:
+            yield file.mark_at(statement, _message(list(dict.fromkeys(left))))
+
+
+def _is_foreign(file: PythonFile, name: str) -> bool:
+    root = name.partition(".")[0]
+    is_own = root != "celery" and any(
+        file.facts.module(each, file.path) for each in (name, name.rpartition(".")[0]) if each
+    )
+    return FOREIGN.fullmatch(name) is not None and not is_own
+
+
+def _left(
+    file: PythonFile, statement: cst.CSTNode, alias: cst.ImportAlias, full: str
+) -> Iterator[str]:
+    """The names behind one import whose uses no other rule converts or marks."""
+    scope = file.resolver.scope(statement) or file.global_scope
+    bound = alias.evaluated_alias or alias.evaluated_name.partition(".")[0]
+    uses = [use for each in scope[bound] if each.node is statement for use in each.references]
+    if not uses and not full.startswith(REMOVED_IF_UNUSED):
+        yield full
+    for use in uses:
+        node: cst.CSTNode = use
+        names = [*file.resolver.raw(node)]
+        while isinstance(parent := file.parent(node), cst.Attribute):
+            node = parent
+            names += file.resolver.raw(node)
+        is_plain = file.enclosing(node, cst.Annotation) is None and not isinstance(
+            parent, cst.Assign
+        )
+        is_handled = is_plain or full.startswith(("celery.Celery", "celery.states"))
+        if not is_handled or not any(_is_elsewhere(each) for each in names):
+            yield full if full != "celery" else names[-1]
+
+
+def _strings(file: PythonFile) -> Iterator[Site]:
+    for node in file.nodes(cst.SimpleString):
+        text = node.raw_value
+        if FOREIGN.fullmatch(text) and not NOT_CODE.fullmatch(text) and _is_foreign(file, text):
+            yield file.mark_at(node, _message([text]))
 
 
 def _is_elsewhere(name: str) -> bool:
@@ -145,7 +210,7 @@ def _message(names: list[str]) -> str:
     for prefix, hint in HINTS:
         if names[0].startswith(prefix):
             return f"{shown}: {hint}"
-    return f"{shown}: the engine has nothing like it"
+    return f"{shown}: this needs Celery; replace or remove it"
 
 
 RULE = NoCounterpart()

@@ -1,0 +1,226 @@
+"""The last step: the converted app has the settings that the Celery app had."""
+
+import os
+import subprocess
+import sys
+from types import ModuleType
+
+import pytest
+from tests.migrate.tools import migrate
+
+from taskmq_migrate.brokers import brokers_in_text
+
+HEAD = "import os\nfrom datetime import timedelta\nfrom celery import Celery, Task, shared_task\n\n"
+APP = f'{HEAD}app = Celery("shop", broker="redis://db", backend="redis://db/1")\n'
+RULES = ("TMQ100", "TMQ101", "TMQ116", "TMQ118", "TMQ160", "TMQ170")
+
+
+def convert(text, **others):
+    files = {"main.py": text, **{f"{name}.py": each for name, each in others.items()}}
+    return migrate(files, to="native", only=RULES)
+
+
+def loaded(text):
+    run = convert(text)
+    assert {each.status.value for each in run.result.findings} == {"converted"}
+    module = ModuleType("main")
+    exec(run.text, vars(module))  # noqa: S102
+    return module
+
+
+def output(run, folder, code):
+    assert {each.status.value for each in run.result.findings} == {"converted"}
+    for name, text in run.files.items():
+        (folder / name).write_text(text)
+    command = [sys.executable, "-c", code]
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=60)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.split()
+
+
+@pytest.fixture(autouse=True)
+def _clean_environment(monkeypatch):
+    for name in ("CELERY_BROKER_URL", "CELERY_RESULT_BACKEND", "DJANGO_SETTINGS_MODULE"):
+        monkeypatch.delenv(name, raising=False)
+
+
+def test_celerys_defaults_are_kept(monkeypatch):
+    config = loaded(APP).app.config
+    assert (config.transport, config.celery_result_backend) == ("redis://db", "redis://db/1")
+    assert (config.default_queue, config.pool) == ("celery", "processes")
+    assert config.concurrency == os.cpu_count()
+    monkeypatch.setenv("CELERY_BROKER_URL", "redis://other")
+    assert loaded(APP).app.config.transport == "redis://other"
+
+
+@pytest.mark.parametrize(
+    ("lines", "name", "value"),
+    [
+        ("app.conf.worker_max_memory_per_child = 1 + 2", "max_memory_per_child", 3072),
+        ("app.conf.task_ignore_result = False or True", "store_results", False),
+        ("app.conf.result_expires = timedelta(hours=1)", "result_ttl", 3600),
+        ("app.conf.result_expires = None", "result_ttl", 3650 * 86_400),
+        ("app.conf.worker_concurrency = os.environ.get('UNSET', '3')", "concurrency", 3),
+        ("LIMIT = 60\napp.conf.update(task_time_limit=LIMIT)", "task_hard_timeout", 60),
+        ("app.conf['task_eager_propagates'] = True", "eager_propagates", True),
+    ],
+)
+def test_a_setting_keeps_its_value(lines, name, value):
+    assert getattr(loaded(f"{APP}{lines}\n").app.config, name) == value
+
+
+def test_routes_become_a_router():
+    app = loaded(f'{APP}app.conf.task_routes = {{"mail.*": {{"queue": "mail"}}}}\n').app
+    assert app.routing.apply(app.call("mail.send", 1)).with_.queue == "mail"
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        'app.conf.task_serializer = "pickle"',
+        'app.conf.broker_url = "amqp://host"',
+        'app.conf.result_backend = "django-db"',
+        'app.conf.beat_scheduler = "redbeat.RedBeatScheduler"',
+        "app.conf.task_routes = [route]",
+        "app.conf.enable_utc = False",
+        "app.conf.made_up = 1",
+        "app.conf.update(load())",
+        "if debug:\n    app.conf.task_always_eager = True",
+        "@app.task\ndef f(): ...\nQUEUE = 'q'\napp.conf.task_default_queue = QUEUE",
+    ],
+)
+def test_a_setting_that_cannot_be_kept_is_marked(lines):
+    run = convert(f"{APP}{lines}\n")
+    assert "TMQ100 marked" in run.messages()
+    assert "Celery(" in run.text
+
+
+@pytest.mark.parametrize(
+    ("broker", "status"),
+    [("", "unsafe"), ('broker=os.environ["URL"]', "unsafe"), ("broker=REDIS_URL", "converted")],
+)
+def test_the_broker_has_to_be_known(broker, status):
+    assert convert(f"{HEAD}app = Celery({broker})\n").messages() == [f"TMQ100 {status}"]
+
+
+@pytest.mark.parametrize(
+    ("text", "schemes"),
+    [
+        ("CELERY_BROKER_URL=redis://db\n", {"redis"}),
+        ("    CELERY_BROKER_URL: ${URL:-amqp://host}\n", {"amqp"}),
+        ("celery[redis,msgpack]>=5\n", {"redis"}),
+        ("# BROKER_URL=amqp://host\nCACHE=redis://db\n", set()),
+    ],
+)
+def test_other_files_show_the_broker(text, schemes):
+    assert brokers_in_text(text) == schemes
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "app.control.purge()",
+        "app.unheard_of",
+        "instrument(app)",
+        "def f():\n    app.conf.timezone = 'UTC'",
+        "def f():\n    app.autodiscover_tasks()",
+        "state = app.send_task('a').state",
+    ],
+)
+def test_an_unknown_use_of_the_app_is_marked(lines):
+    assert "TODO(taskmq-migrate TMQ1" in convert(f"{APP}{lines}\n").text
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "from kombu import Queue\n",
+        "import celery\n\ncelery.bugreport()\n",
+        "from sentry_sdk.integrations.celery import CeleryIntegration\n",
+        'INSTALLED_APPS = ["django_celery_beat"]\n',
+        'patch("celery.app.task.Task.retry")\n',
+    ],
+)
+def test_leftovers_of_celery_are_marked(text):
+    assert migrate({"a.py": text}, to="native", only=("TMQ190",)).messages() == ["TMQ190 marked"]
+
+
+def test_a_flask_factory_that_assigns_its_task_class():
+    module = loaded(
+        f"""{HEAD}import flask, taskmq
+
+def make_celery(web):
+    jobs = Celery(web.import_name, broker=web.config["CELERY_BROKER_URL"])
+    jobs.conf.update(web.config)
+
+    class InContext(jobs.Task):
+        def __call__(self, *args, **kwargs):
+            with web.app_context():
+                return self.run(*args, **kwargs)
+
+    jobs.Task = InContext
+    return jobs
+
+@taskmq.task
+def name():
+    return flask.current_app.name
+
+def start(title):
+    web = flask.Flask(title)
+    web.config.update(CELERY_BROKER_URL="redis://db", CELERY_ALWAYS_EAGER=True)
+    return make_celery(web)
+"""
+    )
+    for title in ("first", "second"):
+        module.start(title)
+        assert module.name.delay().get() == title
+
+
+def test_a_settings_module_is_imported_after_the_environment_is_set(tmp_path):
+    run = convert(
+        f'{HEAD}os.environ.update(Q="live")\napp = Celery()\napp.config_from_object("conf")\n',
+        conf='import os\nbroker_url = "redis://db"\ntask_default_queue = os.environ["Q"]\n'
+        'if "UNSET" in os.environ:\n    task_always_eager = True\n',
+    )
+    code = "from main import app; print(app.config.default_queue, app.config.eager)"
+    assert output(run, tmp_path, code) == ["live", "False"]
+
+
+DJANGO = (
+    f'{HEAD}os.environ.setdefault("DJANGO_SETTINGS_MODULE", "settings")\napp = Celery()\n'
+    'app.config_from_object("django.conf:settings", namespace="CELERY")\n'
+)
+SETTINGS = """from celery.schedules import crontab
+TIME_ZONE = "America/New_York"
+CELERY_BROKER_URL = "redis://db"
+CELERY_BEAT_SCHEDULE = {"a": {"task": "a", "schedule": crontab(0, 9)}}
+"""
+
+
+def test_djangos_settings_are_read_late_and_can_be_overridden(tmp_path):
+    run = convert(DJANGO, settings=SETTINGS, settings_test="CELERY_TASK_ALWAYS_EAGER = True\n")
+    code = """
+from django.conf import settings
+from django.test import override_settings
+from main import app
+print(settings.configured, app.schedules[0].rule.tz, app.is_eager)
+with override_settings(CELERY_TASK_ALWAYS_EAGER=True):
+    print(app.is_eager)
+print(app.is_eager)
+"""
+    assert output(run, tmp_path, code) == ["False", "America/New_York", "False", "True", "False"]
+
+
+@pytest.mark.parametrize(
+    ("line", "rule"),
+    [
+        ("settings.CELERY_TASK_ALWAYS_EAGER = True", "TMQ170"),
+        ('patch.object(settings, "CELERY_TASK_ALWAYS_EAGER", True)', "TMQ170"),
+        ('settings.CELERY_BEAT_SCHEDULE["a"]', "TMQ160"),
+        ("settings.CELERY_BEAT_SCHEDULE.update(more)", "TMQ160"),
+        ("def test(celery_worker): ...", "TMQ170"),
+    ],
+)
+def test_a_use_of_djangos_settings_that_would_break_is_marked(line, rule):
+    run = convert(DJANGO, settings=SETTINGS, use=f"from django.conf import settings\n{line}\n")
+    assert rule in run.files["use.py"]
