@@ -87,7 +87,7 @@ class CeleryResult(Result[Any]):
     async def _afinished(self, timeout: float | None) -> JobRecord:
         return await in_thread(self._finished, timeout)
 
-    def _value(self, record: JobRecord) -> Any:
+    def value_of(self, record: JobRecord) -> Any:
         if record.state is not JobState.SUCCEEDED:
-            return super()._value(record)  # Raises.
+            return super().value_of(record)  # Raises.
         return decode_result(self._task, self.async_result.result)
