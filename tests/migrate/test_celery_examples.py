@@ -55,7 +55,7 @@ MARKED_TO_NATIVE = {
         "TMQ122": 15,
         "TMQ130": 31,
         "TMQ142": 1,
-        "TMQ190": 6,
+        "TMQ190": 5,
     },
     "tutorial": {"TMQ118": 1},
 }

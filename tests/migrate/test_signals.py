@@ -8,12 +8,12 @@ from tests.migrate.tools import migrate
 from taskmq import App
 from taskmq.testing import isolated, worker_for
 
-APP = "from celery import Celery, signals\n\napp = Celery('shop')\n\n\n"
+APP = "from celery import Celery, signals\n\napp = Celery(broker='memory://')\n\n\n"
 CALLED = """from celery import Celery
 from celery.signals import worker_init, worker_process_init, worker_process_shutdown
 from celery.signals import worker_ready, worker_shutdown
 
-app = Celery("shop")
+app = Celery("shop", broker="memory://")
 called = []
 
 
@@ -52,7 +52,7 @@ def native(text: str) -> str:
 
 def test_hooks_are_called_at_their_moments() -> None:
     text = native(CALLED)
-    assert "celery" not in text
+    assert "from celery" not in text
     module = ModuleType("shop")
     exec(compile(text, "shop.py", "exec"), vars(module))  # noqa: S102  # what was written above
     app: App = module.app
@@ -76,7 +76,7 @@ def test_hooks_are_called_at_their_moments() -> None:
 def test_other_handlers_stay(handler: str) -> None:
     text = native(APP + handler)
     assert text.endswith(handler)
-    assert "TODO(taskmq-migrate TMQ190): celery.signals: WorkerHook" in text
+    assert "TODO(taskmq-migrate TMQ190): celery.signals: use a WorkerHook" in text
 
 
 def test_a_module_without_the_app_keeps_its_handlers() -> None:

@@ -131,7 +131,10 @@ class Setting:
 
     def read(self, default: str = "None") -> str:
         """The code, safe to use as an operand."""
-        code = self.code.replace(DEFAULT, default)
+        code = self.code
+        if default == "None":
+            code = re.sub(rf'(\.get\("\w+"), {DEFAULT}\)', r"\1)", code)
+        code = code.replace(DEFAULT, default)
         loose = ast.BinOp | ast.BoolOp | ast.Compare | ast.IfExp | ast.Tuple | ast.UnaryOp
         return f"({code})" if isinstance(_parsed(code), loose) else code
 
@@ -246,7 +249,7 @@ def config_arguments(settings: dict[str, Setting], os: str, zone: str = "") -> d
         "id_format": '"uuid"',
         "max_message_bytes": '"64M"',
         "drain_celery": "True",
-        "celery_result_backend": f"{backend} or None" if "://" not in backend else backend,
+        "celery_result_backend": backend if "result_backend" in settings else f"{backend} or None",
     }
 
 
@@ -307,7 +310,9 @@ def _number(setting: Setting | None, default: str) -> str:
 
 def _optional_number(setting: Setting) -> str:
     code = _or(setting, "None")
-    is_number = all(not isinstance(_parsed(each), ast.Call) for each in setting.values)
+    is_number = all(
+        not isinstance(_parsed(each), ast.Call | ast.Subscript) for each in setting.values
+    )
     return code if is_number else f"{_number(setting, '0')} or None"
 
 

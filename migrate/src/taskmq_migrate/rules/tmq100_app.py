@@ -19,6 +19,8 @@ from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]
 
+WIDTH = 100
+
 
 class MakeApp(PythonRule):
     id = "TMQ100"
@@ -164,7 +166,8 @@ class _Writer:
         zone = f'{setup.django}.TIME_ZONE or "UTC"' if setup.django else ""
         config = config_arguments(self.settings, os, zone)
         lines = [f"{lazy}{self._name('taskmq.Config')}("]
-        lines += [f"    {name}={value}," for name, value in config.items()]
+        for name, value in config.items():
+            lines += _argument(name, value, WIDTH - len(self.newline) - 4)
         lines.append("),")
         if included := self._included():
             lines.append(f"include={lazy}{included},")
@@ -226,6 +229,15 @@ class _Writer:
             self.imports += self.setup.imports
             return ""
         return "".join(each.statement() + self.newline for each in self.setup.imports)
+
+
+def _argument(name: str, value: str, width: int) -> list[str]:
+    """The lines of one argument of ``Config``. A long one is broken at its first ``or``."""
+    line = f"    {name}={value},"
+    found = re.fullmatch(r'([\w.]+\("\w+"\)) (or .*)', value)
+    if len(line) <= width or found is None:
+        return [line]
+    return [f"    {name}={found[1]}", f"    {found[2]},"]
 
 
 def _first(line: cst.CSTNode) -> cst.CSTNode:
