@@ -18,7 +18,7 @@ from packaging.requirements import Requirement
 
 import celery
 import taskmq
-from taskmq_migrate import dependencies
+from taskmq_migrate import dependencies, pins
 
 TOP = Path(__file__).parents[2]
 FOLDERS = {
@@ -142,9 +142,15 @@ def test_every_folder_that_builds_the_shim_gives_the_same_contents(wheel, tmp_pa
 def test_the_codemod_pins_what_the_wheel_provides(wheel):
     built = wheel("celery")
     assert f"=={built.metadata['Version']}" == dependencies.SHIM_VERSIONS
-    required = {each.name: each.specifier for each in built.requirements()}
-    for name, oldest in dependencies.OLDEST.items():
-        assert f">={oldest}" in map(str, required[name])
+    everything = list(map(Requirement, built.metadata.get_all("Requires-Dist")))
+    required = {each.name: each.specifier for each in everything if each.marker is None}
+    assert required == pins.REQUIRED
+    for extra, packages in pins.EXTRAS.items():
+        chosen = [
+            each for each in everything if each.marker and each.marker.evaluate({"extra": extra})
+        ]
+        found = {each.name.lower(): each.specifier for each in chosen}
+        assert {name: found[name] for name in packages} == packages
 
 
 def test_no_text_tells_users_to_install_our_names_from_an_index():

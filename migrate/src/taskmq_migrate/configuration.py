@@ -27,6 +27,7 @@ class Settings:
     unsafe: bool = False
     strict: bool = False
     jobs: int = 0
+    source: str = ""
 
 
 def load(root: Path) -> Settings:

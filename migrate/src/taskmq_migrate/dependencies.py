@@ -1,4 +1,4 @@
-"""Requirements, as data: what stands for Celery and its relatives, and what becomes of it."""
+"""Recognize requirements on Celery and rewrite them to require taskmq's build."""
 
 from __future__ import annotations
 
@@ -9,36 +9,24 @@ from packaging.requirements import InvalidRequirement, Requirement
 from packaging.utils import canonicalize_name
 
 __all__ = [
-    "BRINGS_CELERY",
-    "OLDEST",
     "SHIM",
+    "SHIM_COMMENT",
     "SHIM_VERSIONS",
     "Celery",
     "find_celery",
     "names_shim",
-    "too_old",
+    "needs_celery",
+    "parsed",
 ]
 
 SHIM = "celery"
 SHIM_VERSIONS = "==5.6.3+taskmq.0.2.0"
 """PyPI accepts no local versions, so only a build of taskmq satisfies this."""
-OLDEST = {"kombu": "5.3.4", "billiard": "4.2", "vine": "5.1", "click": "8.1.2"}
-"""What the shim requires of the packages that programs pin beside Celery."""
-BRINGS_CELERY = frozenset(
-    {
-        "celery-batches",
-        "celery-once",
-        "celery-redbeat",
-        "celery-singleton",
-        "django-celery-beat",
-        "django-celery-results",
-        "flower",
-        "pytest-celery",
-        "sqlalchemy-celery-beat",
-        "tenant-schemas-celery",
-    }
-)
-"""Packages that require the distribution ``celery``, which the shim replaces."""
+SHIM_COMMENT = "# taskmq build"
+"""Marks a requirement whose URL or path selects taskmq without containing that name."""
+BRINGS_CELERY = re.compile(r"flower|(?!celery-(?:types|stubs)$)(?:.+-celery(?:-.+)?|celery-.+)")
+NOT_EXTENSIONS = ("opentelemetry-", "taskmq-", "types-")
+"""Packages that have Celery in their name but do not install it."""
 REQUIREMENT = re.compile(
     r"""(?ix)
     (?P<name>celery)
@@ -84,21 +72,7 @@ def parsed(requirement: str) -> tuple[str, Requirement] | None:
     return canonicalize_name(found.name), found
 
 
-def too_old(requirement: str) -> str:
-    """Why a requirement cannot be met beside the shim; empty if it can."""
-    found = parsed(requirement)
-    if found is None or found[0] not in OLDEST:
-        return ""
-    name, parts = found
-    oldest = OLDEST[name]
-    candidates = [oldest, "4.6.11", "5.2", "6.0", "5.99", "7.99", "8.99", "9.99"]
-    pins = [each.version for each in parts.specifier if each.operator in ("==", "~=", ">=", "<=")]
-    fitting = [*candidates, *(each.removesuffix(".*") for each in pins)]
-    if any(_at_least(each, oldest) and parts.specifier.contains(each) for each in fitting):
-        return ""
-    return f"taskmq needs {name}>={oldest}: loosen {requirement}"
-
-
-def _at_least(version: str, oldest: str) -> bool:
-    found = parsed(f"x>={oldest}")
-    return found is not None and found[1].specifier.contains(version)
+def needs_celery(name: str, extras: frozenset[str] = frozenset()) -> bool:
+    """Whether a package, such as flower or ``sentry-sdk[celery]``, installs or extends Celery."""
+    is_extension = BRINGS_CELERY.fullmatch(name) and not name.startswith(NOT_EXTENSIONS)
+    return bool(is_extension) or "celery" in extras

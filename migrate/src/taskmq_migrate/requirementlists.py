@@ -1,17 +1,39 @@
-"""Where files keep lists of requirements, whatever tool reads them."""
+"""Find the requirement lists in requirements, INI and TOML files."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 
-from tomlkit.items import AbstractTable, Array
+from tomlkit.items import Array
 
 from .document import Document
 from .model import Span
 
-__all__ = ["arrays", "configured", "lines", "tables"]
+__all__ = ["Keys", "arrays", "configured", "has_hashes", "lines", "tables"]
+
+Keys = tuple[str | int, ...]
+ARRAYS = (
+    "project.dependencies",
+    "project.optional-dependencies.*",
+    "build-system.requires",
+    "dependency-groups.*",
+    "tool.uv.dev-dependencies",
+    "tool.uv.constraint-dependencies",
+    "tool.uv.override-dependencies",
+    "tool.pdm.dev-dependencies.*",
+    "tool.hatch.envs.*.dependencies",
+    "tool.hatch.envs.*.extra-dependencies",
+)
+TABLES = (
+    "tool.poetry.dependencies",
+    "tool.poetry.dev-dependencies",
+    "tool.poetry.group.*.dependencies",
+    "tool.pixi.pypi-dependencies",
+    "packages",
+    "dev-packages",
+)
 
 COMMENT = re.compile(r"(?:^|\s+)#.*$")
 OPTIONS = re.compile(
@@ -61,34 +83,31 @@ def configured(file: Document) -> Iterator[tuple[str, Span]]:
             yield requirement, Span(begin, begin + len(requirement))
 
 
-def arrays(data: Any) -> Iterator[Array]:
-    """Every list of requirements in a pyproject.toml."""
-    project = _table(data, "project")
-    uv, pdm = _table(data, "tool", "uv"), _table(data, "tool", "pdm")
-    hatch = _table(data, "tool", "hatch", "envs")
-    groups = [project.get("dependencies"), _table(data, "build-system").get("requires")]
-    groups += _table(project, "optional-dependencies").values()
-    groups += _table(data, "dependency-groups").values()
-    groups += [uv.get(f"{each}-dependencies") for each in ("dev", "constraint", "override")]
-    groups += _table(pdm, "dev-dependencies").values()
-    for each in hatch.values():
-        groups += [each.get("dependencies"), each.get("extra-dependencies")]
-    yield from (each for each in groups if isinstance(each, Array))
+def arrays(data: Any) -> Iterator[tuple[Keys, Array]]:
+    """Every list of requirements in a pyproject.toml, with its key path."""
+    for pattern in ARRAYS:
+        for keys, found in _matching(data, pattern.split(".")):
+            if isinstance(found, Array):
+                yield keys, found
 
 
-def tables(data: Any) -> Iterator[AbstractTable]:
-    """Every table that has packages as keys: of Poetry, Pixi, and of a Pipfile."""
-    poetry = _table(data, "tool", "poetry")
-    found = [poetry.get("dependencies"), poetry.get("dev-dependencies")]
-    groups = _table(poetry, "group").values()
-    found += [each.get("dependencies") for each in groups if isinstance(each, AbstractTable)]
-    found += [data.get("packages"), data.get("dev-packages")]
-    found.append(_table(data, "tool", "pixi").get("pypi-dependencies"))
-    yield from (each for each in found if isinstance(each, AbstractTable))
+def tables(data: Any) -> Iterator[tuple[Keys, Any]]:
+    """Every table whose keys are packages (Poetry, Pixi, Pipfile), with its key path."""
+    for pattern in TABLES:
+        for keys, found in _matching(data, pattern.split(".")):
+            if isinstance(found, Mapping):
+                yield keys, found
 
 
-def _table(data: Any, *names: str) -> Any:
-    for name in names:
-        found = data.get(name)
-        data = found if isinstance(found, AbstractTable) or hasattr(found, "values") else {}
-    return data
+def _matching(data: Any, pattern: list[str], keys: Keys = ()) -> Iterator[tuple[Keys, Any]]:
+    if not pattern:
+        yield keys, data
+    elif isinstance(data, Mapping):
+        for key in list(data):
+            if pattern[0] in ("*", key):
+                yield from _matching(data[key], pattern[1:], (*keys, key))
+
+
+def has_hashes(file: Document) -> bool:
+    """Whether a requirements file is in hash-checking mode, where only a resolver can edit it."""
+    return any("--hash" in requirement for requirement, _ in lines(file))

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import difflib
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Sequence
+from typing import Any
 
 import tomlkit
 from tomlkit.exceptions import TOMLKitError
 
 from .document import Document
 from .facts import Facts
-from .model import Edit, Kind
+from .model import Edit, Kind, Span
 from .problems import Unreadable
 
 __all__ = ["TomlFile"]
+
+PLACEHOLDER = "taskmq-migrate-placeholder"
+QUOTED = re.compile(r"""["](?:\\.|[^"\\\n])*"|'[^'\n]*'""")
 
 
 class TomlFile(Document):
@@ -37,6 +42,23 @@ class TomlFile(Document):
         data = self._parse()
         change(data)
         return _line_edits(self.text, tomlkit.dumps(data))
+
+    def string_span(self, keys: Sequence[str | int]) -> Span | None:
+        """The position of the string at a key path, without its quotes."""
+        data = self._parse()
+        holder: Any = data
+        for key in keys[:-1]:
+            holder = holder[key]
+        value = str(holder[keys[-1]])
+        # tomlkit records no positions, so put a placeholder there and find it in the output.
+        holder[keys[-1]] = PLACEHOLDER
+        start = tomlkit.dumps(data).find(PLACEHOLDER)
+        if start < 0 or self.text[start - 1 : start] not in ("'", '"'):
+            return None
+        found = QUOTED.match(self.text, start - 1)
+        if found is None or str(tomlkit.value(found[0])) != value:
+            return None
+        return Span(start, found.end() - 1)
 
 
 def _line_edits(old: str, new: str) -> tuple[Edit, ...]:

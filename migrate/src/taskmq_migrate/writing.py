@@ -16,7 +16,15 @@ from .discovery import is_git_tree
 from .problems import Refused
 from .project import Change
 
-__all__ = ["refuse_dirty", "replace_file", "undo", "write"]
+__all__ = [
+    "UndoRecord",
+    "recorded_originals",
+    "refuse_dirty",
+    "replace_file",
+    "undo",
+    "write",
+    "write_unrecorded",
+]
 
 JOURNAL = ".taskmq-migrate"
 
@@ -62,8 +70,12 @@ def write(root: Path, changes: Sequence[Change]) -> list[tuple[str, str]]:
     A file that has changed since it was read is not touched. Outside git, what was there goes to a
     journal in ``.taskmq-migrate`` first, for `undo`.
     """
-    if changes and not is_git_tree(root.resolve()):
-        _record(root, changes)
+    UndoRecord(root).save(changes)
+    return write_unrecorded(root, changes)
+
+
+def write_unrecorded(root: Path, changes: Sequence[Change]) -> list[tuple[str, str]]:
+    """Like `write`, for a caller that keeps the `UndoRecord` itself."""
     failed = []
     for change in changes:
         path = root / change.path
@@ -77,22 +89,42 @@ def write(root: Path, changes: Sequence[Change]) -> list[tuple[str, str]]:
     return failed
 
 
-def _record(root: Path, changes: Iterable[Change]) -> None:
-    folder = root / JOURNAL
-    folder.mkdir(exist_ok=True)
-    entries = [
-        {
-            "path": each.path,
-            "before": base64.b64encode(each.before).decode(),
-            "after": _digest(each.after),
-        }
-        for each in changes
-    ]
-    number = len(list(folder.glob("undo-*.json"))) + 1
-    target = folder / f"undo-{number:04}.json"
-    temporary = target.with_suffix(".tmp")
-    temporary.write_text(json.dumps(entries))
-    temporary.replace(target)
+class UndoRecord:
+    """The journal file of one apply. In a git checkout nothing is recorded."""
+
+    def __init__(self, root: Path) -> None:
+        self._is_needed = not is_git_tree(root.resolve())
+        number = len(list((root / JOURNAL).glob("undo-*.json"))) + 1
+        self._path = root / JOURNAL / f"undo-{number:04}.json"
+
+    def save(self, changes: Iterable[Change]) -> None:
+        """Replace the record with these changes; with none, remove it."""
+        if not self._is_needed:
+            return
+        entries = [
+            {
+                "path": each.path,
+                "before": base64.b64encode(each.before).decode(),
+                "after": _digest(each.after),
+            }
+            for each in changes
+        ]
+        if not entries:
+            with contextlib.suppress(OSError):
+                self._path.unlink()
+                self._path.parent.rmdir()
+            return
+        self._path.parent.mkdir(exist_ok=True)
+        temporary = self._path.with_suffix(".tmp")
+        temporary.write_text(json.dumps(entries))
+        temporary.replace(self._path)
+
+
+def recorded_originals(root: Path) -> dict[str, bytes]:
+    """The content that `undo` would restore, by path; empty if there is no record."""
+    journals = sorted((root / JOURNAL).glob("undo-*.json"))
+    entries = json.loads(journals[-1].read_text()) if journals else []
+    return {each["path"]: base64.b64decode(each["before"]) for each in entries}
 
 
 def _digest(raw: bytes) -> str:

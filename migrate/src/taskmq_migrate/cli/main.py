@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import sys
 from enum import IntEnum
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,14 +17,16 @@ from rich.console import Console
 
 from taskmq_migrate.diffing import diff as make_diff
 from taskmq_migrate.engine import Outcome
+from taskmq_migrate.environment.conversion import Conversion, lacks_source, prepare_environment
 from taskmq_migrate.model import Status
 from taskmq_migrate.problems import Refused
-from taskmq_migrate.project import Change, Result, Run, run
+from taskmq_migrate.project import Change, Result, run
 from taskmq_migrate.reports.machine import as_json as make_json
 from taskmq_migrate.reports.machine import as_sarif as make_sarif
 from taskmq_migrate.reports.page import as_html
 from taskmq_migrate.reports.plan import plan_as_json, print_plan
 from taskmq_migrate.reports.text import print_report
+from taskmq_migrate.verification.stepwise import Stepwise
 from taskmq_migrate.writing import refuse_dirty, write
 from taskmq_migrate.writing import undo as undo_last
 
@@ -31,8 +34,14 @@ from .options import Asked, common
 from .progress import watched
 from .rules import explain, rules
 from .stdin import from_stdin
+from .verify import verify
 
 __all__ = ["Exit", "main"]
+
+NO_SOURCE = (
+    "taskmq is not on PyPI. To make the new pins installable, run apply again with "
+    "--allow-dirty --source WHEEL_FOLDER_OR_GIT_URL."
+)
 
 
 class Exit(IntEnum):
@@ -53,10 +62,11 @@ def cli() -> None:
 
 cli.add_command(rules)
 cli.add_command(explain)
+cli.add_command(verify)
 
 
 def _asked(options: dict[str, Any], **more: Any) -> Asked:
-    names = ("paths", "to", "only", "skip", "exclude", "unsafe", "strict", "jobs")
+    names = ("paths", "to", "only", "skip", "exclude", "unsafe", "strict", "jobs", "source")
     return Asked(**{name: options[name] for name in names}, **more)
 
 
@@ -85,9 +95,9 @@ def _code(result: Result, *, strict: bool, needed: bool) -> Exit:
     return Exit.DONE
 
 
-def _run(plan: Run) -> Result:
+def _run(plan: Conversion) -> Result:
     with watched() as progress:
-        return run(plan, progress)
+        return prepare_environment(plan, run(plan, progress))
 
 
 @cli.command()
@@ -128,9 +138,20 @@ def diff(clean_markers: bool, stdin_filename: str, **options: Any) -> Exit:
 @click.option("--clean-markers", is_flag=True, help="Take markers out, and nothing else.")
 @click.option("--allow-dirty", is_flag=True, help="Also with uncommitted changes.")
 @click.option("--stdin-filename", default="stdin.py", help="What - is the content of.")
-def apply(clean_markers: bool, allow_dirty: bool, stdin_filename: str, **options: Any) -> Exit:
+@click.option("--verify", "command", metavar="COMMAND", help="Revert each file that fails it.")
+def apply(
+    clean_markers: bool,
+    allow_dirty: bool,
+    stdin_filename: str,
+    command: str | None = None,
+    **options: Any,
+) -> Exit:
     """Make the changes. `-` reads one file from stdin and writes it to stdout."""
     plan, strict = _asked(options, clean_markers=clean_markers).plan()
+    if command is not None and (not command.strip() or options["paths"] == ("-",)):
+        raise Refused(
+            "--verify needs a command, such as 'pytest -q', and cannot be used with stdin"
+        )
     if options["paths"] == ("-",):
         before, outcome = from_stdin(plan, stdin_filename)
         sys.stdout.buffer.write(before if outcome.after is None else outcome.after)
@@ -140,6 +161,17 @@ def apply(clean_markers: bool, allow_dirty: bool, stdin_filename: str, **options
         return _code(result, strict=strict, needed=False)
     if not allow_dirty:
         refuse_dirty(plan.root)
+    if command is None:
+        result = _apply_at_once(plan)
+    else:
+        result = Stepwise(plan, command, _run, partial(click.echo, err=True)).apply()
+    _report(result, options, done=True, title="taskmq-migrate apply")
+    if lacks_source(plan, result):
+        click.echo(NO_SOURCE, err=True)
+    return _code(result, strict=strict, needed=False)
+
+
+def _apply_at_once(plan: Conversion) -> Result:
     result = _run(plan)
     problems = dict(write(plan.root, result.changes))
     result.outcomes = [
@@ -147,8 +179,7 @@ def apply(clean_markers: bool, allow_dirty: bool, stdin_filename: str, **options
         for each in result.outcomes
     ]
     result.changes = [each for each in result.changes if each.path not in problems]
-    _report(result, options, done=True, title="taskmq-migrate apply")
-    return _code(result, strict=strict, needed=False)
+    return result
 
 
 @cli.command("plan")

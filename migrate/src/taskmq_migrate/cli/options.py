@@ -11,9 +11,10 @@ from typing import Any, TypeVar
 import click
 
 from taskmq_migrate.configuration import load
+from taskmq_migrate.environment.conversion import Conversion
+from taskmq_migrate.environment.source import parse_source
 from taskmq_migrate.model import Target
 from taskmq_migrate.problems import Refused
-from taskmq_migrate.project import Run
 from taskmq_migrate.registry import select
 
 __all__ = ["Asked", "common"]
@@ -36,8 +37,9 @@ class Asked:
     jobs: int | None
     clean_markers: bool = False
     doctor: bool = False
+    source: str | None = None
 
-    def plan(self) -> tuple[Run, bool]:
+    def plan(self) -> tuple[Conversion, bool]:
         """The run, and whether markers that remain are an error; raises `Refused`."""
         root = Path.cwd()
         settings = load(root)
@@ -50,7 +52,10 @@ class Asked:
             self.skip or settings.skip,
             self.doctor,
         )
-        plan = Run(
+        if self.source and self.paths == ("-",):
+            raise Refused("--source needs the project's files; it cannot be used with stdin")
+        source = "" if self.doctor or self.clean_markers else self.source or settings.source
+        plan = Conversion(
             root=root,
             paths=tuple(Path(each) for each in self.paths) or (root,),
             rules=rules,
@@ -58,6 +63,7 @@ class Asked:
             exclude=(*settings.exclude, *self.exclude),
             jobs=self.jobs or settings.jobs or _cores(),
             clean_markers=self.clean_markers,
+            source=parse_source(source, root) if source else None,
         )
         return plan, settings.strict if self.strict is None else self.strict
 
@@ -74,6 +80,7 @@ def common(command: F) -> F:
     decorators = [
         click.argument("paths", nargs=-1, type=click.Path()),
         click.option("--to", type=click.Choice(TARGETS), help="Celery's API or taskmq's."),
+        click.option("--source", metavar="FOLDER|URL", help="taskmq's wheel folder or git URL."),
         click.option("--only", multiple=True, metavar="RULE", help="Only this rule; repeatable."),
         click.option("--skip", multiple=True, metavar="RULE", help="Not this rule; repeatable."),
         click.option("--exclude", multiple=True, metavar="GLOB", help="Not these files."),

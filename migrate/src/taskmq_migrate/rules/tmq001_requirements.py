@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from taskmq_migrate.dependencies import SHIM, SHIM_VERSIONS, find_celery, names_shim
+from taskmq_migrate.dependencies import SHIM, SHIM_COMMENT, SHIM_VERSIONS, find_celery, names_shim
 from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Site
 from taskmq_migrate.requirementlists import lines
@@ -16,7 +16,8 @@ __all__ = ["RULE"]
 DIRECT = re.compile(
     r"(?i)^(?:-e\s+|--editable[ =])?.*(?:\bcelery(?:\[.*\])?\s*@|[/#&]egg=celery\b|/celery\.git)"
 )
-BY_HAND = f"an address or hashes pin Celery itself: require {SHIM}{SHIM_VERSIONS} by hand"
+BY_HAND = f"this URL installs the original Celery; replace it with {SHIM}{SHIM_VERSIONS}"
+HASHED = "these hashes select the original Celery; regenerate this file from its input"
 
 
 class Requirements(TextRule):
@@ -25,10 +26,9 @@ class Requirements(TextRule):
     kinds = frozenset({Kind.REQUIREMENTS})
     words = ("celery", "Celery")
     page = Page(
-        why="The shim is installed instead of Celery, never beside it. Extras and environment "
+        why="taskmq's celery package replaces Celery in the environment. Extras and environment "
         "markers stay; the version becomes that of the shim.",
-        risk="taskmq is not on PyPI. Install it first, or pass the folder of its wheels with "
-        "--find-links.",
+        risk="taskmq is not on PyPI. Pass its wheel folder or git URL with --source.",
         examples=(
             Example(
                 "requirements/base.txt",
@@ -47,17 +47,16 @@ class Requirements(TextRule):
     def sites(self, file: Document) -> Iterator[Site]:
         for requirement, span in lines(file):
             celery = find_celery(requirement)
-            if celery is not None:
+            bare = re.split(r"\s+--hash|\s*\\$", requirement)[0]
+            if celery is not None and bare == requirement:
                 edit = file.replace(span, celery.as_shim())
                 yield file.convert(span, f"{requirement} is pinned to taskmq", edit)
-            elif self._pins(requirement) and not names_shim(requirement):
-                yield file.mark(span, BY_HAND)
-
-    def _pins(self, requirement: str) -> bool:
-        bare = re.split(r"\s+--hash|\s*\\$", requirement)[0]
-        return bool(DIRECT.match(requirement)) or (
-            bare != requirement and find_celery(bare) is not None
-        )
+            elif find_celery(bare) is not None:
+                yield file.mark(span, HASHED)
+            elif DIRECT.match(requirement) and not names_shim(requirement):
+                rest_of_line = file.text[span.end :].partition("\n")[0]
+                if SHIM_COMMENT not in rest_of_line:
+                    yield file.mark(span, BY_HAND)
 
 
 RULE = Requirements()

@@ -21,10 +21,10 @@ class Pyproject(TomlRule):
     title = "celery in the lists of pyproject.toml is pinned to taskmq"
     words = ("celery", "Celery")
     page = Page(
-        why="The shim is installed instead of Celery, never beside it. Lists of requirements are "
+        why="taskmq's celery package replaces Celery in the environment. Lists of requirements are "
         "rewritten wherever build tools keep them: project.dependencies and its optional ones, "
         "dependency-groups, and the tables of uv, PDM and Hatch.",
-        risk="Lock files are not touched: lock again afterwards.",
+        risk="The lock file must be regenerated. The report gives the command.",
         examples=(
             Example(
                 "pyproject.toml",
@@ -41,7 +41,7 @@ class Pyproject(TomlRule):
             yield file.convert(Span(edit.start, edit.end), "celery is pinned to taskmq", edit)
 
     def _change(self, data: tomlkit.TOMLDocument) -> None:
-        for array in arrays(data):
+        for _, array in arrays(data):
             for number, item in enumerate(array):
                 if isinstance(item, String) and (celery := find_celery(str(item))) is not None:
                     text = celery.as_shim()

@@ -3,23 +3,21 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from functools import partial
+from typing import Any
 
-from tomlkit.items import AbstractTable
-
-from taskmq_migrate.dependencies import SHIM, SHIM_VERSIONS, names_shim
-from taskmq_migrate.model import Example, Page, Site, Span
-from taskmq_migrate.requirementlists import tables
+from taskmq_migrate.dependencies import SHIM, SHIM_COMMENT, SHIM_VERSIONS, names_shim
+from taskmq_migrate.model import Edit, Example, Page, Site, Span
+from taskmq_migrate.requirementlists import Keys, tables
 from taskmq_migrate.rule import TomlRule
 from taskmq_migrate.tomlfile import TomlFile
 
 __all__ = ["RULE"]
 
-ENTRY = re.compile(
-    r"""(?m)^(?P<key>[ \t]*["']?celery["']?)(?P<equals>[ \t]*=[ \t]*)(?P<value>[^\n\r]*)"""
-)
-VERSION = re.compile(r"""(?P<before>(?:^|version\s*=\s*))(?P<quote>["'])[^"'\n]*(?P=quote)""")
-BY_HAND = f"a path or address pins Celery itself: require {SHIM} = '{SHIM_VERSIONS}' by hand"
+ENTRY = re.compile(r"""(?im)^[ \t]*(?:["']?celery["']?[ \t]*=|\[.*\.celery\])[^\r\n]*""")
+LOCATIONS = ("git", "path", "url", "file")
+BY_HAND = f"this path or URL installs the original Celery; use {SHIM} = '{SHIM_VERSIONS}'"
 
 
 class Poetry(TomlRule):
@@ -27,8 +25,8 @@ class Poetry(TomlRule):
     title = "celery in the tables of Poetry and in a Pipfile is pinned to taskmq"
     words = ("celery", "Celery")
     page = Page(
-        why="The shim is installed instead of Celery, never beside it. Extras and markers stay.",
-        risk="Lock files are not touched: lock again afterwards.",
+        why="taskmq's celery package replaces Celery in the environment. Extras and markers stay.",
+        risk="The lock file must be regenerated. The report gives the command.",
         examples=(
             Example(
                 "pyproject.toml",
@@ -52,38 +50,45 @@ class Poetry(TomlRule):
     )
 
     def sites(self, file: TomlFile) -> Iterator[Site]:
-        wanted = sum("celery" in each for each in tables(file.data))
-        for found in ENTRY.finditer(file.text):
-            if not wanted or not self._is_package(file, found.start()):
+        for keys, value in _entries(file.data):
+            if isinstance(value, Mapping) and any(each in value for each in LOCATIONS):
+                yield from _located(file, value)
                 continue
-            wanted -= 1
-            if names_shim(found["value"].partition("#")[0]):
+            version = value.get("version", "") if isinstance(value, Mapping) else value
+            if not isinstance(version, str) or names_shim(version):
                 continue
-            span = Span(found.start("key"), found.end())
-            value = VERSION.search(found["value"])
-            if value is None or re.search(r"\b(git|path|url|file)\s*=", found["value"]):
-                yield file.mark(span, BY_HAND)
-                continue
-            start = found.start("value")
-            quote = value["quote"]
-            yield file.convert(
-                span,
-                "celery is pinned to taskmq",
-                file.replace(
-                    Span(start + value.start(), start + value.end()),
-                    f"{value['before']}{quote}{SHIM_VERSIONS}{quote}",
-                ),
-            )
+            place = (*keys, "version") if isinstance(value, Mapping) else keys
+            span = file.string_span(place) if version else None
+            if span is not None:
+                edits: tuple[Edit, ...] = (file.replace(span, SHIM_VERSIONS),)
+            else:
+                edits = file.changed(partial(_pin, place))
+                span = Span(edits[0].start, edits[0].end)
+            yield file.convert(span, "celery is pinned to taskmq", *edits)
 
-    def _is_package(self, file: TomlFile, offset: int) -> bool:
-        """Whether the table around an entry is one of packages."""
-        headers = re.findall(r"(?m)^[ \t]*\[([^\[\]\n]+)\]", file.text[:offset])
-        if not headers:
-            return False
-        table: object = file.data
-        for name in headers[-1].split("."):
-            table = table.get(name.strip().strip("\"'")) if hasattr(table, "get") else None
-        return isinstance(table, AbstractTable) and any(table == each for each in tables(file.data))
+
+def _entries(data: Any) -> Iterator[tuple[Keys, Any]]:
+    """The entries for Celery. Poetry allows a list of them, each with its own markers."""
+    for keys, table in tables(data):
+        for name, value in table.items():
+            if name.lower() == SHIM and isinstance(value, list):
+                yield from (((*keys, name, number), each) for number, each in enumerate(value))
+            elif name.lower() == SHIM:
+                yield (*keys, name), value
+
+
+def _located(file: TomlFile, value: Mapping[str, Any]) -> Iterator[Site]:
+    location = next(str(value[each]) for each in LOCATIONS if each in value)
+    found = list(ENTRY.finditer(file.text))
+    entry = next((each for each in found if location in each[0]), found[0] if found else None)
+    if entry is not None and not names_shim(location) and SHIM_COMMENT not in entry[0]:
+        yield file.mark(Span(*entry.span()), BY_HAND)
+
+
+def _pin(keys: Keys, data: Any) -> None:
+    for key in keys[:-1]:
+        data = data[key]
+    data[keys[-1]] = SHIM_VERSIONS
 
 
 RULE = Poetry()

@@ -19,7 +19,7 @@ class SetupCfg(TextRule):
     kinds = frozenset({Kind.INI})
     words = ("celery", "Celery")
     page = Page(
-        why="The shim is installed instead of Celery, never beside it.",
+        why="taskmq's celery package replaces Celery in the environment.",
         risk="None. Only install_requires and its like, extras and the deps of tox are read.",
         examples=(
             Example(

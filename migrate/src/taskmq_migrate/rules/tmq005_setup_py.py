@@ -24,8 +24,8 @@ class SetupPy(PythonRule):
     words = ("celery", "Celery")
     strict_words = True
     page = Page(
-        why="The shim is installed instead of Celery, never beside it. Lists that setup() is given "
-        "by name are followed.",
+        why="taskmq's celery package replaces Celery in the environment. Lists that setup() is "
+        "given by name are followed.",
         risk="None. Requirements that are read from a file are rewritten there.",
         examples=(
             Example(

@@ -17,8 +17,8 @@ class Environment(YamlRule):
     title = "celery among the pip packages of environment.yml is pinned to taskmq"
     words = ("celery", "Celery")
     page = Page(
-        why="The shim is installed with pip. What conda itself installs is left with a marker: the "
-        "shim is no conda package.",
+        why="taskmq is not a conda package, so pip must install it. A conda requirement on celery "
+        "gets a marker.",
         risk="None for the pip section.",
         examples=(
             Example(

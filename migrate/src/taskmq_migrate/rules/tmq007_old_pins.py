@@ -1,53 +1,90 @@
-"""Pins of kombu, billiard, vine and click that are older than what the shim needs."""
+"""Version pins that conflict with the requirements of taskmq's ``celery`` package."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
-from taskmq_migrate.dependencies import too_old
+from taskmq_migrate.declared import Declared, declared
+from taskmq_migrate.dependencies import SHIM, needs_celery
 from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Site
-from taskmq_migrate.requirementlists import configured, lines
+from taskmq_migrate.pins import EXTENSIONS, EXTRAS, REQUIRED, conflicts
+from taskmq_migrate.requirementlists import has_hashes
 from taskmq_migrate.rule import TextRule
 
 __all__ = ["RULE"]
 
+INCLUDE = re.compile(r"(?m)^\s*(?:-[rc]|--requirement|--constraint)")
+INTERNAL = frozenset({"billiard", "kombu", "vine"})
+"""A file that pins one of these describes an environment with Celery, as constraints files do."""
+REDIS = EXTRAS["redis"]
+
 
 class OldPins(TextRule):
     id = "TMQ007"
-    title = "pins of kombu, billiard, vine and click that are too old are marked"
-    kinds = frozenset({Kind.REQUIREMENTS, Kind.INI})
-    words = ("kombu", "billiard", "vine", "click")
+    title = "pins that conflict with taskmq's requirements are widened or marked"
+    kinds = frozenset({Kind.REQUIREMENTS, Kind.INI, Kind.TOML})
+    words = ("celery", "Celery", *REQUIRED, *EXTENSIONS, *REDIS)
     page = Page(
-        why="Programs pin these beside Celery. With a version that the shim cannot use, nothing "
-        "can be installed.",
-        risk="Which newer version suits the program has to be tried: nothing is changed.",
+        why="An installer rejects a pin that excludes every version taskmq supports. Such a pin on "
+        "a dependency of the celery package, or on redis with the redis extra, is replaced by the "
+        "supported range. Other conflicts get a marker that names the range.",
+        risk="Code that uses click, kombu or redis directly now runs on a newer release.",
         examples=(
             Example(
                 "requirements.txt",
-                before="celery==4.4.7\nkombu==4.6.11\nvine>=5\n",
-                after="celery==4.4.7\n"
-                "# TODO(taskmq-migrate TMQ007): taskmq needs kombu>=5.3.4: loosen "
-                "kombu==4.6.11\nkombu==4.6.11\nvine>=5\n",
+                before="celery[redis]==4.4.7\nkombu==4.6.11\nredis==3.5.3\nvine>=5\n",
+                after="celery[redis]==4.4.7\nkombu>=5.3.4\nredis>=4.5.2,!=4.5.5,<9\nvine>=5\n",
             ),
             Example(
                 "setup.cfg",
-                before="[options]\ninstall_requires =\n    celery\n    vine==1.3.0\n",
+                before="[options]\ninstall_requires =\n    celery\n    flower==0.9.7\n",
                 after="[options]\ninstall_requires =\n    celery\n"
-                "    # TODO(taskmq-migrate TMQ007): taskmq needs vine>=5.1: loosen "
-                "vine==1.3.0\n    vine==1.3.0\n",
+                "    # TODO(taskmq-migrate TMQ007): taskmq needs flower>=1; upgrade this pin\n"
+                "    flower==0.9.7\n",
+            ),
+            Example(
+                "pyproject.toml",
+                before='[tool.poetry.dependencies]\ncelery = "^4.4"\nbilliard = "^3.6"\n',
+                after='[tool.poetry.dependencies]\ncelery = "^4.4"\nbilliard = ">=4.2"\n',
             ),
         ),
     )
 
     def sites(self, file: Document) -> Iterator[Site]:
-        if "celery" not in file.text.lower():
-            return  # pinned for another reason
-        found = lines(file) if file.kind is Kind.REQUIREMENTS else configured(file)
-        for requirement, span in found:
-            why = too_old(requirement)
-            if why:
-                yield file.mark(span, why)
+        if file.kind is Kind.REQUIREMENTS and has_hashes(file):
+            return
+        found = declared(file)
+        extras = {extra for each in found if each.name == SHIM for extra in each.extras}
+        widened = REQUIRED | (REDIS if "redis" in extras else {})
+        needed = widened | REDIS | EXTENSIONS
+        for extra in sorted(extras):
+            needed |= EXTRAS.get(extra, {})
+        has_celery = any(_implies_celery(each) for each in found)
+        if not has_celery and not INCLUDE.search(file.text):
+            return
+        for each in found:
+            required = needed.get(each.name)
+            span = each.versions_span(file) if required and each.versions else None
+            if required is None or span is None:
+                continue
+            needs = f"taskmq needs {each.name}{required}"
+            if not conflicts(each.versions, required):
+                if each.name == "redis" and "redis" in extras and each.versions.startswith("=="):
+                    note = "taskmq's redis extra also installs hiredis, which redis-py then uses"
+                    yield file.report(span, f"redis{each.versions} is supported; {note}")
+            elif not has_celery:
+                yield file.report(span, f"{needs}; upgrade this pin if it is installed with celery")
+            elif each.name in widened:
+                yield file.convert(span, needs, file.replace(span, required))
+            else:
+                yield file.mark(span, f"{needs}; upgrade this pin")
+
+
+def _implies_celery(requirement: Declared) -> bool:
+    name = requirement.name
+    return name == SHIM or name in INTERNAL or needs_celery(name, requirement.extras)
 
 
 RULE = OldPins()

@@ -1,46 +1,89 @@
-"""Packages that require the distribution ``celery`` themselves."""
+"""Packages that depend on ``celery`` and would install the original from PyPI."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
-from taskmq_migrate.dependencies import BRINGS_CELERY, parsed
+from taskmq_migrate.declared import Declared, declared
+from taskmq_migrate.dependencies import SHIM, SHIM_VERSIONS, needs_celery
 from taskmq_migrate.document import Document
-from taskmq_migrate.model import Example, Kind, Page, Safety, Site
-from taskmq_migrate.requirementlists import configured, lines
+from taskmq_migrate.model import Edit, Example, Kind, Page, Site, Span
+from taskmq_migrate.requirementlists import has_hashes
 from taskmq_migrate.rule import TextRule
 
 __all__ = ["RULE"]
 
+PIN = f"{SHIM}{SHIM_VERSIONS}"
+ALWAYS_INSTALLED = (("project", "dependencies"), ("tool", "poetry", "dependencies"), ("packages",))
+DELEGATES = re.compile(r"(?im)^\s*(?:-r|--requirement|-e|--editable|\.|[^#\n]*egg=celery\b)")
+"""A line that installs other requirements, which may include Celery."""
+
 
 class BringsCelery(TextRule):
     id = "TMQ008"
-    title = "packages that bring the real Celery back are named"
-    safety = Safety.REPORT_ONLY
-    kinds = frozenset({Kind.REQUIREMENTS, Kind.INI})
-    words = tuple(sorted(BRINGS_CELERY))
+    title = "celery is pinned beside packages that would install the original Celery"
+    kinds = frozenset({Kind.REQUIREMENTS, Kind.INI, Kind.TOML})
+    words = ("celery", "Celery", "flower", "Flower")
     page = Page(
-        why="flower, django-celery-beat and others require the distribution celery. Installed by "
-        "themselves they bring the real one. The shim's distribution is also named celery and "
-        "satisfies them, if it is installed first or required beside them.",
-        risk="Nothing is changed.",
+        why="flower, django-celery-beat and similar packages depend on celery. taskmq's build "
+        "satisfies them, but an installer only chooses it when the project requires it too.",
+        risk="Packages are recognized by name. Another package that depends on Celery needs the "
+        "pin added by hand.",
         examples=(
-            Example("requirements.txt", before="flower>=2\ndjango-celery-beat\n", reports=2),
+            Example(
+                "requirements.txt", before="flower>=2\n", after=f"{PIN}\nflower>=2\n", reports=1
+            ),
             Example(
                 "setup.cfg",
                 before="[options]\ninstall_requires =\n    celery\n    flower\n",
+                reports=1,
+            ),
+            Example(
+                "pyproject.toml",
+                before='[project]\ndependencies = ["django-celery-beat"]\n',
+                after=f'[project]\ndependencies = ["{PIN}", "django-celery-beat"]\n',
                 reports=1,
             ),
         ),
     )
 
     def sites(self, file: Document) -> Iterator[Site]:
-        found = lines(file) if file.kind is Kind.REQUIREMENTS else configured(file)
-        for requirement, span in found:
-            name = parsed(requirement)
-            if name is not None and name[0] in BRINGS_CELERY:
-                why = "requires the distribution celery: keep celery pinned to taskmq"
-                yield file.report(span, f"{name[0]} {why}")
+        if file.kind is Kind.REQUIREMENTS and has_hashes(file):
+            return
+        found = declared(file)
+        pinned = {each.group for each in found if each.name == SHIM}
+        may_add = file.kind is Kind.TOML or not DELEGATES.search(file.text)
+        for each in found:
+            span = each.span(file) if needs_celery(each.name, each.extras) else None
+            if span is None:
+                continue
+            if each.name == "django-celery":
+                yield file.mark(
+                    span, "django-celery requires Celery 3; remove it to install taskmq"
+                )
+            elif each.group in pinned or not pinned.isdisjoint(ALWAYS_INSTALLED):
+                yield file.report(span, f"{each.name} needs celery; keep celery pinned to taskmq")
+            elif may_add and (edit := _pin_before(file, each, span)):
+                yield file.convert(span, f"{PIN} is added for {each.name}", edit)
+                return  # The next pass sees the new pin.
+            else:
+                yield file.report(span, f"{each.name} needs celery; install it together with {PIN}")
+
+
+def _pin_before(file: Document, requirement: Declared, span: Span) -> Edit | None:
+    start = file.line_start(span.start)
+    before = file.text[start : span.start]
+    if requirement.is_table_entry:
+        key = before.partition("=")[0].strip(" \t\"'")
+        if key == "version" or "[" in key:
+            return None
+        return file.insert(start, f'{SHIM} = "{SHIM_VERSIONS}"{file.newline}')
+    if file.kind is Kind.TOML:
+        indent, quote = before[:-1], before[-1]
+        gap = " " if indent.strip() else f"{file.newline}{indent}"
+        return file.insert(span.start - 1, f"{quote}{PIN}{quote},{gap}")
+    return None if before.strip() else file.insert(start, f"{before}{PIN}{file.newline}")
 
 
 RULE = BringsCelery()

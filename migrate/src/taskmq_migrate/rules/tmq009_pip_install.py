@@ -21,7 +21,7 @@ class PipInstall(TextRule):
     kinds = frozenset({Kind.DOCKERFILE, Kind.YAML, Kind.SHELL, Kind.MAKEFILE, Kind.INI})
     words = ("celery",)
     page = Page(
-        why="The shim is installed instead of Celery, never beside it.",
+        why="taskmq's celery package replaces Celery in the environment.",
         risk="None: only the arguments of pip install, uv pip install, uv add, poetry add, "
         "pdm add and pipenv install are read.",
         examples=(
@@ -56,7 +56,7 @@ class PipInstall(TextRule):
 
 
 def _packages_from(command: Command) -> int:
-    """Where the packages begin in a command that installs some; behind the end in any other."""
+    """The index of the first package in an install command; the word count in other commands."""
     values = [each.value.rpartition("/")[2] for each in command.words]
     for number, (one, other) in enumerate(pairwise(values)):
         if other == "install" and (one.startswith("pip") or one == "pipenv"):

@@ -90,6 +90,8 @@ class MovedNames(PythonRule):
 
     def _reference(self, file: PythonFile, node: cst.Name | cst.Attribute) -> Iterator[Site]:
         """A use: a name that changes, or an attribute of a module that is gone."""
+        if _is_own_variable(file, node):
+            return
         names = file.names(node)
         old = next(iter(names)) if len(names) == 1 else ""
         new = moved_to(old)
@@ -128,6 +130,23 @@ class MovedNames(PythonRule):
             ):
                 new = MODULES.get(name, name.partition(".")[0])
                 yield file.convert_at(alias, f"{name} is gone", file.swap(alias.name, new))
+
+
+def _is_own_variable(file: PythonFile, node: cst.Name | cst.Attribute) -> bool:
+    """Whether a name is the file's own alias, as ``job`` in ``job = task``.
+
+    Other modules may import an alias, so only the value that it is assigned is rewritten.
+    """
+    if not isinstance(node, cst.Name):
+        return False
+    parent = file.parent(node)
+    if (
+        isinstance(parent, cst.AssignTarget | cst.AnnAssign | cst.NamedExpr)
+        and parent.target is node
+    ):
+        return True
+    bindings = [getattr(each, "node", None) for each in file.resolver.assignments(node)]
+    return bool(bindings) and all(isinstance(each, cst.Name) for each in bindings)
 
 
 def _new_import(alias: cst.ImportAlias, new: str) -> NewImport:

@@ -1,0 +1,108 @@
+"""``taskmq-migrate verify``: compare the app before and after a conversion."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import tempfile
+from dataclasses import asdict
+from datetime import datetime, timezone
+from itertools import groupby
+from pathlib import Path
+from typing import Any
+
+import click
+
+from taskmq_migrate.problems import Refused
+from taskmq_migrate.verification.apps import locate_app
+from taskmq_migrate.verification.comparison import FIELDS, Difference, compare
+from taskmq_migrate.verification.snapshots import ImportFailed, Probe, Snapshot, default_python
+from taskmq_migrate.verification.trees import old_tree, working_tree
+
+__all__ = ["verify"]
+
+SAME, DIFFERENT, IMPORT_FAILED = 0, 1, 2
+
+
+@click.command()
+@click.option("-A", "--app", metavar="APP", help="The app, as for a worker (default: detected).")
+@click.option("--before", metavar="REF", help="The git revision to compare with (default: HEAD).")
+@click.option("--python", metavar="PATH", help="The interpreter of the project's environment.")
+@click.option("--before-python", metavar="PATH", help="Another interpreter for the old version.")
+@click.option(
+    "--ignore", multiple=True, type=click.Choice(FIELDS), help="Skip a field; repeatable."
+)
+@click.option(
+    "--timeout",
+    type=click.FloatRange(0, min_open=True),
+    default=120,
+    help="Seconds allowed for each import.",
+)
+@click.option("--json", "as_json", is_flag=True, help="The report as JSON.")
+def verify(as_json: bool, ignore: tuple[str, ...], **options: Any) -> int:
+    """Import the project before and after; exit 1 if tasks or schedules differ."""
+    try:
+        label, before, after = _snapshots(**options)
+    except ImportFailed as error:
+        if as_json:
+            click.echo(json.dumps({"same": False, "error": str(error)}, indent=2))
+        click.echo(f"taskmq-migrate: {error}", err=True)
+        return IMPORT_FAILED
+    differences = compare(before, after, ignore)
+    if as_json:
+        report = {
+            "same": not differences,
+            "differences": [asdict(each) for each in differences],
+            "before": asdict(before),
+            "after": asdict(after),
+        }
+        click.echo(json.dumps(report, indent=2))
+    else:
+        _print(differences)
+        click.echo(
+            f"Compared {len(before.tasks)} tasks and {len(before.schedules)} schedules of {label} "
+            f"with the working tree. Differences: {len(differences) or 'none'}."
+        )
+    return DIFFERENT if differences else SAME
+
+
+def _snapshots(
+    app: str | None,
+    before: str | None,
+    python: str | None,
+    before_python: str | None,
+    timeout: float,
+) -> tuple[str, Snapshot, Snapshot]:
+    current = working_tree(Path.cwd())
+    python = _interpreter(python or default_python(current.root))
+    before_python = _interpreter(before_python or python)
+    probe = Probe(current, datetime.now(timezone.utc), timeout)
+    with tempfile.TemporaryDirectory() as folder:
+        old = old_tree(current, before, Path(folder))
+        old_app, new_app = locate_app(old, app), locate_app(current, app)
+        try:
+            was = probe.take_snapshot(old, old_app, before_python)
+        except ImportFailed as error:
+            hint = "If it needs the old environment, pass --before-python PATH."
+            raise ImportFailed(f"{error}\n{hint}") from None
+    now = probe.take_snapshot(current, new_app, python)
+    if was == now == Snapshot({}, {}):
+        raise Refused(f"{new_app.name} has no tasks to compare; name the worker's app with -A")
+    return old.label, was, now
+
+
+def _interpreter(name: str) -> str:
+    found = shutil.which(name)
+    if found is None:
+        raise Refused(f"{name} is not an executable; pass the path of a Python interpreter")
+    return str(Path(found).absolute())  # Resolving the link would leave the virtual environment.
+
+
+def _print(differences: list[Difference]) -> None:
+    for title, group in groupby(differences, key=lambda each: f"{each.kind} {each.name}"):
+        click.echo(title if title.isprintable() else ascii(title))
+        for each in group:
+            if each.field == "exists":
+                click.echo("  added" if each.after else "  removed")
+            else:
+                click.echo(f"  {each.field}: {json.dumps(each.before)} -> {json.dumps(each.after)}")

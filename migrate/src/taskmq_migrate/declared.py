@@ -1,0 +1,82 @@
+"""One view of the requirements that a file declares, whatever its format."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from packaging.utils import canonicalize_name
+
+from .dependencies import parsed
+from .document import Document
+from .model import Kind, Span
+from .requirementlists import Keys, arrays, configured, lines, tables
+from .tomlfile import TomlFile
+
+__all__ = ["Declared", "declared"]
+
+VERSIONS = re.compile(r"[\w.-]+\s*(?:\[[^\]]*\])?\s*(?P<versions>[^;]*?)\s*(?:;|$)")
+
+
+@dataclass(frozen=True)
+class Declared:
+    """One requirement. ``versions`` is empty for any version, a URL or a path."""
+
+    name: str
+    extras: frozenset[str]
+    versions: str
+    group: Keys = ()
+    """The key path of its list or table, in a TOML file."""
+    is_table_entry: bool = False
+    place: Span | Keys = ()
+    """Its position, or the key path of its string in a TOML file."""
+
+    def span(self, file: Document) -> Span | None:
+        """The requirement's position; for a table entry, that of its version."""
+        if isinstance(self.place, Span):
+            return self.place
+        return file.string_span(self.place) if self.place and isinstance(file, TomlFile) else None
+
+    def versions_span(self, file: Document) -> Span | None:
+        """The position of the version specifiers."""
+        span = self.span(file)
+        if span is None or self.is_table_entry:
+            return span
+        found = VERSIONS.match(file.text, span.start, span.end)
+        return None if found is None else Span(*found.span("versions"))
+
+
+def declared(file: Document) -> list[Declared]:
+    """The requirements of a requirements, INI or TOML file."""
+    if isinstance(file, TomlFile):
+        return [*_in_arrays(file), *_in_tables(file)]
+    found = lines(file) if file.kind is Kind.REQUIREMENTS else configured(file)
+    return [each for text, span in found for each in _from_text(text, span, ())]
+
+
+def _from_text(text: str, place: Span | Keys, group: Keys) -> Iterator[Declared]:
+    found = parsed(text)
+    if found is not None:
+        name, parts = found
+        yield Declared(name, frozenset(parts.extras), str(parts.specifier), group, place=place)
+
+
+def _in_arrays(file: TomlFile) -> Iterator[Declared]:
+    for keys, array in arrays(file.data):
+        for number, item in enumerate(array):
+            if isinstance(item, str):
+                yield from _from_text(str(item), (*keys, number), keys)
+
+
+def _in_tables(file: TomlFile) -> Iterator[Declared]:
+    for keys, table in tables(file.data):
+        for key, value in table.items():
+            place: Keys = (*keys, key)
+            version, extras = value, frozenset[str]()
+            if isinstance(value, Mapping):
+                version, extras = value.get("version"), frozenset(value.get("extras", ()))
+                place = (*place, "version")
+            if not isinstance(version, str):
+                version, place = "", ()
+            yield Declared(canonicalize_name(key), extras, str(version), keys, True, place)

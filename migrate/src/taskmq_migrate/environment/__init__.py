@@ -1,0 +1,1 @@
+"""Make a converted project installable: where taskmq comes from, and stale lock files."""

@@ -1,0 +1,1 @@
+"""Check that a project behaves the same before and after a conversion."""

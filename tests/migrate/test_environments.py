@@ -1,0 +1,141 @@
+"""`--to shim` leaves requirements that install. tests/install runs the real installers."""
+
+import json
+
+import pytest
+import tomlkit
+from tests.migrate.test_commands import Call
+from tests.migrate.tools import shim
+
+from taskmq_migrate.dependencies import SHIM_VERSIONS as PIN
+from taskmq_migrate.environment.source import WHEEL
+from taskmq_migrate.pins import conflicts
+
+URL = "https://example.org/queue.git"
+PROJECT = '[project]\nname = "shop"\ndependencies = ["celery[redis]>=5"]\n'
+
+
+@pytest.fixture
+def call(tmp_path):
+    call = Call(tmp_path)
+    call.write(f"wheels/{WHEEL}", "")
+    return call
+
+
+def converted(call, name, text, source):
+    path = call.write(name, text)
+    assert call("apply", "--to", "shim", "--source", source) == 0, call.output
+    assert call("check", "--to", "shim", "--source", source) == 0, "a second run changes it"
+    return path.read_bytes().decode()
+
+
+@pytest.mark.parametrize(
+    ("pin", "expected"),
+    [
+        *[(each, True) for each in ("==4.6.11", "<5.3", "~=5.2.0", "^4.6", "~5.2", "5.2.*")],
+        *[(each, False) for each in ("", "*", ">5.5,<5.6", "^5.1", "==5.3.*", "^4 || ^5", "<5.4")],
+    ],
+)
+def test_a_pin_conflicts_if_it_excludes_every_supported_version(pin, expected):
+    assert conflicts(pin, ">=5.3.4") is expected
+
+
+@pytest.mark.parametrize(
+    ("name", "before", "after"),
+    [
+        ("constraints.txt", "kombu==4.6 ; os_name=='nt'\n", "kombu>=5.3.4 ; os_name=='nt'\n"),
+        ("requirements.txt", "click==7.0\n", "click==7.0\n"),
+        ("requirements.txt", "celery-types\n", "celery-types\n"),
+        ("requirements.txt", "-r base.txt\nflower\n", "-r base.txt\nflower\n"),
+        ("requirements.txt", "sentry-sdk[celery]\r\n", f"celery{PIN}\r\nsentry-sdk[celery]\r\n"),
+        ("Pipfile", '[packages]\nflower = "*"\n', f'[packages]\ncelery = "{PIN}"\nflower = "*"\n'),
+        (
+            "pyproject.toml",
+            "[project]\nkeywords = ['vine<5']\ndependencies = [\n  'flower',\n"
+            "  'vine<5',  # a\n]\n",
+            f"[project]\nkeywords = ['vine<5']\ndependencies = [\n  'celery{PIN}',\n  'flower',\n"
+            "  'vine>=5.1,<6',  # a\n]\n",
+        ),
+        (
+            "pyproject.toml",
+            '[tool.poetry.dependencies.Celery]\nversion = "^5"\n',
+            f'[tool.poetry.dependencies.Celery]\nversion = "{PIN}"\n',
+        ),
+        (
+            "a.py",
+            "from celery.task import task\n\njob = task\njob(f)\n",
+            "from celery import shared_task\n\njob = shared_task\njob(f)\n",
+        ),
+    ],
+)
+def test_rewrites(name, before, after):
+    assert shim(before, name) == after
+
+
+def test_a_wheel_folder_is_relative_to_the_requirements_file(call):
+    after = converted(call, "requirements/base.txt", "six\r\ncelery\r\n", "wheels")
+    assert after == f"six\r\n--find-links ../wheels\r\ncelery{PIN}\r\n"
+
+
+@pytest.mark.parametrize(
+    ("name", "before", "after"),
+    [
+        (
+            "requirements.txt",
+            "celery[redis]; os_name=='nt'\n",
+            "celery[redis] @ {} ; os_name=='nt'  # taskmq build\n",
+        ),
+        ("Dockerfile", "RUN pip install celery\n", 'RUN pip install "celery @ {}"\n'),
+        ("pyproject.toml", PROJECT, PROJECT.replace(">=5", " @ {}")),
+    ],
+)
+def test_a_git_url_becomes_a_direct_reference(call, name, before, after):
+    assert converted(call, name, before, f"{URL}@v1") == after.format(f"git+{URL}@v1")
+
+
+@pytest.mark.parametrize(
+    ("lock", "tool", "table"),
+    [("uv.lock", "uv", "sources"), ("poetry.lock", "poetry", "dependencies")],
+)
+def test_a_locked_project_gets_a_source_and_a_command(call, lock, tool, table):
+    call.write(lock, '[[package]]\nname = "celery"\nversion = "5.4.0"\n')
+    data = tomlkit.parse(converted(call, "pyproject.toml", PROJECT, f"git+{URL}@v1"))
+    assert data["tool"][tool][table]["celery"] == {"git": URL, "rev": "v1"}
+    assert f"run `{tool} lock".encode() in call.output
+    call.write(lock, f'[[package]]\nname = "celery"\nversion = "{PIN[2:]}"\n')
+    call("check", "--to", "shim")
+    assert b"lock" not in call.output
+
+
+def test_a_pipfile_keeps_its_extras(call):
+    call.write("Pipfile.lock", json.dumps({"default": {"celery": {"version": "==5.4.0"}}}))
+    data = tomlkit.parse(
+        converted(call, "Pipfile", '[packages]\ncelery = {extras = ["redis"]}\n', URL)
+    )
+    assert data["packages"]["celery"] == {"git": URL, "extras": ["redis"]}
+    assert b"pipenv lock" in call.output
+
+
+def test_hashed_requirements_are_left_to_their_compiler(call):
+    pins = "celery==4.4.7 \\\n    --hash=sha256:00\nkombu==4.6.11 \\\n    --hash=sha256:11\n"
+    header = "#    pip-compile --generate-hashes base.in\n"
+    assert converted(call, "requirements.txt", header + pins, "wheels").endswith(pins)
+    assert b"run `pip-compile --generate-hashes base.in`" in call.output
+
+
+def test_the_source_can_be_a_setting_or_come_later(call):
+    path = call.write("requirements.txt", "celery\n")
+    call("apply", "--to", "shim")
+    assert "--source" in call.errors
+    call.write("pyproject.toml", '[tool.taskmq-migrate]\nsource = "wheels"\n')
+    call("apply", "--to", "shim")
+    assert path.read_text() == f"--find-links wheels\ncelery{PIN}\n"
+
+
+@pytest.mark.parametrize("source", ["missing", "https://me:secret@example.org/a.git", "ftp://a/b"])
+def test_a_bad_source_is_refused(call, source):
+    path = call.write("requirements.txt", "celery\n")
+    assert call("apply", "--to", "shim", "--source", source) == 4
+    assert "--source" in call.errors
+    assert "secret" not in call.errors
+    assert path.read_text() == "celery\n"
