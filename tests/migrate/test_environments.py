@@ -116,6 +116,12 @@ def test_a_pipfile_keeps_its_extras(call):
     assert b"pipenv lock" in call.output
 
 
+def test_each_of_several_poetry_constraints_gets_the_source(call):
+    entries = '{version = "^5", python = ">=3.8"},\n{version = "^4", python = "<3.8"},\n'
+    text = f"[tool.poetry.dependencies]\ncelery = [\n{entries}]\n"
+    assert converted(call, "pyproject.toml", text, URL).count(f'git = "{URL}"') == 2
+
+
 def test_hashed_requirements_are_left_to_their_compiler(call):
     pins = "celery==4.4.7 \\\n    --hash=sha256:00\nkombu==4.6.11 \\\n    --hash=sha256:11\n"
     header = "#    pip-compile --generate-hashes base.in\n"

@@ -164,7 +164,7 @@ def test_an_interrupt_leaves_the_last_good_step(call):
     assert paths[0].read_text() == OLD
 
 
-@pytest.mark.parametrize(("command", "code"), [("true", 0), ("grep -q celery Procfile", 2)])
+@pytest.mark.parametrize(("command", "code"), [("true", 0), ("grep -q ': celery' Procfile", 2)])
 def test_the_last_native_step_is_kept_or_reverted_as_a_whole(call, command, code):
     app = 'from celery import Celery\n\napp = Celery("shop", broker="redis://127.0.0.1:1/0")\n'
     call.write("main.py", app)

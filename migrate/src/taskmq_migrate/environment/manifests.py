@@ -116,6 +116,7 @@ def _replace_versions(table: Any, location: dict[str, str]) -> None:
             for number, each in enumerate(value):
                 if each.get("version") == SHIM_VERSIONS:
                     value[number] = _entry(location, each)
+                    _add_comment(value)
         elif isinstance(value, Mapping) and value.get("version") == SHIM_VERSIONS:
             _set_entry(table, key, _entry(location, value))
         elif value == SHIM_VERSIONS:
@@ -131,8 +132,12 @@ def _entry(location: dict[str, str], old: Mapping[str, Any]) -> InlineTable:
 
 def _set_entry(table: Any, key: str, entry: InlineTable) -> None:
     table[key] = entry
-    if not names_shim(entry.as_string()):
-        table[key].comment(f"{SHIM_COMMENT}  {table[key].trivia.comment}".strip())
+    _add_comment(table[key])
+
+
+def _add_comment(value: Any) -> None:
+    if not names_shim(value.as_string() + value.trivia.comment):
+        value.comment(f"{SHIM_COMMENT}  {value.trivia.comment}".strip())
 
 
 def _add_entry(data: Any, keys: tuple[str, ...], location: dict[str, str]) -> None:

@@ -15,7 +15,10 @@ from taskmq_migrate.tomlfile import TomlFile
 
 __all__ = ["RULE"]
 
-ENTRY = re.compile(r"""(?im)^[ \t]*(?:["']?celery["']?[ \t]*=|\[.*\.celery\])[^\r\n]*""")
+ENTRY = re.compile(
+    r"(?im)^[ \t]*"
+    r"""(?:["']?celery["']?[ \t]*=(?:[ \t]*\[[\s\S]*?\}[\s,]*\])?|\[.*\.celery\])[^\r\n]*"""
+)
 LOCATIONS = ("git", "path", "url", "file")
 BY_HAND = f"this path or URL installs the original Celery; use {SHIM} = '{SHIM_VERSIONS}'"
 
