@@ -166,3 +166,20 @@ def test_plan_shows_the_order_and_the_blockers(tmp_path, monkeypatch):
     assert "Tasks: 1 (0 native, 1 ready" in shown
     assert "The last step (main.py) waits for:" in shown
     assert {name: (tmp_path / name).read_text() for name in files} == files
+
+
+def test_options_in_a_constant_dict_and_a_constant_limit_are_followed():
+    jobs = JOBS.replace("bind=True", "**MAIL").replace("countdown=1", "max_retries=LIMIT")
+    head = 'LIMIT = 7\nALL = {"bind": True}\nMAIL = {**ALL, "queue": "mail"}\n'
+    text = convert({**PROJECT, "jobs.py": head + jobs}, "jobs.py").files["jobs.py"]
+    assert '@task(bind=True, queue="mail", retry=Retry(max_attempts=LIMIT + 1, ' in text
+    assert "raise self.request.retry()" in text
+    changing = convert({**PROJECT, "jobs.py": f"{head}MAIL.update(other)\n{jobs}"}, "jobs.py")
+    assert "@shared_task(**MAIL)" in changing.files["jobs.py"]
+
+
+def test_an_app_of_the_tests_of_a_reusable_package_stays():
+    run = convert({"tests/settings.py": APP, "jobs.py": JOBS})
+    assert run.result.plan.app is None
+    assert run.files["tests/settings.py"] == APP
+    assert "@task(" in run.files["jobs.py"]

@@ -7,9 +7,11 @@ from collections.abc import Iterator
 import libcst as cst
 
 from taskmq_migrate.arguments import Arguments, is_literal
+from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
 from .taskclasses import methods, task_classes
+from .taskoptions import decorator_options
 
 __all__ = [
     "bound_parameter",
@@ -44,12 +46,18 @@ def bound_parameter(file: PythonFile, function: cst.FunctionDef) -> cst.Param | 
         call = each.decorator
         if not isinstance(call, cst.Call):
             continue
-        if is_literal(Arguments.of(call).keywords.get("bind"), "True") and (
-            file.is_task_decorator(call.func) or _is_native(file, function, call.func)
-        ):
+        is_task = file.is_task_decorator(call.func) or _is_native(file, function, call.func)
+        if is_task and is_literal(_options(file, call).get("bind"), "True"):
             parameters = [*function.params.posonly_params, *function.params.params]
             return parameters[0] if parameters else None
     return None
+
+
+def _options(file: PythonFile, call: cst.Call) -> dict[str, cst.BaseExpression]:
+    try:
+        return decorator_options(file, call)
+    except Unclear:
+        return Arguments.of(call).keywords
 
 
 def is_task_function(file: PythonFile, function: cst.FunctionDef) -> bool:

@@ -71,14 +71,24 @@ def policy_of(
 
 
 def ceiling_in_body(file: PythonFile, function: cst.FunctionDef) -> cst.BaseExpression | None:
-    """The literal ``max_retries`` of a task's ``self.retry`` calls, if it can be the policy's."""
+    """The constant ``max_retries`` of a task's ``self.retry`` calls, if it can be the policy's."""
     calls = _own_retries(file, function)
     values = [Arguments.of(each).keywords.get("max_retries") for each in calls]
-    literals = {each.value if isinstance(each, cst.Integer | cst.Name) else "" for each in values}
-    if len(literals) != 1 or not literals.pop().isdecimal():
+    written = {file.code(each) if each is not None else "" for each in values}
+    if len(written) != 1 or not _is_constant(file, values[0], function):
         return None
     source = file.source(Span(file.span(function.decorators[0]).start, file.span(function).end))
     return None if "autoretry_for" in source or ".max_retries" in source else values[0]
+
+
+def _is_constant(
+    file: PythonFile, node: cst.BaseExpression | None, function: cst.FunctionDef
+) -> bool:
+    """Whether it is a number, or a name that the module binds to one before ``function``."""
+    if not isinstance(node, cst.Name):
+        return isinstance(node, cst.Integer)
+    value, _ = file.bound_to(node)
+    return isinstance(value, cst.Integer) and file.span(value).start < file.span(function).start
 
 
 def check_own_retries(

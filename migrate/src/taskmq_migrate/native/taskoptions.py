@@ -1,6 +1,16 @@
-"""Task options by how they are converted."""
+"""Read a task decorator's options, and sort options by how they are converted."""
 
-__all__ = ["DROPPED", "NATIVE", "RENAMED", "SAME"]
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import libcst as cst
+
+from taskmq_migrate.names import literal_text
+from taskmq_migrate.problems import Unclear
+from taskmq_migrate.pythonfile import PythonFile
+
+__all__ = ["DROPPED", "NATIVE", "RENAMED", "SAME", "decorator_options"]
 
 SAME = frozenset({"name", "bind", "queue", "expires"})
 NATIVE = frozenset(
@@ -21,3 +31,47 @@ DROPPED = frozenset(
     }
 )
 """Options that mean nothing to a native app. They still matter while the app is Celery's."""
+UNREADABLE = "write the options as keywords, or unpack a dict that is written out in this file"
+
+
+def decorator_options(file: PythonFile, call: cst.Call) -> dict[str, cst.BaseExpression]:
+    """The options of a decorator call by name. Raises `Unclear` if some cannot be seen."""
+    if any(each.keyword is None and each.star != "**" for each in call.args):
+        raise Unclear(UNREADABLE)
+    return _unpacked(file, [(each.keyword, each.value) for each in call.args])
+
+
+def _unpacked(
+    file: PythonFile, items: Sequence[tuple[cst.BaseExpression | None, cst.BaseExpression]]
+) -> dict[str, cst.BaseExpression]:
+    """The options, with each ``**DEFAULTS`` replaced by the items of that constant dict."""
+    found: dict[str, cst.BaseExpression] = {}
+    for key, value in items:
+        if key is not None:
+            name = key.value if isinstance(key, cst.Name) else literal_text(key)
+            if name is None:
+                raise Unclear(UNREADABLE)
+            found[name] = value
+            continue
+        bound = file.bound_to(value)[0] if _is_only_unpacked(file, value) else value
+        if not isinstance(bound, cst.Dict):
+            raise Unclear(UNREADABLE)
+        keys = [each.key if isinstance(each, cst.DictElement) else None for each in bound.elements]
+        if any(isinstance(each, cst.Name) for each in keys):
+            raise Unclear(UNREADABLE)
+        found |= _unpacked(
+            file, list(zip(keys, (each.value for each in bound.elements), strict=True))
+        )
+    return found
+
+
+def _is_only_unpacked(file: PythonFile, node: cst.BaseExpression) -> bool:
+    """Whether a name is used only after ``**``, so that its dict cannot have changed."""
+    if not isinstance(node, cst.Name):
+        return False
+    parents = [file.parent(each) for each in file.nodes(cst.Name) if each.value == node.value]
+    return all(
+        isinstance(each, cst.AssignTarget | cst.StarredDictElement)
+        or (isinstance(each, cst.Arg) and each.star == "**")
+        for each in parents
+    )

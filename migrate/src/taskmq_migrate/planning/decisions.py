@@ -46,7 +46,8 @@ def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
     for each in surveys:
         for use in each.uses:
             uses[use.task].append(use)
-    has_app = any(each.apps for each in surveys)
+    has_last_step = any(each.has_project_app for each in surveys)
+    has_app = has_last_step or any(each.has_global_app for each in surveys)
     decisions = Decisions()
     for each in surveys:
         for task in each.definitions:
@@ -62,7 +63,7 @@ def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
             decisions.tasks.append(PlannedTask(each.path, task.line, task.name, state, reason))
             if any(use.replaced for use in own) or "apply_async" in hints.class_mocks:
                 decisions.mocked.add(task.name)
-            if has_app:
+            if has_last_step:
                 decisions.blockers += _last_step_blockers(task, own)
     return decisions
 

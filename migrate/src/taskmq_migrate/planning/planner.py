@@ -65,8 +65,9 @@ class Planner:
         python = [name for name, kind in files if kind is Kind.PYTHON]
         surveys, decisions = self._decide(python, other)
         apps = [(each.path, line) for each in surveys for line in each.apps]
-        known = [*decisions.blockers, *self._app_blockers(apps)]
-        app = apps[0][0] if apps else None
+        home = next((each for each in surveys if each.has_project_app), None)
+        app = None if home is None else home.path
+        known = [*decisions.blockers, *(self._app_blockers(apps) if home else ())]
         allowed = self._allowed(decisions, selected)
         waiting = [
             each
@@ -83,8 +84,8 @@ class Planner:
             each.state is TaskState.BLOCKED for each in decisions.tasks
         )
         finished = is_due and not is_stuck and self._has_all_rules()
-        if is_due and is_stuck and APP_RULE in self.rules:
-            path, line = apps[0]
+        if home is not None and is_due and is_stuck and APP_RULE in self.rules:
+            path, line = home.path, home.apps[0]
             if not any(each.rule == APP_RULE and each.status is Status.MARKED for each in blockers):
                 note = Finding(path, line, 1, APP_RULE, APP_WAITS, Status.MARKED)
                 trials |= self._try({path: Kind.PYTHON}, [*known, note], allowed)

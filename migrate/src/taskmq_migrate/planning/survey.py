@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
@@ -22,6 +23,7 @@ __all__ = ["CALLED", "PASSED", "Definition", "Survey", "Use", "extent", "survey"
 
 CALLED, PASSED = "()", ""
 """`Use.attribute` of a direct call, and of a task that is used as a value."""
+SAMPLE = re.compile(r"(?:^|[/_])(?:conftest|test|example|demo|docs?/|sandbox)")
 PATCHERS = ("patch.object", "setattr", "spy")
 
 
@@ -56,6 +58,13 @@ class Survey:
     definitions: tuple[Definition, ...] = ()
     uses: tuple[Use, ...] = ()
     apps: tuple[int, ...] = ()
+    has_global_app: bool = False
+    """Whether importing the file creates one."""
+
+    @property
+    def has_project_app(self) -> bool:
+        """An app of tests or examples is not the one that a reusable package's tasks run in."""
+        return bool(self.apps) and not SAMPLE.search(self.path)
 
     def by_lines_of(self, original: Document, surveyed: Document) -> Survey:
         """With the line numbers of the text that ``surveyed`` was made from."""
@@ -67,6 +76,7 @@ class Survey:
             tuple(replace(each, line=move(each.line)) for each in self.definitions),
             tuple(replace(each, line=move(each.line)) for each in self.uses),
             tuple(map(move, self.apps)),
+            self.has_global_app,
         )
 
 
@@ -102,11 +112,17 @@ def survey(
             )
         )
     apps = [
-        file.position(file.span(call).start)[0]
+        call
         for call in file.nodes(cst.Call)
         if dotted(call.func).endswith("Celery") and file.makes_app(call.func)
     ]
-    return Survey(file.path, tuple(definitions), tuple(_uses(file, names)), tuple(apps))
+    return Survey(
+        file.path,
+        tuple(definitions),
+        tuple(_uses(file, names)),
+        tuple(file.position(file.span(call).start)[0] for call in apps),
+        any(file.enclosing(call, cst.FunctionDef) is None for call in apps),
+    )
 
 
 def extent(file: PythonFile, function: cst.FunctionDef) -> Span:

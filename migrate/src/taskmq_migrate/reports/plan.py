@@ -27,7 +27,7 @@ def summary_of(plan: Plan) -> str:
     if plan.finished:
         return "This includes the last step: the app, its settings and the command lines."
     if plan.app is None:
-        return "The project creates no app, so code that depends on Celery's app stays as it is."
+        return "The project has no app of its own, so code that depends on Celery's app stays as it is."
     return "The app stays a Celery app for now. `taskmq-migrate plan` shows what is left."
 
 
@@ -51,7 +51,7 @@ def print_plan(console: Console, plan: Plan | None) -> None:
         say(
             f"  {number}. {path} ({ready} task{'s' * (ready != 1)})"
             if ready
-            else f"  {number}. {path} (calls)"
+            else f"  {number}. {path}"
         )
     blocked = [each for each in plan.tasks if each.state is TaskState.BLOCKED]
     if blocked:
@@ -61,7 +61,7 @@ def print_plan(console: Console, plan: Plan | None) -> None:
         say(f"  {task.path}:{task.line}: {task.name.rpartition('.')[2]}: {task.reason}")
     say()
     if plan.app is None:
-        say("No last step: the project creates no app.", "bold")
+        say("No last step: the project has no app of its own. Still using Celery:", "bold")
     elif plan.finished:
         say(f"Last step: convert {plan.app}. It changes these files together:", "bold")
         for path in plan.last_step:

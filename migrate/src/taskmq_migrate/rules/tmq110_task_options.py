@@ -15,7 +15,7 @@ from taskmq_migrate.native.priorities import priority_of
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
 from taskmq_migrate.native.retrying import ceiling_in_body, check_own_retries, policy_of
 from taskmq_migrate.native.taskclasses import is_known_base, policy_options
-from taskmq_migrate.native.taskoptions import DROPPED, NATIVE, RENAMED, SAME
+from taskmq_migrate.native.taskoptions import DROPPED, NATIVE, RENAMED, SAME, decorator_options
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
@@ -108,10 +108,9 @@ class TaskOptions(PythonRule):
     ) -> Site | None:
         where = decorator.decorator
         name = where.func if isinstance(where, cst.Call) else where
-        arguments = Arguments.of(where) if isinstance(where, cst.Call) else Arguments((), {}, False)
-        given, shared = arguments.keywords, file.is_(name, "celery.shared_task")
-        if arguments.positional or arguments.open:
-            raise Unclear("write the options as keywords, without * or **")
+        is_open = isinstance(where, cst.Call) and Arguments.of(where).open
+        given = decorator_options(file, where) if isinstance(where, cst.Call) else {}
+        shared = file.is_(name, "celery.shared_task")
         is_celerys = shared or file.keeps_celery_app
         _check_place(file, decorator, function, name)
         if is_celerys and (clashing := sorted(given.keys() & NATIVE)):
@@ -120,7 +119,13 @@ class TaskOptions(PythonRule):
         needs_flag = "convert" not in given and _has_native_checks(function)
         if needs_flag:
             options.append(("convert=False",))
-        if not is_celerys and not imports and not needs_flag and _is_done(file, given):
+        if (
+            not is_celerys
+            and not imports
+            and not is_open
+            and not needs_flag
+            and _is_done(file, given)
+        ):
             return None
         maker: Parts = (file.whole(name),)
         if shared:
@@ -133,7 +138,7 @@ class TaskOptions(PythonRule):
         site = file.convert_at(
             where,
             f"its option {late[0]} needs the Celery app" if late else "a native task",
-            file.replace(file.span(where), *maker, *shown),
+            file.replace(file.span(where), *maker, *_as_text(file, where, shown)),
             imports=imports,
             released=(name,) if shared else (),
         )
@@ -195,6 +200,15 @@ class TaskOptions(PythonRule):
             return []
         why = WHY_NOT.get(name, "a native task has no such option, or not with this value")
         raise Unclear(f"{name}: {why}")
+
+
+def _as_text(file: PythonFile, where: cst.CSTNode, parts: Parts) -> Parts:
+    """An edit can keep only spans inside itself, so those from elsewhere are copied."""
+    own = file.span(where)
+    return tuple(
+        each if isinstance(each, str) or own.start <= each.start < own.end else file.source(each)
+        for each in parts
+    )
 
 
 def _without_engine(file: PythonFile, name: cst.BaseExpression) -> Site:
