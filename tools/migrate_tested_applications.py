@@ -38,6 +38,7 @@ USE_TZ = True
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}
 INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "django.contrib.sessions"]
 """
+ONCE = {"backend": "celery_once.backends.File", "settings": {"location": "locks"}}
 ESI = """
 ESI_SSO_CLIENT_ID = ESI_SSO_CLIENT_SECRET = "test"
 ESI_SSO_CALLBACK_URL = "http://127.0.0.1/sso/callback"
@@ -65,7 +66,7 @@ APPLICATIONS = {
         "2.2.0",
         ("eveuniverse/tests/test_tasks.py",),
         ("factory-boy", "pookx"),
-        site=f'{ESI}INSTALLED_APPS += ["eveuniverse"]\n',
+        site=f'{ESI}INSTALLED_APPS += ["eveuniverse"]\nCELERY_ONCE = {ONCE!r}\n',
     ),
     "django-user-tasks": Application(
         "4.0.0",

@@ -183,3 +183,10 @@ def test_an_app_of_the_tests_of_a_reusable_package_stays():
     assert run.result.plan.app is None
     assert run.files["tests/settings.py"] == APP
     assert "@task(" in run.files["jobs.py"]
+
+
+def test_a_broker_that_only_a_compose_file_shows_is_enough():
+    files = {**PROJECT, "main.py": APP.replace(' broker="redis://db",', "")}
+    assert not convert(files).result.plan.finished
+    compose = "services:\n  w:\n    environment:\n      CELERY_BROKER_URL: redis://db\n"
+    assert convert({**files, "docker-compose.yml": compose}).result.plan.finished

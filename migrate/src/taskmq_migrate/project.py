@@ -8,7 +8,8 @@ from pathlib import Path
 
 from .discovery import Filter, find_files
 from .engine import Finding, Outcome, rewrite, unmark
-from .facts import Facts
+from .facts import Facts, ModuleFacts
+from .gather import gather_text
 from .model import Kind, Stage, Status, Target
 from .planning.plan import Plan
 from .planning.planner import Planner, has_native_app
@@ -78,6 +79,8 @@ class _Files:
 
     relevant: list[tuple[str, Kind]] = field(default_factory=list)
     other: list[str] = field(default_factory=list)
+    brokers: list[ModuleFacts] = field(default_factory=list)
+    """What the files that are not Python show of the broker."""
 
 
 def run(plan: Run, progress: Progress = silent) -> Result:
@@ -94,6 +97,7 @@ def run(plan: Run, progress: Progress = silent) -> Result:
         facts = Facts()
         if not plan.clean_markers:
             facts, more = gather_facts(plan.root, python, files.other, spread, progress)
+            facts = Facts([*facts.modules.values(), *files.brokers])
             files.relevant += [(name, Kind.PYTHON) for name in more]
         files.relevant.sort()
         ids = tuple(each.id for each in plan.rules)
@@ -132,6 +136,8 @@ def _sort_out(
         if kind is None:
             continue
         result.seen += name in selected
+        if kind is not Kind.PYTHON and (shown := gather_text(name, raw.decode(errors="replace"))):
+            files.brokers.append(shown)
         if (b"taskmq-migrate TMQ" in raw) if plan.clean_markers else words.wants(kind, raw):
             files.relevant.append((name, kind))
         elif kind is Kind.PYTHON:

@@ -27,7 +27,7 @@ class Signals(PythonRule):
     id = "TMQ180"
     title = "handlers of signals about a worker's life become hooks"
     targets = frozenset({Target.NATIVE})
-    words = ("celery.signals", "import signals")
+    words = ("signals",)
     strict_words = True
     page = Page(
         why="A WorkerHook has a method for each step in the life of a worker and of its processes, "
