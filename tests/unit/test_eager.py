@@ -220,3 +220,22 @@ def test_a_leap_moves_both_hands_and_never_back() -> None:
     assert (clock.now() - now, clock.monotonic() - monotonic) == (5, 5)
     inner.advance(1)
     assert clock.now() - now == 6
+
+
+@pytest.mark.parametrize(
+    ("nested", "wanted"), [(False, ["outer", "inner"]), (True, ["inner", "outer"])]
+)
+def test_when_a_job_that_a_task_submits_runs(nested, wanted):
+    app, order = App(Config(eager=True, eager_nested=nested)), []
+
+    @app.task
+    def inner():
+        order.append("inner")
+
+    @app.task
+    def outer():
+        inner.delay()
+        order.append("outer")
+
+    outer.delay()
+    assert order == wanted

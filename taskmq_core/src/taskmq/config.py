@@ -205,6 +205,8 @@ class Config:
     """Run jobs in the calling thread when they are submitted. For tests of task logic."""
     eager_propagates: bool = False
     """In eager mode, submitting a job raises the exception that it fails with."""
+    eager_nested: bool = False
+    """In eager mode, a job that a task submits runs at once, not after that task."""
     drain_celery: bool = False
     """Workers also run the Celery messages and canvases that wait in the same Redis, through
     taskmq's ``celery`` package. For the time after an app was converted."""
@@ -455,6 +457,7 @@ _CHECKS: dict[str, Check] = {
     "events": _built_in_or_plugin("none", "stdout", "stderr"),
     "eager": boolean,
     "eager_propagates": boolean,
+    "eager_nested": boolean,
     "drain_celery": boolean,
     "celery_result_backend": optional(name_of),
     "plugins": _names,

@@ -73,20 +73,23 @@ class EagerRunner:
         return open_transport("memory://", clock=self._clock)
 
     def run(self, transport: Transport) -> None:
-        """Run to the end. A submit from inside a task only queues: the outer call runs it."""
-        if getattr(self._thread, "busy", False):
+        """Run to the end. Without ``eager_nested``, a submit from inside a task only queues its
+        job, and the outer call runs it."""
+        is_nested = getattr(self._thread, "busy", False)
+        if is_nested and not self._app.config.eager_nested:
             return
         self._thread.busy = True
         failures = self._failures or _Failures()
-        failures.first = None
+        outer, failures.first = failures.first, None
         try:
             self._app.load()
             while self._step(transport):
                 pass
         finally:
-            self._thread.busy = False
-        if failures.first is not None:
-            raise failures.first
+            self._thread.busy = is_nested
+            error, failures.first = failures.first, outer
+        if error is not None:
+            raise error
 
     def finish(self, transport: Transport, job_id: str) -> None:
         """Run until that job is finished or nothing is left: a task waits for another's result."""

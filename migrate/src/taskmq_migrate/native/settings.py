@@ -233,6 +233,8 @@ def config_arguments(settings: dict[str, Setting], os: str, zone: str = "") -> d
         if name in settings:
             code = settings[name].read()
             found[RENAMED[name]] = code if code in ("True", "False") else f"bool({code})"
+    if "eager" in found:
+        found["eager_nested"] = "True"
     found |= _results(settings, backend, found.get("eager"))
     for name in ("task_soft_time_limit", "task_time_limit", "worker_max_tasks_per_child"):
         if name in settings:

@@ -36,8 +36,7 @@ class MakeApp(PythonRule):
         "use and follows override_settings.",
         risk="The broker must be Redis or another job store. If no file shows which broker it is, "
         "the conversion needs --unsafe. A setting that taskmq cannot honour is marked. Only "
-        "settings that the repository mentions are read. In eager mode, a task that another task "
-        "submits runs after that task, not inside it.",
+        "settings that the repository mentions are read.",
         examples=(
             Example(
                 "app.py",

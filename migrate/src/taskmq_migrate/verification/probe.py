@@ -180,7 +180,7 @@ def celery_task(app: Any, task: Any) -> Fields:
         "soft_time_limit": task.soft_time_limit or app.conf.task_soft_time_limit,
         "time_limit": task.time_limit or app.conf.task_time_limit,
         "rate_limit": rate_text(rate, "worker"),
-        "ack": "after the run" if task.acks_late else "before the run",
+        "ack": "before the run" if task.acks_late is False else "after the run",
     }
     native = getattr(task, "native", None)
     if not has_base(native, "taskmq.", "Task"):
