@@ -24,6 +24,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from taskmq_migrate.model import Status, Target
+from taskmq_migrate.planning.plan import TaskState
 from taskmq_migrate.project import Run, run
 from taskmq_migrate.registry import select
 from taskmq_migrate.reports.summary import totals
@@ -195,9 +196,10 @@ def moved(name: str, to: Target, *, unsafe: bool, jobs: int) -> Row:
             rules.setdefault(each.rule, [0] * len(Status))[list(Status).index(each.status)] += 1
         failures = [f"`{outcome.path}` {outcome.error}" for outcome in first.failed]
         again, good = len(second.changes), len(before)
-        return Row(
-            name.partition("==")[0], version, totals(first), rules, failures, broken, good, again
-        )
+        numbers, tasks = totals(first), second.plan.tasks if second.plan else ()
+        numbers["tasks"] = len(tasks)
+        numbers["native"] = sum(each.state is TaskState.NATIVE for each in tasks)
+        return Row(name.partition("==")[0], version, numbers, rules, failures, broken, good, again)
 
 
 def row_of(name: str, to: Target, *, unsafe: bool, jobs: int) -> Row:
@@ -226,6 +228,9 @@ def page(rows: list[Row], to: Target) -> str:
         f"{100 * sums['converted'] / found:.1f} % converted, "
         f"{100 - 100 * sums['marked'] / found:.1f} % without a marker.\n"
     )
+    if to is Target.NATIVE:
+        native, tasks = (sum(row.numbers[key] for row in rows) for key in ("native", "tasks"))
+        text += f"{native:,} of {tasks:,} tasks are native afterwards.\n"
     by_rule: dict[str, list[int]] = {}
     for row in rows:
         for rule, counts in row.rules.items():
