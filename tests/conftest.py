@@ -23,7 +23,7 @@ import pytest
 from tests.dealing import dealt
 from tests.services import MissingProgram, find_program
 
-from taskmq import adoption
+from taskmq.client import adoption
 
 pytest_plugins = ["tests.servers"]
 

@@ -17,7 +17,7 @@ from tests import services
 from taskmq import App, Config
 from taskmq.envelope import Envelope, Sealed, seal
 from taskmq.errors import StoreFull, TransportError, TransportUnavailable
-from taskmq.ids import new_id
+from taskmq.model.ids import new_id
 from taskmq.plugins import open_transport
 from taskmq.transport import Transport
 

@@ -13,8 +13,8 @@ from taskmq.clock import SystemClock
 from taskmq.codec import Payload
 from taskmq.envelope import Dependency, Envelope, Sealed, seal
 from taskmq.errors import StoreCorrupt
-from taskmq.ids import new_id
-from taskmq.limits import Limit
+from taskmq.model.ids import new_id
+from taskmq.model.limits import Limit
 from taskmq.records import JobFilter, JobRecord
 from taskmq.states import JobState
 from taskmq.transport import Ack, Reservation

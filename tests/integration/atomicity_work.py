@@ -17,10 +17,10 @@ from typing import Any
 
 from taskmq.clock import SystemClock
 from taskmq.codec import Payload
-from taskmq.documents import DocumentChange
 from taskmq.envelope import Dependency, Envelope, Sealed, seal
-from taskmq.ids import new_id
-from taskmq.limits import Fair, Limit
+from taskmq.model.documents import DocumentChange
+from taskmq.model.ids import new_id
+from taskmq.model.limits import Fair, Limit
 from taskmq.plugins import open_transport
 from taskmq.records import Failure, JobFilter, JobRecord
 from taskmq.states import TERMINAL, JobState

@@ -6,7 +6,7 @@ from tests import services
 
 from taskmq.clock import SystemClock
 from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.ids import new_id
+from taskmq.model.ids import new_id
 from taskmq.transport import Reservation
 from taskmq.transports.redis import RedisTransport, from_url
 

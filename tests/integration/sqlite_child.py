@@ -9,7 +9,7 @@ import sys
 from taskmq.clock import SystemClock
 from taskmq.codec import Payload
 from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.ids import new_id
+from taskmq.model.ids import new_id
 from taskmq.transport import Ack, Reservation
 from taskmq.transports.sqlite import SqliteTransport, from_url
 

@@ -30,11 +30,11 @@ from taskmq import (
     Transport,
     current_task,
 )
-from taskmq.dedup import Dedup
 from taskmq.envelope import load
 from taskmq.errors import RejectJob, TransportUnavailable
 from taskmq.events import CollectingSink, JobDropped
-from taskmq.executor import Executor, Outcome
+from taskmq.execution.dedup import Dedup
+from taskmq.execution.executor import Executor, Outcome
 from taskmq.plugins import open_transport
 from taskmq.records import Failure
 from taskmq.testing import FakeClock

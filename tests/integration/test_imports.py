@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 162, "redis": 145, "postgres": 144}
+MODULES = {"sqlite": 169, "redis": 152, "postgres": 151}
 """Of taskmq, in a worker; five more than there were when this was written."""
 
 

@@ -16,7 +16,7 @@ from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, Retry, SoftTimeLimit, Task, TaskContext, current_task
 from taskmq.events import CollectingSink, Event, JobFailed, JobSucceeded
-from taskmq.executor import Outcome
+from taskmq.execution.executor import Outcome
 from taskmq.hooks import WorkerHook
 from taskmq.pools import Setting
 from taskmq.pools.processes import ProcessPool

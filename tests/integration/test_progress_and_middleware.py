@@ -5,8 +5,9 @@ import os
 
 import pytest
 
-from taskmq import App, Config, MessageTooLarge, Middleware, current_task, progress
+from taskmq import App, Config, MessageTooLarge, Middleware, current_task
 from taskmq.cli.main import main
+from taskmq.model import progress
 from taskmq.testing import FakeClock, worker_for
 from taskmq.worker import Worker
 

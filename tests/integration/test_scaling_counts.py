@@ -19,7 +19,7 @@ from tests import services
 
 from taskmq.clock import SystemClock
 from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.ids import new_id
+from taskmq.model.ids import new_id
 from taskmq.plugins import open_transport
 from taskmq.transport import Reservation, Transport
 

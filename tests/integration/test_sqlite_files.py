@@ -22,7 +22,7 @@ from taskmq.errors import (
     TaskmqError,
     TransportUnavailable,
 )
-from taskmq.ids import new_id
+from taskmq.model.ids import new_id
 from taskmq.records import JobFilter
 from taskmq.testing import FakeClock
 from taskmq.transports.sqlite import SqliteTransport, from_url, schema

@@ -15,7 +15,7 @@ from tests.waiting import PATIENCE
 
 from taskmq.clock import SystemClock
 from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.ids import new_id
+from taskmq.model.ids import new_id
 from taskmq.transport import Reservation
 from taskmq.transports.sqlite import SqliteTransport, from_url
 from taskmq.transports.sqlite.listener import Hub, SqliteListener

@@ -5,7 +5,7 @@ import textwrap
 import pytest
 from tests.migrate.tools import migrate
 
-from taskmq_celery.setting_checks import NOT_USED, NOT_USED_ON_REDIS
+from taskmq_celery.configuration.checks import NOT_USED, NOT_USED_ON_REDIS
 from taskmq_migrate.model import Target
 from taskmq_migrate.noeffect import PREFETCH, without_effect
 from taskmq_migrate.registry import select

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from taskmq.envelope import Dependency, Envelope, Sealed, seal
-from taskmq.limits import Limit
+from taskmq.model.limits import Limit
 from taskmq.plugins import open_transport
 from taskmq.records import Failure
 from taskmq.states import JobState

@@ -11,9 +11,10 @@ import pytest
 from taskmq.clock import Clock
 from taskmq.envelope import Sealed
 from taskmq.errors import Interrupted, JobCancelled
-from taskmq.executor import Executor, Outcome
-from taskmq.failures import describe
-from taskmq.limits import Fair, Limit
+from taskmq.execution.executor import Executor, Outcome
+from taskmq.execution.outcomes import Verdicts
+from taskmq.model.failures import describe
+from taskmq.model.limits import Fair, Limit
 from taskmq.pools.solo import SoloPool
 from taskmq.records import Loss, MaintenanceReport, Reclaimed, WorkerRecord
 from taskmq.states import JobState
@@ -34,16 +35,15 @@ from taskmq.transport import (
 )
 from taskmq.transports._fair import UNIT, Line, Turn, Turnstile
 from taskmq.transports._gates import Gates, Lane
-from taskmq.transports.memory import MemoryTransport, dependencies, endings
+from taskmq.transports.memory import MemoryTransport, dependencies, terminal_states
 from taskmq.transports.memory.enqueue import MemoryRoom
 from taskmq.transports.memory.gates import MemoryBooks
 from taskmq.transports.memory.job import Job as StoredJob
 from taskmq.transports.memory.listener import Signals
 from taskmq.transports.memory.store import Store
-from taskmq.verdicts import Verdicts
 from taskmq.worker.fetcher import Fetcher
 from taskmq.worker.inbox import Inbox
-from taskmq.worker.lease import LeaseKeeper
+from taskmq.worker.lease_renewal import LeaseKeeper
 
 T = TypeVar("T")
 
@@ -424,7 +424,7 @@ def losses_have_no_story(patch: Patch) -> None:
 
 
 def failing_fast_stops_nobody(patch: Patch) -> None:
-    patch.setattr(endings, "_end_workflow", lambda store, workflow, now: None)
+    patch.setattr(terminal_states, "_end_workflow", lambda store, workflow, now: None)
 
 
 def nobody_waits_for_the_spawned(patch: Patch) -> None:

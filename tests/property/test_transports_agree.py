@@ -15,8 +15,8 @@ from tests import services
 
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportError
-from taskmq.ids import new_id
-from taskmq.limits import Capacity, Fair, Limit
+from taskmq.model.ids import new_id
+from taskmq.model.limits import Capacity, Fair, Limit
 from taskmq.plugins import open_transport
 from taskmq.records import (
     Dropped,

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from taskmq import App, Retry, current_task
-from taskmq.builtin import COLLECT, MAP
+from taskmq.execution.builtin_tasks import COLLECT, MAP
 from taskmq.records import LostJob
 from taskmq.workflow import Node, OnFailure, Workflow
 

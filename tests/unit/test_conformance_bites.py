@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from taskmq.clock import Clock
-from taskmq.documents import DocumentChange
 from taskmq.envelope import Sealed
+from taskmq.model.documents import DocumentChange
 from taskmq.records import JobFilter, JobRecord, MaintenanceReport, Reclaimed, WorkerRecord
 from taskmq.testing.conformance import Status, cases, run
 from taskmq.transport import (

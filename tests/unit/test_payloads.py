@@ -17,6 +17,7 @@ from taskmq import App, Config, ConfigError, Dependency, MessageTooLarge
 from taskmq.codec import Payload
 from taskmq.envelope import fingerprint, load
 from taskmq.errors import DecodeError, EncodeError, PayloadLost, PayloadUnavailable
+from taskmq.model.payload_references import OFFLOADED, Reference, dump_reference
 from taskmq.payloads import (
     FilePayloadStore,
     Offload,
@@ -30,7 +31,6 @@ from taskmq.payloads.names import Kind, is_name, name_of
 from taskmq.payloads.offload import reference_of
 from taskmq.plugins import Plugins, open_transport
 from taskmq.records import JobFilter, JobRecord
-from taskmq.references import OFFLOADED, Reference, dump_reference
 from taskmq.testing.wrapper import TransportWrapper
 from taskmq.transport import Ack, Reservation
 

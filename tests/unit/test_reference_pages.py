@@ -8,13 +8,13 @@ import pytest
 
 import taskmq
 from taskmq import Config, errors
+from taskmq.admin.diagnosis import PARKED
 from taskmq.call import Options
 from taskmq.cli.exits import Exit, exit_for
 from taskmq.cli.parser import build_parser
-from taskmq.diagnose import PARKED
 from taskmq.envelope import Envelope
 from taskmq.errors import IdempotencyConflict, RemoteError, TaskmqError
-from taskmq.policy import TaskPolicy
+from taskmq.model.policy import TaskPolicy
 
 REFERENCE = Path(__file__).parents[2] / "docs" / "reference"
 

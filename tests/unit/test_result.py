@@ -25,7 +25,7 @@ from taskmq import (
 from taskmq.codec import Payload
 from taskmq.envelope import Dependency
 from taskmq.errors import DecodeError
-from taskmq.executor import Executor
+from taskmq.execution.executor import Executor
 from taskmq.records import Failure
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, DeadLetter, Delivery, Reservation, Settlement

@@ -45,3 +45,16 @@ def test_released_names_parameters_and_flags_are_still_there(released):
     before = set(python(HERE / "programs" / "surface.py", source=released).splitlines())
     assert {"taskmq.Task.submit(eta=)", "taskmq dlq list --limit"} <= before
     assert before - set(python(HERE / "programs" / "surface.py").splitlines()) == set()
+
+
+def test_released_top_level_modules_still_import_with_their_names(released):
+    listing = """
+import importlib, pkgutil, taskmq
+for each in pkgutil.iter_modules(taskmq.__path__):
+    if not each.name.startswith("_"):
+        module = importlib.import_module(f"taskmq.{each.name}")
+        print(*(f"{module.__name__}:{name}" for name in getattr(module, "__all__", ())))
+"""
+    names = python("-c", listing, source=released).split()
+    assert "taskmq.sealing:Sealer" in names
+    python("-c", "import pkgutil, sys; [*map(pkgutil.resolve_name, sys.argv[1:])]", *names)

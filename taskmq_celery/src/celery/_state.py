@@ -120,7 +120,7 @@ def _announce_app_finalized(app: Celery) -> None:
 
 def _register_app(app: Celery) -> None:
     _apps.add(app)
-    if (adoption := sys.modules.get("taskmq.adoption")) is not None:
+    if (adoption := sys.modules.get("taskmq.client.adoption")) is not None:
         for task in adoption.unowned():
             adopt_native_task(task)
 

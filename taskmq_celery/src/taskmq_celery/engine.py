@@ -2,7 +2,7 @@
 
 It is made when it is first needed, again when the settings change, and again in a forked child:
 connections do not survive a fork. Every Celery task is registered in it under its name, as a job
-whose body is `taskmq_celery.lifecycle.run_job`.
+whose body is `taskmq_celery.execution.run_job.run_job`.
 """
 
 from __future__ import annotations
@@ -21,18 +21,18 @@ from kombu.serialization import registry
 
 import taskmq
 from taskmq import JobState, current_task, errors
-from taskmq.builtin import COLLECT, MAP
 from taskmq.codec import Payload
+from taskmq.execution.builtin_tasks import COLLECT, MAP
 from taskmq.transport import Delivery
 
 from .codec import JsonCodec, Kept, KombuCodec, codec_name
-from .config import native_config
-from .lifecycle import ENDS, MEMBER_TASK, call_unreached, run_job, run_member
+from .configuration.checks import check_settings
+from .configuration.engine_config import native_config
+from .execution.rate_limits import rate_of_task
+from .execution.received_job import Received
+from .execution.run_job import ENDS, MEMBER_TASK, call_unreached, run_job, run_member
+from .execution.worker_lost import premature
 from .message import waits_longer
-from .premature import premature
-from .rates import rate_of_task
-from .received import Received
-from .setting_checks import check_settings
 from .wire.mode import BrokerKind, wire_of
 from .wire.opening import connection_settings, open_transport
 from .wire.policy import WorkerPolicy
@@ -173,7 +173,7 @@ class CeleryEngine(taskmq.App):
     hard_limit_grace = 0.5
 
     def termination_signal(self, delivery: Delivery) -> int:
-        revoking = import_module("taskmq_celery.revoking")
+        revoking = import_module("taskmq_celery.control.revocation")
         return int(revoking.requested_signal(self._celery_app, delivery.job_id))
 
     @staticmethod

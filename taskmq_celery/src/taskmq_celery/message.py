@@ -2,7 +2,7 @@
 
 The headers of a message go into ``Envelope.headers``, less what the envelope says already (id,
 task, eta, expires) and less what is at its default: a plain call stores three short headers.
-`taskmq_celery.requests` puts everything back, for ``task.request``.
+`taskmq_celery.execution.request_fields` puts everything back, for ``task.request``.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ MESSAGE, BODY = "taskmq_message", "taskmq_body"
 PRIORITY = "taskmq_priority"
 """The priority that the caller gave, where the engine's differs (Redis runs 0 first)."""
 NEXT, LINKS = "taskmq_next", "taskmq_links"
-"""A native job's successors as signatures: see `taskmq_celery.successors`."""
+"""A native job's successors as signatures: see `taskmq_celery.execution.successors`."""
 EDITED = "an edit of request.chain or request.callbacks"
 """``revoked_by`` of the jobs that such an edit has removed."""
 TYPED = "taskmq_typed"

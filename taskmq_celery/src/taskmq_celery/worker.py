@@ -18,13 +18,13 @@ from taskmq.records import Dropped
 from taskmq.transport import Ack, DeadLetter, Delegate, Delivery, Nack, RetryLater, Settlement
 from taskmq.worker import Worker, WorkerHook, WorkerReport
 
-from .dropped import tell_backend, tell_of_skipped
+from .control.inspection import Inspection
+from .control.revocation import REVOKED_HEADER
 from .engine import OWN_TASKS, close_engine, engine_for
-from .inspection import Inspection
+from .execution.custom_strategies import TakenJob, TakenJobs
+from .execution.dropped_tasks import tell_backend, tell_of_skipped
+from .execution.received_job import ANNOUNCED_HEADER, Received
 from .message import limits
-from .received import ANNOUNCED_HEADER, Received
-from .revoking import REVOKED_HEADER
-from .taken import TakenJob, TakenJobs
 from .wire.policy import at_most_once_tasks
 
 __all__ = [
@@ -65,10 +65,10 @@ GREEN_LEASE = {"lease": 900.0}
 
 
 def spec_of(app: Any, skip: Collection[str] = ()) -> str:
-    """How a spawned child finds an app; see `taskmq.pools.processes.site.spec_of`."""
-    from taskmq.pools.processes import site  # that package needs Unix
+    """How a spawned child finds an app; see `taskmq.pools.processes.child_settings.spec_of`."""
+    from taskmq.pools.processes import child_settings  # that package needs Unix
 
-    return site.spec_of(app, skip)
+    return child_settings.spec_of(app, skip)
 
 
 def lacks_patches(pool: str) -> bool:

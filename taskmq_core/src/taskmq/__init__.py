@@ -7,6 +7,10 @@
 >>> send.delay("a@b.com").get(timeout=10)
 """
 
+from importlib import import_module as _import_module
+from typing import TYPE_CHECKING
+
+from . import _moved_modules
 from .app import App, task
 from .call import Call
 from .clock import Clock
@@ -29,9 +33,9 @@ from .errors import (
     TransportError,
     UnknownJob,
 )
-from .limits import Rate
 from .middleware import Middleware, Run
-from .progress import Progress
+from .model.limits import Rate
+from .model.progress import Progress
 from .result import Result
 from .retry import Retry
 from .states import JobState
@@ -77,3 +81,12 @@ __all__ = [
 ]
 
 __version__ = "0.2.0"
+
+_moved_modules.install()
+
+if not TYPE_CHECKING:  # A type checker would accept any attribute.
+
+    def __getattr__(name):
+        if name in _moved_modules.MOVED:
+            return _import_module(f"taskmq.{name}")
+        raise AttributeError(f"module 'taskmq' has no attribute {name!r}")

@@ -12,35 +12,41 @@ from functools import cached_property, partial
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
-from . import progress
-from .adoption import INCLUDED, announce, set_adopter
-from .aside import in_thread
-from .backpressure import enqueue_or_wait
-from .builtin import builtin_tasks
+from .admin.control import author, note, revoke_where, whoami
+from .admin.dead_letters import DeadLetterBox
 from .call import Call
+from .client.adoption import INCLUDED, announce, set_adopter
+from .client.backpressure import enqueue_or_wait
+from .client.capability_checks import refuse_jobs, refuse_program, refuse_required
+from .client.decorators import (
+    BoundTaskDecorator,
+    TaskBase,
+    TaskDecorator,
+    apply_default_base,
+    task_of,
+)
+from .client.envelope_builder import Sealer
+from .client.registry import Registry
+from .client.result_watcher import ResultWatcher
+from .client.routing import Router, Routing
 from .clock import Clock, SystemClock
 from .codec import Codec, CodecRegistry
 from .config import Config
-from .control import author, note, revoke_where, whoami
-from .deadletters import DeadLetterBox
-from .decorators import BoundTaskDecorator, TaskBase, TaskDecorator, apply_default_base, task_of
-from .demands import refuse_jobs, refuse_program, refuse_required
-from .eager import EagerRunner, LeapingClock
 from .envelope import Envelope, Sealed
 from .errors import ConfigError, SoftTimeLimit, TransportError
 from .events import Emitter, EventSink, JobSubmitted, JsonLinesSink
-from .foreign import ForeignJobs, celery_jobs
+from .execution.builtin_tasks import builtin_tasks
+from .execution.eager import EagerRunner, LeapingClock
+from .execution.foreign_jobs import ForeignJobs, celery_jobs
 from .hooks import WorkerHook
 from .middleware import Middleware, MiddlewareChain
-from .patience import within
+from .model import progress
+from .model.payload_references import OFFLOADED
 from .plugins import PREFIX, Plugins
 from .records import JobFilter, JobRecord, PausedQueue
-from .references import OFFLOADED
-from .registry import Registry
 from .result import Result
-from .result_watcher import ResultWatcher
-from .routing import Router, Routing
-from .sealing import Sealer
+from .support.deadlines import within
+from .support.to_thread import in_thread
 from .tasks import CoroutineTask, FunctionTask, Task
 from .transport import Capabilities, Delivery, Enqueued, TransactionalProducer, Transport
 
@@ -75,7 +81,7 @@ class App:
     ``transport`` is an open store to use
     instead of ``config.transport``, ``payloads`` one instead of ``config.payload_store``.
     ``middleware`` runs around submits and runs (`Middleware`); ``router`` chooses queues
-    (`taskmq.routing.Router`).
+    (`taskmq.client.routing.Router`).
     Without ``config``, the environment is read (`Config.from_env`). Raises `ConfigError`.
     """
 
@@ -505,23 +511,23 @@ class App:
         return self._sealer.prepared(call, self.clock.now())
 
     def seal(self, call: Call[Any], now: float) -> Sealed:
-        """See `taskmq.sealing.Sealer.seal`."""
+        """See `taskmq.client.envelope_builder.Sealer.seal`."""
         return self._sealer.seal(call, now)
 
     def seal_many(self, calls: Sequence[Call[Any]], now: float) -> list[Sealed]:
-        """See `taskmq.sealing.Sealer.seal_many`."""
+        """See `taskmq.client.envelope_builder.Sealer.seal_many`."""
         return self._sealer.seal_many(calls, now)
 
     def seal_envelope(self, envelope: Envelope) -> Sealed:
-        """See `taskmq.sealing.Sealer.seal_envelope`."""
+        """See `taskmq.client.envelope_builder.Sealer.seal_envelope`."""
         return self._sealer.seal_envelope(envelope)
 
     def fetch(self, envelope: Envelope) -> Envelope:
-        """See `taskmq.sealing.Sealer.fetch`."""
+        """See `taskmq.client.envelope_builder.Sealer.fetch`."""
         return self._sealer.fetch(envelope)
 
     def arguments_of(self, envelope: Envelope) -> tuple[list[Any], dict[str, Any]]:
-        """See `taskmq.sealing.Sealer.arguments_of`."""
+        """See `taskmq.client.envelope_builder.Sealer.arguments_of`."""
         return self._sealer.arguments_of(envelope)
 
     # -- control -----------------------------------------------------------------------------

@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar, U
 
 import msgspec
 
-from .checks import (
+from .envelope import AckPolicy, Dependency, Envelope, RunIf
+from .errors import ConfigError
+from .support.validation import (
     Check,
     boolean,
     count,
@@ -24,12 +26,10 @@ from .checks import (
     text,
     text_map,
 )
-from .envelope import AckPolicy, Dependency, Envelope, RunIf
-from .errors import ConfigError
 
 if TYPE_CHECKING:
-    from .limits import Capacity
-    from .policy import TaskPolicy
+    from .model.limits import Capacity
+    from .model.policy import TaskPolicy
     from .result import Result
     from .tasks import Task
 

@@ -5,7 +5,7 @@ understand each other: ``msgspec`` is fast and knows datetimes, UUIDs, decimals,
 enums, dataclasses and structs; ``json`` is the standard library alone. A type that neither knows
 is registered with an encode and a decode function; such payloads carry the wire name
 ``json+types`` and tag each value. The ``typed`` serializer also tags standard types
-(`taskmq.typed_values`). Other wire names belong to codecs that an application registers.
+(`taskmq.model.typed_values`). Other wire names belong to codecs that an application registers.
 """
 
 from __future__ import annotations
@@ -19,9 +19,9 @@ from typing import Any, Literal, Protocol
 
 import msgspec
 
-from . import typed_values
 from .errors import ConfigError, DecodeError, EncodeError
-from .references import OFFLOADED
+from .model import typed_values
+from .model.payload_references import OFFLOADED
 
 __all__ = [
     "BUILT_IN",

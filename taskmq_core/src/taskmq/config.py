@@ -19,7 +19,12 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal, TypeVar, get_args
 
-from .checks import (
+from .envelope import DAY
+from .errors import ConfigError
+from .model.limits import Capacity, Rate, RateScope, check_rate
+from .support.units import DURATION_EXAMPLE, SIZE_EXAMPLE, parse_duration, parse_size
+from .support.urls import without_passwords
+from .support.validation import (
     Check,
     boolean,
     count,
@@ -32,11 +37,6 @@ from .checks import (
     positive,
     text,
 )
-from .envelope import DAY
-from .errors import ConfigError
-from .limits import Capacity, Rate, RateScope, check_rate
-from .units import DURATION_EXAMPLE, SIZE_EXAMPLE, parse_duration, parse_size
-from .urls import without_passwords
 
 __all__ = ["Config", "QueueConfig"]
 

@@ -9,16 +9,16 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from msgspec.structs import replace
 
-from .aside import in_thread
 from .call import Call, Expandable, Extension, Partial, Replacement
-from .checks import name_of
 from .clock import Clock
 from .envelope import Dependency, Envelope
 from .errors import JobCancelled, MessageTooLarge, RetryJob, TaskmqError
-from .ids import new_id, offspring_id
-from .inputs import inject
-from .progress import Report
+from .model.dependency_inputs import inject
+from .model.ids import new_id, offspring_id
+from .model.progress import Report
 from .retry import DEFAULT_RETRY, policy_of_job
+from .support.to_thread import in_thread
+from .support.validation import name_of
 from .transport import Delivery
 
 if TYPE_CHECKING:

@@ -17,8 +17,8 @@ import msgspec
 
 from .codec import Payload, refuse_non_finite
 from .errors import EncodeError, MalformedEnvelope, MessageTooLarge, UnsupportedVersion
-from .limits import Capacity, Fair, Limit
-from .references import OFFLOADED, Reference
+from .model.limits import Capacity, Fair, Limit
+from .model.payload_references import OFFLOADED, Reference
 
 __all__ = [
     "DAY",

@@ -28,7 +28,7 @@ from .events import (
     JobSubmitted,
     JobSucceeded,
 )
-from .text import printable, printable_line
+from .support.text import printable, printable_line
 
 __all__ = ["LEVELS", "JsonFormatter", "LogSink", "PrettyFormatter", "configure"]
 

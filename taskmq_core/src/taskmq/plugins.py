@@ -27,11 +27,11 @@ from collections.abc import Callable, Iterable
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, cast
 
-from .checks import nearest
 from .clock import Clock, SystemClock
 from .errors import ConfigError
+from .support.urls import normalized, without_passwords
+from .support.validation import nearest
 from .transport import Transport
-from .urls import normalized, without_passwords
 
 if TYPE_CHECKING:
     from importlib.metadata import EntryPoint

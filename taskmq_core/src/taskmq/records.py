@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from .codec import Payload
-from .limits import Limit
+from .model.limits import Limit
 from .states import JobState
 
 __all__ = [

@@ -5,11 +5,9 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, cast, overload
 
-from . import progress
-from .aside import in_thread
+from .admin.control import author
+from .client.result_watcher import timed_out, unknown
 from .codec import SKIPPED
-from .control import author
-from .conversion import convert
 from .envelope import Envelope, load
 from .errors import (
     JobExpired,
@@ -20,11 +18,13 @@ from .errors import (
     ResultError,
     ResultTimeout,
 )
-from .ids import timestamp_of
-from .progress import Progress
+from .model import progress
+from .model.argument_conversion import convert
+from .model.ids import timestamp_of
+from .model.progress import Progress
 from .records import JobRecord
-from .result_watcher import timed_out, unknown
 from .states import TERMINAL, JobState
+from .support.to_thread import in_thread
 
 if TYPE_CHECKING:
     from .app import App

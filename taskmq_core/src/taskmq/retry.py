@@ -7,8 +7,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Literal
 
-from .checks import Check, count, not_negative, one_of, optional
 from .errors import ConfigError
+from .support.validation import Check, count, not_negative, one_of, optional
 
 __all__ = ["DEFAULT_RETRY", "Retry", "policy_of_job"]
 

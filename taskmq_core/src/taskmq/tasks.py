@@ -28,29 +28,29 @@ from typing import (
     TypeVar,
 )
 
-from .adoption import find_app
-from .annotations import signature_of
-from .aside import in_thread
 from .call import NO_OPTIONS, Call, Options, Partial, When
+from .client.adoption import find_app
+from .client.job_limits import Rules, rules_of
 from .context import TaskContext, current_task
-from .conversion import (
+from .errors import ConfigError, TaskNotBound
+from .model.argument_conversion import (
     ArgumentCheck,
     ArgumentConverter,
     argument_check,
     argument_converter,
     result_type,
 )
-from .errors import ConfigError, TaskNotBound
-from .flow import Rules, rules_of
-from .policy import TaskPolicy
+from .model.policy import TaskPolicy
+from .support.annotations import signature_of
+from .support.to_thread import in_thread
 
 if TYPE_CHECKING:
     from .app import App
+    from .client.routing import Router
     from .envelope import AckPolicy
-    from .limits import Rate, RateScope
+    from .model.limits import Rate, RateScope
     from .result import Result
     from .retry import Retry
-    from .routing import Router
     from .states import JobState
 
 __all__ = [

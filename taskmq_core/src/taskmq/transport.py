@@ -95,8 +95,8 @@ from typing import Any, Protocol, runtime_checkable
 import msgspec
 
 from .codec import Payload
-from .documents import Document, DocumentChange
 from .envelope import Sealed
+from .model.documents import Document, DocumentChange
 from .records import (
     Dropped,
     Failure,
@@ -111,7 +111,7 @@ from .records import (
     Reclaimed,
     WorkerRecord,
 )
-from .text import storable
+from .support.text import storable
 
 __all__ = [
     "Ack",

@@ -16,7 +16,7 @@ from tests.bench.processes import running_seconds
 from taskmq.clock import SystemClock
 from taskmq.codec import Payload
 from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.ids import new_id
+from taskmq.model.ids import new_id
 from taskmq.plugins import open_transport
 from taskmq.transport import Ack, Delivery, Reservation
 

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from taskmq_celery.setting_checks import NOT_USED
-from taskmq_celery.settings import SETTINGS
+from taskmq_celery.configuration.catalog import SETTINGS
+from taskmq_celery.configuration.checks import NOT_USED
 
 pytestmark = pytest.mark.integration
 

@@ -21,9 +21,9 @@ from taskmq import ConfigError, TransportError
 from taskmq.errors import TransportUnavailable
 from taskmq.testing import TransportWrapper, worker_for
 from taskmq_celery.codec import JsonCodec, KombuCodec
-from taskmq_celery.config import broker_url
+from taskmq_celery.configuration.checks import unused_settings
+from taskmq_celery.configuration.engine_config import broker_url
 from taskmq_celery.engine import engine_for
-from taskmq_celery.setting_checks import unused_settings
 
 pytestmark = pytest.mark.unit
 

@@ -8,7 +8,7 @@ import pytest
 from celery import Celery
 from taskmq import ConfigError, Rate
 from taskmq_celery.engine import engine_for
-from taskmq_celery.rates import rate_for
+from taskmq_celery.execution.rate_limits import rate_for
 
 MakeApp = Callable[..., Celery]
 

@@ -15,9 +15,9 @@ from kombu.exceptions import OperationalError
 
 from celery.beat import PersistentScheduler
 from celery.schedules import crontab
-from taskmq.documents import DocumentChange
 from taskmq.errors import SchemaMismatch
-from taskmq_celery.beating import KIND, Journal
+from taskmq.model.documents import DocumentChange
+from taskmq_celery.control.beat_state import KIND, Journal
 from taskmq_celery.engine import engine_for
 
 EVERY_MINUTE = crontab()

@@ -20,7 +20,7 @@ from tests.waiting import PATIENCE, wait_for
 
 from celery import Celery
 from celery.worker import WorkController, state
-from taskmq_celery.brokers import connection_url
+from taskmq_celery.configuration.broker_urls import connection_url
 
 pytestmark = pytest.mark.integration
 PONG = {NAME: {"ok": "pong"}}

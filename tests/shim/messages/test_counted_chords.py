@@ -3,7 +3,7 @@
 from celery import Celery, uuid
 from celery.app.context import Context
 from celery.app.outcomes import record_success
-from taskmq_celery.running import FROM_MESSAGE
+from taskmq_celery.execution.request_state import FROM_MESSAGE
 
 
 def test_duplicates_neither_fire_the_body_early_nor_fail_it(redis_url, redis_server):

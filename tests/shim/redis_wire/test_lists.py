@@ -6,7 +6,7 @@ from tests.waiting import wait_for
 from celery import chord
 from taskmq.records import Failure, JobFilter
 from taskmq.transport import Ack, DeadLetter, Release, Settled
-from taskmq_celery.inspection import pages
+from taskmq_celery.control.inspection import pages
 
 pytestmark = pytest.mark.integration
 

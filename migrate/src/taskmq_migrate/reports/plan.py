@@ -27,7 +27,7 @@ def summary_of(plan: Plan) -> str:
     if plan.finished:
         return "This includes the last step: the app, its settings and the command lines."
     if plan.app is None:
-        return "The project has no app of its own, so code that depends on Celery's app stays as it is."
+        return "The project has no app of its own, so code that needs a Celery app stays."
     return "The app stays a Celery app for now. `taskmq-migrate plan` shows what is left."
 
 

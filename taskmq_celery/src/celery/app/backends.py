@@ -15,7 +15,7 @@ from kombu.utils.imports import symbol_by_name
 
 from celery._state import current_app
 from celery.exceptions import ImproperlyConfigured
-from taskmq_celery.config import is_native, is_wanted
+from taskmq_celery.configuration.engine_config import is_native, is_wanted
 
 from .configured import properly_configured
 

@@ -21,7 +21,7 @@ from celery.backends.arity import takes_new_style
 from celery.canvas.walking import is_canvas
 from celery.result import result_from_tuple
 from celery.utils.log import get_logger
-from taskmq_celery.running import GROWTH, PENDING_RETRY, SUCCESSORS
+from taskmq_celery.execution.request_state import GROWTH, PENDING_RETRY, SUCCESSORS
 from taskmq_celery.wire.mode import wire_of
 
 __all__ = (

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from celery.exceptions import ImproperlyConfigured
-from taskmq_celery.config import SettingsError
+from taskmq_celery.configuration.engine_config import SettingsError
 
 __all__ = ("properly_configured",)
 

@@ -96,7 +96,11 @@ class Connected:
         failover_strategy: Any = None,
         **kwargs: Any,
     ) -> Any:
-        from taskmq_celery.brokers import connection_url, store_connection, tls_from_url  # slow
+        from taskmq_celery.configuration.broker_urls import (  # slow
+            connection_url,
+            store_connection,
+            tls_from_url,
+        )
 
         conf, either = self.conf, self.either
         make: Callable[..., Any] = self.amqp.Connection

@@ -18,9 +18,9 @@ from celery.app.configured import properly_configured
 from celery.exceptions import DuplicateNodenameWarning, ImproperlyConfigured
 from celery.platforms import signals as os_signals
 from celery.utils.text import pluralize
-from taskmq_celery.brokers import carries_control
+from taskmq_celery.configuration.broker_urls import carries_control
+from taskmq_celery.control.revocation import revoke, revoke_stamped
 from taskmq_celery.engine import purge
-from taskmq_celery.revoking import revoke, revoke_stamped
 
 if TYPE_CHECKING:
     from .base import Celery

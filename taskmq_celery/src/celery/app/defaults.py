@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, ClassVar, NamedTuple
 
 from celery.utils.serialization import strtobool as strtobool
-from taskmq_celery.settings import LOG_FORMAT, NEW_NAMES, SETTINGS, TASK_LOG_FORMAT
+from taskmq_celery.configuration.catalog import LOG_FORMAT, NEW_NAMES, SETTINGS, TASK_LOG_FORMAT
 
 __all__ = ("NAMESPACES", "Option", "find", "flatten")
 

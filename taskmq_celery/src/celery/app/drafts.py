@@ -14,8 +14,8 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from taskmq_celery.engine import CeleryEngine
+from taskmq_celery.graph.submission import model_for
 from taskmq_celery.message import are_listed
-from taskmq_celery.storing import model_for
 
 from .routes import MapRoute, Router
 
@@ -43,7 +43,7 @@ class Draft(NamedTuple):
     """What calls of one task have in common."""
 
     model: Any
-    """For `taskmq_celery.storing.like`."""
+    """For `taskmq_celery.graph.submission.like`."""
     ignored: bool
     """Whether nobody wants the results."""
     options: Mapping[str, Any]

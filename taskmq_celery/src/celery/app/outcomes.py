@@ -12,7 +12,7 @@ from kombu.exceptions import EncodeError
 from celery import signals
 from celery.exceptions import Reject
 from celery.utils.log import get_logger
-from taskmq_celery.running import FROM_MESSAGE, GROWTH
+from taskmq_celery.execution.request_state import FROM_MESSAGE, GROWTH
 from taskmq_celery.wire.mode import broker_kind
 
 from .context import Context

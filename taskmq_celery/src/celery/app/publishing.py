@@ -22,8 +22,8 @@ from celery.utils.functional import maybe_list
 from celery.utils.saferepr import saferepr
 from taskmq_celery.engine import engine_for
 from taskmq_celery.graph import Graph, More, Place, make_room
+from taskmq_celery.graph.submission import Policy, like, submit, submit_call
 from taskmq_celery.message import CHORD, PRIORITY, REPRS, Message
-from taskmq_celery.storing import Policy, like, submit, submit_call
 from taskmq_celery.wire.messages import EMBEDDED
 from taskmq_celery.wire.mode import Wire, wire_of
 from taskmq_celery.wire.priorities import engine_priority
@@ -94,7 +94,7 @@ class Sent(NamedTuple):
 def publish(app: Celery, name: str, args: Any, kwargs: Any, options: dict[str, Any]) -> Sent:
     """Publish one task with everything that is to run after it, as a message or as native jobs.
 
-    Raises what `taskmq_celery.storing.submit` raises; nothing was stored then.
+    Raises what `taskmq_celery.graph.submission.submit` raises; nothing was stored then.
     """
     args, kwargs = arguments_of(args, kwargs)
     is_alone = _collecting.get() is None
@@ -200,7 +200,7 @@ def publish_canvas(
     """Store the jobs of a canvas, all or none; gives new ids of tasks that took another one.
     ``used`` are ids that may have been used before: the tasks run again.
 
-    Raises what `taskmq_celery.storing.submit` raises; nothing was stored then.
+    Raises what `taskmq_celery.graph.submission.submit` raises; nothing was stored then.
     """
     with properly_configured():
         taken = make_room(app, used)

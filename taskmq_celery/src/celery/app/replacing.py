@@ -13,9 +13,9 @@ from celery.canvas import _chain, _chord, group, maybe_signature
 from celery.canvas.message_form import derived_id
 from celery.canvas.walking import last_tasks
 from celery.exceptions import Ignore, ImproperlyConfigured
+from taskmq_celery.execution.request_state import GROWTH
 from taskmq_celery.graph import Place
 from taskmq_celery.message import Member
-from taskmq_celery.running import GROWTH
 from taskmq_celery.wire.mode import wire_of
 
 from .callbacks import take_over_successors

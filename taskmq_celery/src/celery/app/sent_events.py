@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
-from taskmq_celery.brokers import carries_control
+from taskmq_celery.configuration.broker_urls import carries_control
 
 if TYPE_CHECKING:
     from taskmq_celery.message import Message

@@ -17,7 +17,7 @@ from kombu.messaging import Producer
 from kombu.utils.encoding import str_to_bytes
 from kombu.utils.functional import retry_over_time
 
-from taskmq_celery.storing import PACE
+from taskmq_celery.graph.submission import PACE
 from taskmq_celery.wire.messages import BrokerMessage
 from taskmq_celery.wire.stored_messages import store_message
 

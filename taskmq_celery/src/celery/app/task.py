@@ -20,7 +20,7 @@ from celery.local import Subscriptable, class_property
 from celery.utils.functional import head_from_fun
 from celery.utils.imports import instantiate
 from celery.utils.threads import LocalStack
-from taskmq_celery.running import PENDING_RETRY
+from taskmq_celery.execution.request_state import PENDING_RETRY
 
 from .annotations import resolve_all as resolve_all_annotations
 from .context import Context

@@ -13,7 +13,8 @@ Around the body, in this order: ``task_prerun``, ``before_start``; the body; the
 * `Ignore` and `Reject`: the log line;
 
 and ``task_postrun`` last of all. What the tracer gives back becomes one settlement in the engine
-(`taskmq_celery.lifecycle`); a result backend that is not the engine's own store is written to from
+(`taskmq_celery.execution.run_job`);
+a result backend that is not the engine's own store is written to from
 here, before the settlement: a task that is acknowledged has its record.
 """
 

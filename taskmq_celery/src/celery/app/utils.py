@@ -17,7 +17,7 @@ from typing import Any
 
 from kombu.utils.imports import symbol_by_name
 
-from taskmq_celery.settings import NEW_NAMES, SETTINGS, WITHOUT_DEFAULT
+from taskmq_celery.configuration.catalog import NEW_NAMES, SETTINGS, WITHOUT_DEFAULT
 
 from .defaults import find, searchresult
 from .redact import MASK, sanitize_url

@@ -24,7 +24,7 @@ from celery.platforms import signals as os_signals
 from celery.utils.log import get_logger
 from celery.utils.text import pluralize
 from celery.worker import WorkController
-from taskmq_celery.setting_checks import PREFORK_ONLY, unused_settings
+from taskmq_celery.configuration.checks import PREFORK_ONLY, unused_settings
 
 from .banner import banner, masked
 

@@ -19,7 +19,7 @@ from celery.canvas.walking import all_tasks, header_of, is_canvas, last_tasks
 from celery.exceptions import ChordError, NotRegistered
 from celery.result import allow_join_result
 from celery.utils.log import get_logger
-from taskmq_celery.running import FROM_MESSAGE
+from taskmq_celery.execution.request_state import FROM_MESSAGE
 
 from .added_parts import is_added, with_added
 from .arity import takes_new_style

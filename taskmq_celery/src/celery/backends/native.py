@@ -17,14 +17,14 @@ from celery.app.outcomes import is_from_message
 from celery.exceptions import TimeoutError
 from celery.result import result_from_tuple
 from celery.result.polling import poll
-from taskmq_celery import notes, progress, results
+from taskmq_celery.results import custom_states, progress, records
 from taskmq_celery.wire.mode import Wire, broker_kind, wire_of
 
 from .store_chords import StoreChords
 
 __all__ = ("NativeBackend",)
 
-TASK, GROUP, CHILDREN = "celery.state", notes.SAVED_GROUP, "celery.children"
+TASK, GROUP, CHILDREN = "celery.state", custom_states.SAVED_GROUP, "celery.children"
 """Kinds of notes."""
 
 
@@ -37,10 +37,10 @@ class NativeBackend(StoreChords):
 
     def _get_task_meta_for(self, task_id: str) -> dict[str, Any]:
         with properly_configured():
-            meta = results.meta(self.app, task_id)
+            meta = records.meta(self.app, task_id)
             if meta["status"] in self.READY_STATES:
                 return meta
-            noted = notes.read(self.app, TASK, task_id)
+            noted = custom_states.read(self.app, TASK, task_id)
         return meta if noted is None else {**meta, **self.decode_result(noted)}
 
     get_task_meta_for = _get_task_meta_for
@@ -57,7 +57,7 @@ class NativeBackend(StoreChords):
             return dict(self._watch([task_id], timeout, interval, on_interval))[task_id]
         deadline = None if timeout is None else time.monotonic() + timeout
         with properly_configured():
-            meta = results.wait(
+            meta = records.wait(
                 self.app, task_id, timeout=timeout, interval=interval, on_interval=on_interval
             )
             if meta is None:
@@ -92,14 +92,16 @@ class NativeBackend(StoreChords):
         """Whether the engine will wake a caller that waits for these tasks."""
         if not self._wire.tasks:
             return True
-        return not self._wire.canvases and results.are_held(self.app, task_ids)
+        return not self._wire.canvases and records.are_held(self.app, task_ids)
 
     def _finished(self, task_ids: Iterable[str]) -> dict[str, dict[str, Any]]:
         """The results of those tasks that have finished."""
         ids = list(task_ids)
         with properly_configured():
-            found = results.ended_among(self.app, ids)
-            noted = notes.read_many(self.app, TASK, [each for each in ids if each not in found])
+            found = records.ended_among(self.app, ids)
+            noted = custom_states.read_many(
+                self.app, TASK, [each for each in ids if each not in found]
+            )
         metas = {task_id: self.decode_result(payload) for task_id, payload in noted.items()}
         return found | {k: meta for k, meta in metas.items() if meta["status"] in self.READY_STATES}
 
@@ -134,11 +136,11 @@ class NativeBackend(StoreChords):
             return  # they are in the reported outcome
         children = self.encode(self.current_task_children(request))
         with properly_configured():
-            notes.write(self.app, CHILDREN, task_id, children)
+            custom_states.write(self.app, CHILDREN, task_id, children)
 
     def get_children(self, task_id: str) -> Any:
         with properly_configured():
-            noted = notes.read(self.app, CHILDREN, task_id)
+            noted = custom_states.read(self.app, CHILDREN, task_id)
         return [] if noted is None else self.decode(noted)
 
     # -- callbacks ---------------------------------------------------------------------------
@@ -193,7 +195,7 @@ class NativeBackend(StoreChords):
             yield from self._watch(ids, timeout, interval, on_interval, on_message)
             return
         with properly_configured():
-            yield from results.wait_many(
+            yield from records.wait_many(
                 self.app,
                 ids,
                 timeout=timeout,
@@ -204,9 +206,9 @@ class NativeBackend(StoreChords):
 
     def _forget(self, task_id: str) -> None:
         with properly_configured():
-            results.forget(self.app, task_id)
-            notes.delete(self.app, TASK, task_id)
-            notes.delete(self.app, CHILDREN, task_id)
+            records.forget(self.app, task_id)
+            custom_states.delete(self.app, TASK, task_id)
+            custom_states.delete(self.app, CHILDREN, task_id)
 
     def _store_result(
         self,
@@ -222,7 +224,7 @@ class NativeBackend(StoreChords):
         meta = self._get_result_meta(result, state, traceback, request)
         with properly_configured():
             payload = self.encode({**meta, "task_id": task_id})
-            notes.write(self.app, TASK, task_id, payload)
+            custom_states.write(self.app, TASK, task_id, payload)
             if state not in self.READY_STATES and self._keeps_progress:
                 progress.append(self.app, task_id, payload)
         return result
@@ -234,12 +236,12 @@ class NativeBackend(StoreChords):
     def _save_group(self, group_id: str, result: Any) -> Any:
         saved = self.encode({"result": self.prepare_value(result)})
         with properly_configured():
-            notes.write(self.app, GROUP, group_id, saved)
+            custom_states.write(self.app, GROUP, group_id, saved)
         return result
 
     def _restore_group(self, group_id: str) -> Any:
         with properly_configured():
-            noted = notes.read(self.app, GROUP, group_id)
+            noted = custom_states.read(self.app, GROUP, group_id)
         if noted is None:
             return None
         meta = self.decode(noted)
@@ -247,7 +249,7 @@ class NativeBackend(StoreChords):
 
     def _delete_group(self, group_id: str) -> None:
         with properly_configured():
-            notes.delete(self.app, GROUP, group_id)
+            custom_states.delete(self.app, GROUP, group_id)
 
     def task_result_exists(self, task_id: str) -> bool:
         meta = self._get_task_meta_for(task_id)

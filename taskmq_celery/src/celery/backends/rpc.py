@@ -19,7 +19,7 @@ from celery.app.outcomes import is_from_message
 from celery.app.reply_queues import is_shim_caller
 from celery.result.polling import engine_wakeups, pauses
 from celery.utils.log import get_logger
-from taskmq_celery import results
+from taskmq_celery.results import records
 
 from .native import NativeBackend
 from .replies import Inbox, inbox_for
@@ -185,7 +185,7 @@ class RPCBackend(NativeBackend):
 
     def _get_task_meta_for(self, task_id: str) -> Meta:
         meta: Meta = {"task_id": task_id, "status": states.PENDING, "result": None}
-        if self._has_store or results.is_known(self.app, task_id):
+        if self._has_store or records.is_known(self.app, task_id):
             meta = super()._get_task_meta_for(task_id)
         if not self._wire.tasks:
             return meta
@@ -200,7 +200,7 @@ class RPCBackend(NativeBackend):
 
     def _finished(self, task_ids: Iterable[str]) -> dict[str, Meta]:
         ids = list(task_ids)
-        found = super()._finished(ids) if self._has_store else results.ended_among(self.app, ids)
+        found = super()._finished(ids) if self._has_store else records.ended_among(self.app, ids)
         for reply in map(self._inbox.latest, ids if self._wire.tasks else ()):
             if reply is not None and self._is_ready(reply):
                 task_id = reply["task_id"]
@@ -280,5 +280,5 @@ class RPCBackend(NativeBackend):
         if self._wire.tasks:
             self._inbox.fetch()
             self._inbox.forget(task_id)
-        if self._has_store or results.is_known(self.app, task_id):
+        if self._has_store or records.is_known(self.app, task_id):
             super()._forget(task_id)

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from celery import states
-from taskmq_celery import notes
+from taskmq_celery.results import custom_states
 
 from .added_parts import is_added
 from .base import BaseBackend, _create_chord_error_with_cause
@@ -51,7 +51,9 @@ class StoreChords(BaseBackend):
             return
         part = request.id if is_added(request) else request.group_index
         meta = {"task_id": request.id, "status": state, "result": self.encode_result(result, state)}
-        notes.write(self.app, notes.CANVAS, f"{request.group}/{part}", self.encode(meta))
+        custom_states.write(
+            self.app, custom_states.CANVAS, f"{request.group}/{part}", self.encode(meta)
+        )
 
         def count(counter: Counter) -> None:
             if is_added(request):
@@ -65,7 +67,7 @@ class StoreChords(BaseBackend):
 
     def _join(self, request: Any, parts: list[Any]) -> None:
         names = [f"{request.group}/{part}" for part in parts]
-        stored = notes.read_many(self.app, notes.CANVAS, names)
+        stored = custom_states.read_many(self.app, custom_states.CANVAS, names)
         if len(stored) < len(names):  # a duplicate of this part has just joined the chord
             return
         metas = [self.decode_result(stored[name]) for name in names]
@@ -77,7 +79,7 @@ class StoreChords(BaseBackend):
             reason = f"Dependency {failed['task_id']} raised {failed['result']!r}"
             error = _create_chord_error_with_cause(reason, failed["result"])
             self.chord_error_from_stack(body, error)
-        notes.delete(self.app, notes.CANVAS, request.group, *names)
+        custom_states.delete(self.app, custom_states.CANVAS, request.group, *names)
 
     def _update(self, group_id: str, change: Callable[[Counter], Any]) -> Counter:
         def edit(old: bytes | None) -> bytes:
@@ -86,5 +88,5 @@ class StoreChords(BaseBackend):
             return msgspec.json.encode(counter)
 
         return msgspec.json.decode(
-            notes.update(self.app, notes.CANVAS, group_id, edit), type=Counter
+            custom_states.update(self.app, custom_states.CANVAS, group_id, edit), type=Counter
         )

@@ -18,7 +18,7 @@ from kombu.exceptions import OperationalError
 from celery import __version__, beat
 from celery.schedules import schedstate
 from celery.utils.time import maybe_make_aware
-from taskmq_celery.beating import Journal, Run
+from taskmq_celery.control.beat_state import Journal, Run
 from taskmq_celery.message import KEY
 
 from .entries import ScheduleEntry

@@ -15,7 +15,7 @@ from celery.local import maybe_evaluate
 from celery.schedules import crontab
 from celery.utils.log import get_logger
 from celery.utils.time import humanize_seconds, maybe_make_aware
-from taskmq_celery.brokers import carries_control
+from taskmq_celery.configuration.broker_urls import carries_control
 
 from .entries import (
     ScheduleEntry,

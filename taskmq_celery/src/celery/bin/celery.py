@@ -90,7 +90,7 @@ class CeleryGroup(DYMGroup):  # type: ignore[misc]  # click-didyoumean carries n
             raise CeleryCommandException(_one_line(error), os.EX_CONFIG) from None
         except Exception as error:
             # Loaded when it is needed: `celery --help` needs no engine.
-            problem = symbol_by_name("taskmq_celery.problems:explain")(error)
+            problem = symbol_by_name("taskmq_celery.configuration.errors:explain")(error)
             if problem is None:
                 raise
             raise CeleryCommandException(*problem) from None

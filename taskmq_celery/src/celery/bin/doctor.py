@@ -25,7 +25,7 @@ def doctor(ctx: click.Context, as_json: bool, **_: Any) -> None:
 
     Loads the app, and connects to its broker and result backend. Exits with 1 if it cannot run.
     """
-    findings = symbol_by_name("taskmq_celery.doctor:examine")(ctx.obj.app)
+    findings = symbol_by_name("taskmq_celery.control.doctor:examine")(ctx.obj.app)
     if as_json:
         click.echo(json.dumps([each._asdict() for each in findings], indent=2))
     else:

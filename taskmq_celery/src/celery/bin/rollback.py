@@ -23,7 +23,9 @@ def rollback(ctx: click.Context, dry_run: bool, **_: Any) -> None:
     Run it after the last taskmq worker has stopped. Exits with 1 if unfinished workflows or other
     tasks stay behind; they are listed.
     """
-    report = symbol_by_name("taskmq_celery.rollback:roll_back")(ctx.obj.app, dry_run=dry_run)
+    report = symbol_by_name("taskmq_celery.control.rollback:roll_back")(
+        ctx.obj.app, dry_run=dry_run
+    )
     total, verb = report.returned.total(), "Would return" if dry_run else "Returned"
     lines = [f"{verb} {total} {pluralize(total, 'task')} to Celery's queues."]
     lines += [f"  {queue}: {count}" for queue, count in sorted(report.returned.items())]

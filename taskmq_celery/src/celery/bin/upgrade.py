@@ -12,7 +12,7 @@ import click
 from celery.bin.base import CeleryCommand, CLIContext, handle_preload_options, option
 from celery.exceptions import CeleryCommandException
 from celery.platforms import EX_FAILURE
-from taskmq_celery.settings import NEW_NAMES
+from taskmq_celery.configuration.catalog import NEW_NAMES
 
 __all__ = ["settings", "upgrade"]
 

@@ -18,7 +18,7 @@ from uuid import NAMESPACE_OID, uuid5
 from kombu.utils.uuid import uuid
 
 from celery.utils.sequences import is_concrete
-from taskmq_celery.graph.reading import (
+from taskmq_celery.graph.signatures import (
     CHAIN,
     CHORD,
     GROUP,

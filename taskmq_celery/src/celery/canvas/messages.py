@@ -10,8 +10,8 @@ from celery.app.hooks import has_publish_hooks
 from celery.app.publishing import as_messages, in_messages, publish_canvas
 from celery.app.stepwise import in_steps
 from celery.utils.sequences import is_concrete
-from taskmq_celery.graph.growing import SLOW
-from taskmq_celery.graph.reading import CHAIN, CHORD, GROUP, listed, tasks_of
+from taskmq_celery.graph.compiler import SLOW
+from taskmq_celery.graph.signatures import CHAIN, CHORD, GROUP, listed, tasks_of
 from taskmq_celery.wire.mode import wire_of
 
 from .message_form import Step, as_one_step, message_steps

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
-from taskmq_celery.graph.reading import (
+from taskmq_celery.graph.signatures import (
     CHAIN,
     CHORD,
     GROUP,

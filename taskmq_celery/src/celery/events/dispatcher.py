@@ -13,7 +13,7 @@ from kombu.messaging import Producer
 from celery.app import app_or_default
 from celery.utils.nodenames import anon_nodename
 from celery.utils.time import utcoffset
-from taskmq_celery.brokers import carries_control
+from taskmq_celery.configuration.broker_urls import carries_control
 
 from .event import EVENT_EXCHANGE_NAME, Event, get_exchange, group_from
 

@@ -25,10 +25,10 @@ from celery.utils.functional import maybe_list
 from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
 from celery.utils.serialization import jsonify, strtobool
-from taskmq_celery import revoking
-from taskmq_celery.dropped import tell_of_unknown
-from taskmq_celery.rates import rate_for
-from taskmq_celery.revoking import revoke_stamped, revoked_ids
+from taskmq_celery.control import revocation
+from taskmq_celery.control.revocation import revoke_stamped, revoked_ids
+from taskmq_celery.execution.dropped_tasks import tell_of_unknown
+from taskmq_celery.execution.rate_limits import rate_for
 
 from . import state as worker_state
 from .ends import announce_unheld
@@ -340,7 +340,7 @@ def revoke(
     how = termination(terminate, signal)
     for each in ids:
         worker_state.revoked.add(each)
-    revoking.revoke(state.app, list(ids | _job_ids(state, ids)), **how)
+    revocation.revoke(state.app, list(ids | _job_ids(state, ids)), **how)
     tell_of_unknown(state.app, list(ids))
     announce_unheld(state.app, state.hostname)
     if terminate:

@@ -17,9 +17,9 @@ from celery.app.context import Context
 from celery.app.outages import requeue_on_outage
 from celery.app.outcomes import exception_info, is_from_message, is_reported, send_failure
 from celery.exceptions import TaskRevokedError, Terminated, TimeLimitExceeded, WorkerLostError
-from taskmq_celery.dropped import job_of
-from taskmq_celery.results import records_of
-from taskmq_celery.revoking import claim_unannounced
+from taskmq_celery.control.revocation import claim_unannounced
+from taskmq_celery.execution.dropped_tasks import job_of
+from taskmq_celery.results.records import records_of
 
 from .request import Request
 from .strategy import refused, request_of

@@ -21,7 +21,7 @@ from celery.events import EventDispatcher
 from celery.events.event import Event, group_from
 from celery.states import FAILURE, REJECTED, RETRY
 from celery.utils.time import utcoffset
-from taskmq_celery.brokers import carries_control
+from taskmq_celery.configuration.broker_urls import carries_control
 
 from .heartbeat import Heart
 from .outbox import Outbox, Told

@@ -6,8 +6,8 @@ from collections.abc import Collection, Sequence
 from threading import Thread
 from typing import TYPE_CHECKING
 
-from taskmq_celery.received import Received
-from taskmq_celery.taken import TakenJob
+from taskmq_celery.execution.custom_strategies import TakenJob
+from taskmq_celery.execution.received_job import Received
 
 from . import state, strategy
 from .ends import announce_dropped

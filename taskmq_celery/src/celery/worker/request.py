@@ -38,7 +38,7 @@ from celery.utils.log import get_logger
 from celery.utils.nodenames import gethostname
 from celery.utils.saferepr import saferepr
 from celery.utils.time import maybe_iso8601, maybe_make_aware
-from taskmq_celery.running import as_given
+from taskmq_celery.execution.request_state import as_given
 
 from . import state
 from .pooled import PooledRequest

@@ -6,7 +6,7 @@ from typing import Any
 
 from celery.concurrency.base import BasePool
 from celery.utils.sysinfo import available_cpu_count, cpu_budget, is_auto_concurrency
-from taskmq_celery.config import slots
+from taskmq_celery.configuration.engine_config import slots
 
 __all__ = ("sized",)
 

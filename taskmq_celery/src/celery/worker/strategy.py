@@ -17,8 +17,8 @@ from celery.exceptions import InvalidTaskError
 from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
 from celery.utils.time import timezone
-from taskmq_celery.revoking import REVOKED_HEADER
-from taskmq_celery.running import as_given
+from taskmq_celery.control.revocation import REVOKED_HEADER
+from taskmq_celery.execution.request_state import as_given
 
 from . import state
 from .request import Request, create_request_cls
@@ -165,7 +165,7 @@ def request_of(app: Any, hostname: str, job: Any, task: Any) -> Any:
 
 
 def active_request(app: Any, hostname: str, running: Any) -> Any:
-    """The request of a running job (a `taskmq_celery.inspection.Active`)."""
+    """The request of a running job (a `taskmq_celery.control.inspection.Active`)."""
     request = request_of(app, hostname, running.job, app.tasks.get(running.job.name))
     request.time_start, request.worker_pid = running.started_at, running.pid
     # In Celery's terms; the engine settles every job at its end.

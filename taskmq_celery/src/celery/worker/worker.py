@@ -15,9 +15,9 @@ from celery.platforms import EX_FAILURE, EX_OK, Pidfile, create_pidlock
 from celery.utils.log import get_logger
 from celery.utils.nodenames import default_nodename, node_format
 from celery.utils.text import str_to_list
-from taskmq_celery.brokers import carries_control
-from taskmq_celery.inspection import Inspection
-from taskmq_celery.rates import rate_of_task
+from taskmq_celery.configuration.broker_urls import carries_control
+from taskmq_celery.control.inspection import Inspection
+from taskmq_celery.execution.rate_limits import rate_of_task
 from taskmq_celery.wire.mode import broker_kind
 from taskmq_celery.worker import EngineWorker, WorkerReport
 

@@ -12,9 +12,9 @@ What is no task of the user's, where it is needed:
   the group has failed, since the task itself does not.
 """
 
-from .growing import Graph
-from .nodes import ttl_of
-from .reading import More, Place, ids_of
-from .room import make_room
+from .calls import ttl_of
+from .compiler import Graph
+from .id_reuse import make_room
+from .signatures import More, Place, ids_of
 
 __all__ = ["Graph", "More", "Place", "ids_of", "make_room", "ttl_of"]

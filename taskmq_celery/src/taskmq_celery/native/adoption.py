@@ -6,7 +6,7 @@ from importlib import import_module
 from typing import Any
 
 from taskmq import Task
-from taskmq.adoption import unowned
+from taskmq.client.adoption import unowned
 
 from .celery_methods import add_celery_methods
 from .counterpart import register_counterpart

@@ -13,7 +13,7 @@ from taskmq import App, Call, Config, ConfigError, Result, Task, Transport
 from taskmq.errors import TransportUnavailable
 from taskmq.schedule import Schedule
 from taskmq_celery.codec import JsonCodec
-from taskmq_celery.config import is_wanted
+from taskmq_celery.configuration.engine_config import is_wanted
 from taskmq_celery.engine import engine_for
 from taskmq_celery.wire.mode import wire_of
 

@@ -7,7 +7,7 @@ from importlib import import_module
 from typing import Any
 
 from taskmq import App, Task, TaskContext
-from taskmq.adoption import find_app
+from taskmq.client.adoption import find_app
 from taskmq.context import active_context
 
 from .context import CeleryContext

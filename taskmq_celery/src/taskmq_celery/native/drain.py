@@ -19,7 +19,7 @@ __all__ = ["CeleryJobs"]
 
 
 class CeleryJobs:
-    """`taskmq.foreign.ForeignJobs`: a private Celery app with a counterpart of each native task."""
+    """The engine's `ForeignJobs`: a private Celery app with a counterpart of each native task."""
 
     def __init__(self, app: App) -> None:
         self._app = app

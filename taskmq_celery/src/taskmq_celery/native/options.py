@@ -8,7 +8,7 @@ from typing import Any
 
 from taskmq import ConfigError
 from taskmq.call import Call, Options
-from taskmq.policy import TaskPolicy
+from taskmq.model.policy import TaskPolicy
 from taskmq_celery.wire.mode import wire_of
 
 __all__ = ["call_options", "native_options", "needs_store", "policy_needs_store", "task_options"]

@@ -6,11 +6,11 @@ from importlib import import_module
 from typing import Any
 
 from taskmq import App, JobState, Result, Task
-from taskmq.aside import in_thread
-from taskmq.failures import describe
-from taskmq.progress import Progress
+from taskmq.client.result_watcher import timed_out
+from taskmq.model.failures import describe
+from taskmq.model.progress import Progress
 from taskmq.records import JobRecord
-from taskmq.result_watcher import timed_out
+from taskmq.support.to_thread import in_thread
 
 from .values import decode_result
 

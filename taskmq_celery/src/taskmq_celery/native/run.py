@@ -12,10 +12,10 @@ from taskmq import ConfigError, JobState, Task
 from taskmq.call import Extension, Replacement
 from taskmq.context import active_context
 from taskmq.errors import RejectJob, RetryJob
+from taskmq.execution.outcomes import call_hook
 from taskmq.middleware import Run
 from taskmq.retry import DEFAULT_RETRY
-from taskmq.verdicts import call_hook
-from taskmq_celery.running import GROWTH
+from taskmq_celery.execution.request_state import GROWTH
 
 from .context import CeleryContext
 from .values import decode_arguments, encode_result

@@ -9,7 +9,7 @@ import msgspec
 
 from taskmq import Task
 from taskmq.codec import JSON, TAGGED, Payload
-from taskmq.conversion import convert
+from taskmq.model.argument_conversion import convert
 
 __all__ = ["decode_arguments", "decode_result", "encode_arguments", "encode_result"]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from importlib import import_module
 
 from taskmq import Transport
-from taskmq_celery.brokers import BROKERS
+from taskmq_celery.configuration.broker_urls import BROKERS
 from taskmq_celery.engine import engine_for
 
 from .mode import wire_of

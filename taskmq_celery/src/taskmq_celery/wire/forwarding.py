@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from taskmq.documents import Document, DocumentChange
 from taskmq.envelope import Envelope, Sealed
+from taskmq.model.documents import Document, DocumentChange
 from taskmq.records import (
     JobFilter,
     JobRecord,

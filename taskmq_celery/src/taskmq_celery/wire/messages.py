@@ -21,7 +21,7 @@ from kombu.utils import json as kombu_json
 from taskmq.envelope import VERSION, Envelope, Sealed
 from taskmq.errors import DecodeError
 from taskmq_celery.codec import JsonCodec, content_types
-from taskmq_celery.config import is_wanted, result_ttl
+from taskmq_celery.configuration.engine_config import is_wanted, result_ttl
 from taskmq_celery.message import BODY, ID, MESSAGE, limits
 
 __all__ = ["EMBEDDED", "Body", "BrokerMessage", "MalformedMessage", "MessageReader", "decode_body"]

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from taskmq.envelope import Envelope, limits_of, load
 from taskmq.errors import MessageError
-from taskmq.failures import describe
+from taskmq.model.failures import describe
 from taskmq.records import Dropped
 from taskmq.transport import (
     DeadLetter,
@@ -24,8 +24,8 @@ from taskmq.transport import (
     Transport,
 )
 from taskmq_celery.codec import JsonCodec, accepts_codec
+from taskmq_celery.execution.worker_lost import premature
 from taskmq_celery.message import BODY, MESSAGE
-from taskmq_celery.premature import premature
 
 from .forwarding import ForwardingTransport, with_fields
 from .mode import is_signed, wire_of

@@ -10,9 +10,9 @@ from kombu.serialization import registry
 
 from taskmq.records import JobRecord
 from taskmq_celery.codec import PREFIX
+from taskmq_celery.execution.received_job import Received
+from taskmq_celery.execution.request_state import OF_RUN
 from taskmq_celery.message import BODY, KEY
-from taskmq_celery.received import Received
-from taskmq_celery.running import OF_RUN
 
 from .messages import EMBEDDED
 

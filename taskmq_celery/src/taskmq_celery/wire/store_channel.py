@@ -17,13 +17,13 @@ from kombu.exceptions import OperationalError
 from kombu.transport import virtual
 from kombu.utils.json import dumps, loads
 
-from taskmq.documents import Document
 from taskmq.errors import TransportError
-from taskmq.ids import new_id
+from taskmq.model.documents import Document
+from taskmq.model.ids import new_id
 from taskmq.transport import Listener
-from taskmq_celery.brokers import CONNECTED_APPS
+from taskmq_celery.configuration.broker_urls import CONNECTED_APPS
 from taskmq_celery.engine import engine_for
-from taskmq_celery.notes import change, remove
+from taskmq_celery.results.custom_states import change, remove
 
 from .messages import BrokerMessage
 from .stored_messages import store_message

@@ -6,14 +6,14 @@ import argparse
 import sys
 
 from taskmq import UnknownJob
-from taskmq.diagnose import diagnose
+from taskmq.admin.diagnosis import diagnose
 from taskmq.records import JobFilter, QueueStats
 
-from .apps import open_store
+from .app_loading import open_store
 from .exits import CommandFailed, Exit
 from .job import as_document, progress_of, show_facts, show_history
+from .job_context import situation_of
 from .output import Printer
-from .situation import situation_of
 from .values import counted
 
 __all__ = ["confirm", "inspect", "purge"]

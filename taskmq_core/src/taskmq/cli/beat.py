@@ -16,7 +16,7 @@ from taskmq import App, logs
 from taskmq.scheduler import Scheduler
 from taskmq.worker import Worker, WorkerHook, WorkerReport
 
-from .apps import open_store, program_of, run_front_end
+from .app_loading import open_store, program_of, run_front_end
 from .exits import Exit
 from .output import wants_color
 from .systemd import ServiceManager

@@ -9,18 +9,18 @@ from typing import Any
 import msgspec
 
 from taskmq import App, Call, ConfigError, Result, Task
-from taskmq.diagnose import diagnose
+from taskmq.admin.diagnosis import diagnose
 from taskmq.envelope import Envelope
 from taskmq.errors import ResultTimeout, UnknownTask
-from taskmq.executor import Executor
-from taskmq.text import printable
+from taskmq.execution.executor import Executor
+from taskmq.support.text import printable
 from taskmq.transport import Ack, DeadLetter, Defer, Delivery, RetryLater, Settlement
 
-from .apps import open_app
+from .app_loading import open_app
 from .exits import CommandFailed, Exit
+from .job_context import situation_of
 from .offloaded import shown_result
 from .output import Printer
-from .situation import situation_of
 from .values import parse_instant, parse_json, payload_text
 
 __all__ = ["call"]

@@ -6,12 +6,12 @@ import argparse
 import sys
 
 from taskmq import App, ConfigError
-from taskmq.checks import nearest
-from taskmq.control import whoami
-from taskmq.diagnose import in_words
+from taskmq.admin.control import whoami
+from taskmq.admin.diagnosis import in_words
+from taskmq.support.validation import nearest
 
 from .admin import confirm
-from .apps import open_store
+from .app_loading import open_store
 from .exits import CommandFailed, Exit
 from .job import as_document
 from .output import Printer

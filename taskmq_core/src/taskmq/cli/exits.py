@@ -23,7 +23,7 @@ from taskmq.errors import (
     UnknownTask,
     UnknownWorkflow,
 )
-from taskmq.text import printable
+from taskmq.support.text import printable
 
 __all__ = ["CommandFailed", "Exit", "exit_for", "one_line"]
 

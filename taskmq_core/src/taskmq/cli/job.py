@@ -8,12 +8,12 @@ from typing import Any
 import msgspec
 
 from taskmq import App, Progress
+from taskmq.admin.diagnosis import in_words
 from taskmq.codec import BUILT_IN
-from taskmq.diagnose import in_words
 from taskmq.envelope import Envelope, load
 from taskmq.errors import MessageError
+from taskmq.model.payload_references import OFFLOADED
 from taskmq.records import JobRecord
-from taskmq.references import OFFLOADED
 
 from .offloaded import shown_envelope, shown_result
 from .output import Printer

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import argparse
 
-from .apps import open_store
+from .app_loading import open_store
 from .exits import Exit
 from .output import Printer
 

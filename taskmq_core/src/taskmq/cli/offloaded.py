@@ -6,7 +6,7 @@ from taskmq import App, ConfigError
 from taskmq.codec import Payload
 from taskmq.envelope import Envelope
 from taskmq.errors import MessageError, TransportError
-from taskmq.references import OFFLOADED
+from taskmq.model.payload_references import OFFLOADED
 
 __all__ = ["shown_envelope", "shown_result"]
 

@@ -10,7 +10,7 @@ from typing import IO, Any
 
 import msgspec
 
-from taskmq.text import CONTROL, printable, printable_line
+from taskmq.support.text import CONTROL, printable, printable_line
 
 __all__ = ["Printer", "wants_color"]
 

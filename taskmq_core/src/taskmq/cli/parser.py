@@ -11,10 +11,10 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from taskmq import __version__
-from taskmq.checks import nearest
 from taskmq.logs import LEVELS
-from taskmq.units import DURATION_EXAMPLE, SIZE_EXAMPLE, parse_duration, parse_size
-from taskmq.worker.pulse import STUCK_AFTER
+from taskmq.support.units import DURATION_EXAMPLE, SIZE_EXAMPLE, parse_duration, parse_size
+from taskmq.support.validation import nearest
+from taskmq.worker.stall_detection import STUCK_AFTER
 
 from .exits import Exit
 from .workflow_options import add_workflow_commands
@@ -442,7 +442,11 @@ def _workflow_arguments(actions: Any, add: Callable[..., argparse.ArgumentParser
 
 def _dlq_arguments(actions: Any, add: Callable[..., argparse.ArgumentParser]) -> None:
     listing = add(
-        actions, "list", "dead.list_letters", "list dead letters", "taskmq dlq list --queue email"
+        actions,
+        "list",
+        "dead_letters.list_letters",
+        "list dead letters",
+        "taskmq dlq list --queue email",
     )
     _selection(listing)
     listing.add_argument("--limit", type=_count, default=50, metavar="N")
@@ -450,7 +454,7 @@ def _dlq_arguments(actions: Any, add: Callable[..., argparse.ArgumentParser]) ->
     show = add(
         actions,
         "show",
-        "dead.show",
+        "dead_letters.show",
         "show one dead letter with its traceback",
         "taskmq dlq show 01HF7YAT00P1RHENHKJCXP1W2M",
     )
@@ -459,7 +463,7 @@ def _dlq_arguments(actions: Any, add: Callable[..., argparse.ArgumentParser]) ->
     replay = add(
         actions,
         "replay",
-        "dead.replay",
+        "dead_letters.replay",
         "queue dead letters again, changed if need be",
         "taskmq dlq replay 01HF7YAT00P1RHENHKJCXP1W2M",
         """taskmq dlq replay 01HF7YAT00P1RHENHKJCXP1W2M --args '["right@b.com"]'""",
@@ -474,7 +478,7 @@ def _dlq_arguments(actions: Any, add: Callable[..., argparse.ArgumentParser]) ->
     purge = add(
         actions,
         "purge",
-        "dead.purge_letters",
+        "dead_letters.purge_letters",
         "delete dead letters for good",
         "taskmq dlq purge --queue email",
     )

@@ -10,7 +10,7 @@ from taskmq import ConfigError
 from taskmq.payloads import sweep
 
 from .admin import confirm
-from .apps import open_store
+from .app_loading import open_store
 from .exits import Exit
 from .output import Printer
 from .values import counted

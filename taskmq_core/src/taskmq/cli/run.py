@@ -10,15 +10,15 @@ from contextlib import contextmanager
 from typing import Any
 
 from taskmq import App, Config, __version__, logs
-from taskmq.text import printable
-from taskmq.urls import without_passwords
+from taskmq.support.text import printable
+from taskmq.support.urls import without_passwords
 from taskmq.worker import Worker
 
-from .apps import open_app, program_of, run_front_end
+from .app_loading import open_app, program_of, run_front_end
 from .beat import SchedulerBeside
-from .caretaker import Caretaker
 from .output import wants_color
 from .systemd import ServiceManager
+from .worker_process import Caretaker
 
 __all__ = ["dev", "worker"]
 

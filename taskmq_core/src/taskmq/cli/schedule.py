@@ -9,11 +9,11 @@ from typing import Any
 import msgspec
 
 from taskmq import App, ConfigError
-from taskmq.diagnose import in_words
+from taskmq.admin.diagnosis import in_words
 from taskmq.schedule import At, Cron, Every, Rule, Schedule
 from taskmq.scheduler import ScheduleInfo, Schedules
 
-from .apps import open_app, open_store
+from .app_loading import open_app, open_store
 from .exits import CommandFailed, Exit
 from .output import Printer
 from .values import counted, parse_instant, parse_json, shorten

@@ -9,7 +9,7 @@ from taskmq.errors import TransportUnavailable
 from taskmq.spool import Spool
 
 from .admin import confirm
-from .apps import open_store
+from .app_loading import open_store
 from .exits import Exit
 from .output import Printer
 from .values import counted

@@ -10,12 +10,12 @@ from typing import Any
 import msgspec
 
 from taskmq import App
-from taskmq.control import paused_workflows
-from taskmq.diagnose import in_words
+from taskmq.admin.control import paused_workflows
+from taskmq.admin.diagnosis import in_words
 from taskmq.records import JobFilter, PausedQueue, PausedWorkflow
-from taskmq.urls import without_passwords
+from taskmq.support.urls import without_passwords
 
-from .apps import open_store
+from .app_loading import open_store
 from .exits import Exit
 from .output import Printer
 from .values import shorten

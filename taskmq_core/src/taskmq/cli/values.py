@@ -8,8 +8,8 @@ from typing import Any
 
 from taskmq import ConfigError
 from taskmq.codec import BUILT_IN, SKIPPED, Payload
-from taskmq.references import OFFLOADED
-from taskmq.units import parse_duration
+from taskmq.model.payload_references import OFFLOADED
+from taskmq.support.units import parse_duration
 
 __all__ = ["counted", "parse_instant", "parse_json", "payload_text", "shorten"]
 

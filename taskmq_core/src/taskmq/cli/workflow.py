@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from taskmq import App, ConfigError
-from taskmq.diagnose import in_words
+from taskmq.admin.diagnosis import in_words
 from taskmq.records import PausedWorkflow
 from taskmq.workflow import (
     InvalidWorkflow,
@@ -27,7 +27,7 @@ from taskmq.workflow import (
 from taskmq.workflow.drawing import to_dot, to_mermaid, to_svg
 
 from .admin import confirm
-from .apps import open_app, open_store
+from .app_loading import open_app, open_store
 from .exits import CommandFailed, Exit
 from .output import Printer
 from .status import CLEAR

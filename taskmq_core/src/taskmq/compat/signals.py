@@ -7,11 +7,11 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
 from taskmq.app import App
-from taskmq.builtin import COLLECT, MAP
 from taskmq.call import Call
-from taskmq.checks import one_of
+from taskmq.execution.builtin_tasks import COLLECT, MAP
 from taskmq.middleware import Middleware, Run
 from taskmq.states import JobState
+from taskmq.support.validation import one_of
 
 from .states import NAMES
 

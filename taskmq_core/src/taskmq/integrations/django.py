@@ -18,10 +18,10 @@ from django.db import connections
 from django.utils.module_loading import autodiscover_modules
 
 from taskmq import App, Config, Middleware
-from taskmq.decorators import TaskBase
+from taskmq.client.decorators import TaskBase
+from taskmq.client.routing import Router, Routing
 from taskmq.hooks import WorkerHook
 from taskmq.middleware import Run
-from taskmq.routing import Router, Routing
 from taskmq.schedule import Schedule
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ import msgspec
 from taskmq.codec import Payload
 from taskmq.envelope import Envelope, fingerprint
 from taskmq.errors import DecodeError, EncodeError, PayloadLost, PayloadUnavailable
-from taskmq.references import OFFLOADED, Reference, dump_reference, load_reference
+from taskmq.model.payload_references import OFFLOADED, Reference, dump_reference, load_reference
 
 from .names import Kind, is_name, name_of
 from .store import PayloadStore

@@ -15,8 +15,8 @@ import msgspec
 
 from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError
+from taskmq.model.payload_references import OFFLOADED, load_reference
 from taskmq.records import JobFilter, JobRecord
-from taskmq.references import OFFLOADED, load_reference
 from taskmq.states import JobState
 from taskmq.transport import Transport
 

@@ -26,12 +26,12 @@ from functools import partial
 from typing import Any, cast
 
 from taskmq.errors import ReleaseJob
-from taskmq.executor import Attempt, Executor, Outcome
+from taskmq.execution.executor import Attempt, Executor, Outcome
 from taskmq.transport import Delivery
 
 from .base import Done, Execute, InProcess, came_to_nothing
-from .leash import CoroutineLeash, soon
-from .side import SideThreads
+from .cancellation import CoroutineLeash, soon
+from .helper_threads import SideThreads
 
 __all__ = ["AsyncioPool"]
 

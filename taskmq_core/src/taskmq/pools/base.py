@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Protocol
 
 from taskmq.errors import ConfigError
-from taskmq.executor import Executor, Outcome
+from taskmq.execution.executor import Executor, Outcome
 from taskmq.transport import Delivery, Nack
 
 if TYPE_CHECKING:

@@ -15,8 +15,8 @@ from typing import Any
 
 from taskmq.envelope import limits_of
 from taskmq.errors import ConfigError, HardTimeLimit, JobCancelled
+from taskmq.execution.outcomes import Killed
 from taskmq.transport import Delivery
-from taskmq.verdicts import Killed
 
 from .base import Done, Execute, InProcess, Setting, came_to_nothing, run_one
 

@@ -25,7 +25,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from queue import SimpleQueue
 
-from taskmq.executor import Outcome
+from taskmq.execution.executor import Outcome
 from taskmq.transport import Delivery
 
 from .base import Done, Execute, InProcess, came_to_nothing, run_one

@@ -9,8 +9,8 @@ from typing import Any, Literal, get_args
 
 import msgspec
 
-from taskmq.checks import Check, count, name_of, not_negative, one_of, optional
 from taskmq.errors import ConfigError
+from taskmq.support.validation import Check, count, name_of, not_negative, one_of, optional
 
 from .rules import At, Cron, Every, Rule
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta
 from functools import lru_cache
 
-from taskmq.checks import nearest
 from taskmq.errors import ConfigError
+from taskmq.support.validation import nearest
 
 __all__ = ["Fields", "parse"]
 

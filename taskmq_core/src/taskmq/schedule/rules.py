@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from taskmq.checks import nearest, positive
 from taskmq.errors import ConfigError
+from taskmq.support.validation import nearest, positive
 
 from .fields import parse
 from .zoned import next_instant

@@ -1,8 +1,8 @@
 """Enqueues jobs when they are due: one scheduler of a store at a time, whoever it is."""
 
-from .book import Entry, Journal, Run
 from .manage import ScheduleInfo, Schedules
 from .runner import Scheduler
+from .storage import Entry, Journal, Run
 from .template import DUE_AT, SCHEDULE
 
 __all__ = [

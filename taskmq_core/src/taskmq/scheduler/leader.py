@@ -8,7 +8,7 @@ import socket
 
 from taskmq.clock import Clock
 from taskmq.errors import TransportError
-from taskmq.ids import new_id
+from taskmq.model.ids import new_id
 from taskmq.transport import NamedLeases
 
 __all__ = ["RENEW", "TTL", "Leadership"]

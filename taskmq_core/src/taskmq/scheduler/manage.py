@@ -7,13 +7,13 @@ from datetime import datetime, timezone
 
 import msgspec
 
+from taskmq.admin.control import author
 from taskmq.app import App
-from taskmq.checks import nearest
-from taskmq.control import author
 from taskmq.errors import ConfigError, UnknownSchedule
 from taskmq.schedule import Schedule
+from taskmq.support.validation import nearest
 
-from .book import Book, Entry, Journal, Page, Run
+from .storage import Book, Entry, Journal, Page, Run
 from .template import extra_job_of, template_of
 from .tick import KEPT, enqueue, seen_of
 

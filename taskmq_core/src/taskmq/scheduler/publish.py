@@ -11,7 +11,7 @@ from taskmq.app import App
 from taskmq.errors import TaskmqError, TransportError
 from taskmq.schedule import Schedule
 
-from .book import Book, Entry, Page
+from .storage import Book, Entry, Page
 from .template import Template, template_of
 
 __all__ = ["publish", "restore"]

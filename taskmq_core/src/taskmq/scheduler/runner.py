@@ -10,9 +10,9 @@ from taskmq.app import App
 from taskmq.errors import SchemaMismatch, StoreCorrupt, TransportError
 from taskmq.transport import Listener
 
-from .book import SCHEDULES, Book, Page
 from .leader import RENEW, Leadership
 from .publish import publish, restore
+from .storage import SCHEDULES, Book, Page
 from .tick import Tick
 
 __all__ = ["Scheduler"]

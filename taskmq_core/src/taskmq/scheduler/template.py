@@ -9,11 +9,11 @@ import msgspec
 
 from taskmq.app import App
 from taskmq.call import Call
-from taskmq.demands import refuse_jobs
+from taskmq.client.capability_checks import refuse_jobs
 from taskmq.envelope import Envelope, Sealed
 from taskmq.errors import ConfigError, TaskmqError, TransportError
-from taskmq.limits import Capacity
-from taskmq.references import OFFLOADED
+from taskmq.model.limits import Capacity
+from taskmq.model.payload_references import OFFLOADED
 from taskmq.schedule import Schedule
 
 __all__ = [

@@ -23,7 +23,7 @@ from taskmq.schedule import At, Schedule, runs_due
 from taskmq.states import TERMINAL
 from taskmq.transport import Enqueued
 
-from .book import Book, Entry, Journal, Page, Run
+from .storage import Book, Entry, Journal, Page, Run
 from .template import RunRefused, ScheduledJob, Template, job_of
 
 __all__ = ["KEPT", "Tick", "enqueue", "seen_of"]

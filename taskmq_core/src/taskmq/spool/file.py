@@ -24,7 +24,7 @@ from taskmq.errors import (
     TransportError,
     TransportUnavailable,
 )
-from taskmq.limits import Capacity
+from taskmq.model.limits import Capacity
 
 __all__ = ["Batch", "Refused", "SpoolFile"]
 

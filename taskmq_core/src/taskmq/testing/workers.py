@@ -21,11 +21,11 @@ from dataclasses import asdict
 from typing import Any, Literal
 
 from taskmq.app import App
-from taskmq.checks import nearest
 from taskmq.config import Config
-from taskmq.eager import EagerRunner, LeapingClock
 from taskmq.errors import ConfigError
+from taskmq.execution.eager import EagerRunner, LeapingClock
 from taskmq.records import JobFilter, JobRecord
+from taskmq.support.validation import nearest
 from taskmq.tasks import Task
 from taskmq.transport import Reservation, Transport
 from taskmq.transports.memory import MemoryTransport

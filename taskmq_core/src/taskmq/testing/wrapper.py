@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import TypeVar
 
-from taskmq.documents import Document, DocumentChange
 from taskmq.envelope import Sealed
+from taskmq.model.documents import Document, DocumentChange
 from taskmq.records import (
     JobFilter,
     JobRecord,

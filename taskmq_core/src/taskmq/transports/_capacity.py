@@ -8,7 +8,7 @@ from typing import Protocol
 
 from taskmq.envelope import Sealed
 from taskmq.errors import QueueFull
-from taskmq.limits import Capacity
+from taskmq.model.limits import Capacity
 
 __all__ = ["DROPPED", "Room", "make_room"]
 

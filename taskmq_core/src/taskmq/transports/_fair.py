@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple, Protocol
 
-from taskmq.limits import Fair
+from taskmq.model.limits import Fair
 
 __all__ = ["NOBODY", "UNIT", "FairBooks", "Line", "Turn", "Turnstile"]
 

@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
-from taskmq.limits import Limit, following, opens_at, room
+from taskmq.model.limits import Limit, following, opens_at, room
 
 __all__ = ["Books", "Gates", "Lane", "pause_gate"]
 

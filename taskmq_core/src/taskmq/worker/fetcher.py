@@ -16,7 +16,7 @@ from taskmq.errors import (
     UnsupportedVersion,
 )
 from taskmq.events import JobDropped, TransportFailed
-from taskmq.executor import never_ran
+from taskmq.execution.executor import never_ran
 from taskmq.records import Dropped
 from taskmq.transport import (
     DeadLetter,
@@ -30,14 +30,14 @@ from taskmq.transport import (
 )
 
 from .backoff import FIRST, Backoff
-from .isolation import FATAL, settle_separately, split_by_size
-from .lease import LeaseKeeper
-from .pace import REAL, Pace
-from .pulse import Place, Pulse
+from .lease_renewal import LeaseKeeper
 from .quotas import Quotas
-from .recall import Recall
+from .refused_settlements import FATAL, settle_separately, split_by_size
 from .report import Tally
-from .timelimits import TimeLimits
+from .stall_detection import Place, Pulse
+from .time_limits import TimeLimits
+from .timing import REAL, Pace
+from .withdrawal import Recall
 
 __all__ = ["Fetcher"]
 

@@ -15,7 +15,7 @@ from taskmq.errors import TransportError
 from taskmq.events import QueueDepth, WorkerHeartbeat
 from taskmq.records import WorkerRecord
 
-from .vitals import mark_of_this_process
+from .process_liveness import mark_of_this_process
 
 __all__ = ["Heartbeat", "describe_worker"]
 

@@ -13,11 +13,11 @@ from collections.abc import Iterable
 from queue import Empty, SimpleQueue
 from typing import TypeVar
 
-from taskmq.executor import Outcome
+from taskmq.execution.executor import Outcome
 from taskmq.records import Dropped
 from taskmq.transport import Delivery, Release, Settlement
 
-from .recall import Recall
+from .withdrawal import Recall
 
 __all__ = ["Inbox"]
 

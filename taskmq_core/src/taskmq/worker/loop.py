@@ -19,21 +19,21 @@ from taskmq.app import App
 from taskmq.envelope import load
 from taskmq.errors import MalformedEnvelope, TransportError, UnsupportedVersion
 from taskmq.events import JobDeferred, JobReleased
-from taskmq.plans import prune as prune_plans
+from taskmq.model.progress import prune as prune_progress
+from taskmq.model.workflow_plans import prune as prune_plans
 from taskmq.pools import Pool, RunningJob
-from taskmq.progress import prune as prune_progress
 from taskmq.transport import MAX_YIELDS, Defer, Delivery, Exchange, Release
 
-from .credit import Credit
 from .fetcher import Fetcher
+from .hook_deliveries import Taken
 from .inbox import Inbox
 from .interrupt import cut_short
-from .lookout import Lookout
-from .pace import REAL, Pace
-from .pulse import Place
-from .recall import Recall
-from .taken import Taken
-from .throttle import Throttle
+from .prefetch import Credit
+from .rate_limits import Throttle
+from .stall_detection import Place
+from .timing import REAL, Pace
+from .wakeups import Lookout
+from .withdrawal import Recall
 
 __all__ = ["Loop", "Parts"]
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import logging
 
-from taskmq.control import paused_workflows
+from taskmq.admin.control import paused_workflows
 from taskmq.envelope import load
 from taskmq.errors import MessageError, TransportError
 from taskmq.pools import Pool
 from taskmq.transport import Delivery, Transport
 
-from .lease import LeaseKeeper
+from .lease_renewal import LeaseKeeper
 
 __all__ = ["Pauses"]
 

@@ -12,21 +12,21 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from taskmq.app import App
-from taskmq.checks import limits_in_order
 from taskmq.config import Config
 from taskmq.errors import ConfigError
 from taskmq.events import WorkerStarted, WorkerStopped
 from taskmq.hooks import WorkerHook
-from taskmq.limits import Rate, check_rate, rate_of
+from taskmq.model.limits import Rate, check_rate, rate_of
 from taskmq.pools import RunningJob
+from taskmq.support.validation import limits_in_order
 from taskmq.transport import Delivery, Settlement
 
 from .health import Health
 from .inbox import Inbox
 from .loop import Loop
-from .pulse import STUCK_AFTER
 from .report import WorkerReport
 from .session import Session
+from .stall_detection import STUCK_AFTER
 
 __all__ = ["Worker"]
 

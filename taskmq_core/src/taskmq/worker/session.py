@@ -10,11 +10,11 @@ from functools import partial
 from taskmq.app import App
 from taskmq.clock import SystemClock
 from taskmq.config import Config
-from taskmq.dedup import Dedup
 from taskmq.errors import ConfigError
-from taskmq.executor import Executor, Outcome
+from taskmq.execution.dedup import Dedup
+from taskmq.execution.executor import Executor, Outcome
 from taskmq.hooks import WorkerHook
-from taskmq.limits import Rate
+from taskmq.model.limits import Rate
 from taskmq.pools import Done, Pool, RunningJob, Setting, make_pool
 from taskmq.pools.forking import reset_signals_in_forks
 from taskmq.pools.green import GreenPool
@@ -22,24 +22,24 @@ from taskmq.records import Dropped
 from taskmq.transport import Delivery, Release, Settlement
 
 from .autoscale import INTERVAL, Autoscale
-from .credit import Credit
 from .fetcher import Fetcher
 from .health import Health
 from .heartbeat import Heartbeat, describe_worker
+from .hook_deliveries import Take, Taken
 from .inbox import Inbox
 from .interrupt import cut_short
-from .lease import RENEW_EVERY, LeaseKeeper
-from .lookout import Lookout
+from .lease_helper import LeaseSidecar
+from .lease_renewal import RENEW_EVERY, LeaseKeeper
+from .local_workers import Neighbours
 from .loop import Loop, Parts
-from .neighbours import Neighbours
-from .pace import REAL, Pace
 from .pauses import Pauses
-from .recall import Recall
-from .sidecar import LeaseSidecar
-from .taken import Take, Taken
-from .throttle import Throttle
-from .ticker import Ticker
-from .watchdog import Watchdog
+from .periodic import Ticker
+from .prefetch import Credit
+from .rate_limits import Throttle
+from .solo_watchdog import Watchdog
+from .timing import REAL, Pace
+from .wakeups import Lookout
+from .withdrawal import Recall
 
 __all__ = ["Session"]
 

@@ -1,6 +1,6 @@
 """Workflows: calls that wait for each other, stored as one, finished without anybody watching."""
 
-from taskmq.plans import Head, Plan, PlannedNode
+from taskmq.model.workflow_plans import Head, Plan, PlannedNode
 from taskmq.records import LostJob
 
 from .builder import OnFailure, Workflow

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Any, Literal
 from msgspec.structs import replace
 
 from taskmq.call import Call
-from taskmq.checks import name_of, one_of
 from taskmq.envelope import RunIf
 from taskmq.errors import ConfigError
-from taskmq.ids import new_id
+from taskmq.model.ids import new_id
+from taskmq.support.validation import name_of, one_of
 from taskmq.tasks import Task
 
 from .mapping import collect_call, map_call

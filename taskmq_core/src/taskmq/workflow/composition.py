@@ -6,12 +6,12 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
-from taskmq.aside import in_thread
-from taskmq.builtin import COLLECT
 from taskmq.call import Call, Partial
 from taskmq.context import current_app
 from taskmq.errors import ConfigError
+from taskmq.execution.builtin_tasks import COLLECT
 from taskmq.result import Result
+from taskmq.support.to_thread import in_thread
 
 from .builder import Workflow
 from .group_result import GroupResult

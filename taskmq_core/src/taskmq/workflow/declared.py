@@ -25,9 +25,9 @@ from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args
 
-from taskmq.checks import nearest
 from taskmq.envelope import RunIf
 from taskmq.errors import ConfigError
+from taskmq.support.validation import nearest
 
 from .builder import OnFailure, Workflow
 from .mapping import map_call

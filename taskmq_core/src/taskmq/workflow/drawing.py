@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from taskmq.errors import ConfigError
 from taskmq.states import JobState
-from taskmq.text import printable_line
+from taskmq.support.text import printable_line
 
 from .status import NodeStatus, WorkflowStatus
 

@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from taskmq.ids import new_id
+from taskmq.model.ids import new_id
 from taskmq.result import Result
 from taskmq.states import TERMINAL, JobState
 

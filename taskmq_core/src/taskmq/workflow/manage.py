@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from taskmq import plans
 from taskmq.app import App
-from taskmq.plans import Head
+from taskmq.model import workflow_plans
+from taskmq.model.workflow_plans import Head
 
 from .run import WorkflowRun
 from .status import WorkflowState, state_of
@@ -35,11 +35,11 @@ class Workflows:
         """The newest ones (with this name), newest first, and how they go."""
         store = self._app.transport
         found: list[Head] = []
-        known = [head for head in plans.heads(store) if name is None or head.name == name]
+        known = [head for head in workflow_plans.heads(store) if name is None or head.name == name]
         while known and len(found) < limit:
             page = known[: limit - len(found)]
             known = known[len(page) :]
-            gone = plans.prune(store, self._app.clock.now(), page)
+            gone = workflow_plans.prune(store, self._app.clock.now(), page)
             found += [head for head in page if head.id not in gone]
         return list(zip(found, state_of(store, found), strict=True))
 
@@ -49,4 +49,4 @@ class Workflows:
 
     def prune(self) -> int:
         """Delete the plans of those none of whose jobs is left; how many there were."""
-        return len(plans.prune(self._app.transport, self._app.clock.now()))
+        return len(workflow_plans.prune(self._app.transport, self._app.clock.now()))

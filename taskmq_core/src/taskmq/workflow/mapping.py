@@ -6,8 +6,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from taskmq.builtin import COLLECT, MAP
 from taskmq.call import Call, Options
+from taskmq.execution.builtin_tasks import COLLECT, MAP
 from taskmq.tasks import Task
 
 from .node import Node

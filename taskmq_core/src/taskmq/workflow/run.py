@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from taskmq import plans
+from taskmq.admin.control import author, note
 from taskmq.app import App
-from taskmq.checks import nearest
-from taskmq.control import author, note
-from taskmq.demands import refuse_pause
+from taskmq.client.capability_checks import refuse_pause
 from taskmq.errors import ConfigError, UnknownWorkflow
-from taskmq.ids import origin_of
-from taskmq.plans import Plan, PlannedNode
+from taskmq.model import workflow_plans
+from taskmq.model.ids import origin_of
+from taskmq.model.workflow_plans import Plan, PlannedNode
 from taskmq.records import JobRecord
 from taskmq.result import Result
 from taskmq.states import JobState
+from taskmq.support.validation import nearest
 
 from .builder import Workflow
 from .status import UNFINISHED, WorkflowStatus, jobs_of, status_of
@@ -45,11 +45,11 @@ def store(workflow: Workflow, app: App) -> WorkflowRun:
             for node, call in zip(workflow.nodes, calls, strict=True)
         ),
     )
-    plans.save(app.transport, plan)
+    workflow_plans.save(app.transport, plan)
     try:
         app.submit_many(calls)
     except BaseException:
-        plans.drop(app.transport, [id])
+        workflow_plans.drop(app.transport, [id])
         raise
     return WorkflowRun(app, plan)
 
@@ -69,7 +69,7 @@ class WorkflowRun:
     @classmethod
     def find(cls, app: App, workflow_id: str) -> WorkflowRun:
         """Raises `UnknownWorkflow` for an id that the store does not know."""
-        plan = plans.load(app.transport, workflow_id)
+        plan = workflow_plans.load(app.transport, workflow_id)
         if plan is None:
             raise UnknownWorkflow(
                 f"the store knows no workflow {workflow_id} (never stored, or none of its jobs is "

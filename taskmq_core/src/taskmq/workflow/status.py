@@ -8,9 +8,9 @@ from enum import Enum
 
 import msgspec
 
-from taskmq.control import paused_workflows
-from taskmq.ids import origin_of
-from taskmq.plans import PAGE, Head, Plan, PlannedNode
+from taskmq.admin.control import paused_workflows
+from taskmq.model.ids import origin_of
+from taskmq.model.workflow_plans import PAGE, Head, Plan, PlannedNode
 from taskmq.records import JobFilter, JobRecord, PausedWorkflow
 from taskmq.states import TERMINAL, JobState
 from taskmq.transport import Transport

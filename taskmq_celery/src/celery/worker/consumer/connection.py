@@ -9,7 +9,7 @@ from kombu.utils.url import maybe_sanitize_url
 
 from celery import bootsteps
 from celery.utils.functional import maybe_list
-from taskmq_celery.brokers import carries_control
+from taskmq_celery.configuration.broker_urls import carries_control
 
 __all__ = ("Connection",)
 

@@ -30,7 +30,7 @@ from celery.worker.state import (
     scheduled_requests,
     successful_requests,
 )
-from taskmq_celery.brokers import carries_control
+from taskmq_celery.configuration.broker_urls import carries_control
 
 from .messages import MessageHandling, dump_body
 

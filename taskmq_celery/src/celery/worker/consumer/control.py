@@ -6,7 +6,7 @@ from typing import Any
 
 from celery import bootsteps
 from celery.worker.pidbox import Pidbox
-from taskmq_celery.brokers import carries_control
+from taskmq_celery.configuration.broker_urls import carries_control
 
 from .tasks import Tasks
 

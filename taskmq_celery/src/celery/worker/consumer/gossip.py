@@ -13,7 +13,7 @@ from kombu.messaging import Consumer
 from celery import bootsteps
 from celery.utils.log import get_logger
 from celery.utils.objects import Bunch
-from taskmq_celery.brokers import carries_control
+from taskmq_celery.configuration.broker_urls import carries_control
 
 from .mingle import Mingle
 

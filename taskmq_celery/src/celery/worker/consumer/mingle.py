@@ -8,7 +8,7 @@ from typing import Any, ClassVar
 from celery import bootsteps
 from celery.utils.log import get_logger
 from celery.worker import state
-from taskmq_celery.brokers import carries_control
+from taskmq_celery.configuration.broker_urls import carries_control
 
 from .events import Events
 

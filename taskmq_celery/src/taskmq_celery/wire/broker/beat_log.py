@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 
 import msgspec
 
-from taskmq.documents import Document, DocumentChange
+from taskmq.model.documents import Document, DocumentChange
 
 from .admin import BrokerAdmin
 from .drivers.base import BEAT_QUEUE, Driver, NotPermitted

@@ -6,12 +6,12 @@ import sys
 from collections.abc import Sequence
 from typing import Any
 
-from taskmq.documents import Document, DocumentChange
 from taskmq.envelope import Sealed
+from taskmq.model.documents import Document, DocumentChange
 from taskmq.records import JobFilter
 from taskmq.transport import Enqueued, Listener, Transport
-from taskmq_celery.notes import SAVED_GROUP
-from taskmq_celery.revoking import UNFINISHED
+from taskmq_celery.control.revocation import UNFINISHED
+from taskmq_celery.results.custom_states import SAVED_GROUP
 from taskmq_celery.wire.merged import MergedTransport
 
 from .stores import chosen_store, implicit_stores

@@ -12,7 +12,7 @@ from typing import Any
 from kombu.utils.functional import LRUCache
 
 from taskmq import JobState
-from taskmq.failures import describe
+from taskmq.model.failures import describe
 from taskmq.records import Dropped, Failure
 from taskmq.transport import (
     Ack,

@@ -12,8 +12,8 @@ from taskmq.envelope import Sealed
 from taskmq.errors import TaskmqError, TransportUnavailable
 from taskmq.plugins import open_transport
 from taskmq.records import JobFilter, JobRecord, QueueStats
+from taskmq.support.urls import without_passwords
 from taskmq.transport import Enqueued, Listener, Transport
-from taskmq.urls import without_passwords
 from taskmq_celery.wire.forwarding import ForwardingTransport
 
 from .drivers.base import logger

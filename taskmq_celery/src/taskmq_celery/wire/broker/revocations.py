@@ -14,8 +14,8 @@ import msgspec
 
 from taskmq.errors import TransportError
 from taskmq.transport import LeaseStatus
-from taskmq_celery.config import is_wanted
-from taskmq_celery.lifecycle import EXCEPTIONS
+from taskmq_celery.configuration.engine_config import is_wanted
+from taskmq_celery.execution.run_job import EXCEPTIONS
 
 from .admin import BrokerAdmin
 from .drivers.base import REVOKED_QUEUE, REVOKED_TTL, NotPermitted

@@ -16,8 +16,8 @@ from taskmq import Transport
 from taskmq.clock import SystemClock
 from taskmq.plugins import open_transport
 from taskmq.transports.amqp.options import Options, parse
-from taskmq_celery.brokers import BROKERS, STORES, broker_url, store_of_results
-from taskmq_celery.local_store import existing_file, writable_file
+from taskmq_celery.configuration.broker_urls import BROKERS, STORES, broker_url, store_of_results
+from taskmq_celery.configuration.local_store import existing_file, writable_file
 from taskmq_celery.wire.mode import first_url, named_store, wire_of
 
 from .admin import BrokerAdmin

@@ -27,7 +27,7 @@ from taskmq.transport import (
     Settled,
     Settlement,
 )
-from taskmq_celery.brokers import carries_control
+from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.wire.forwarding import ForwardingTransport
 
 from .admin import BrokerAdmin

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from taskmq.envelope import DAY, Envelope
 from taskmq.errors import TransportError
-from taskmq.failures import describe
+from taskmq.model.failures import describe
 from taskmq.transport import (
     Ack,
     DeadLetter,
@@ -26,8 +26,8 @@ from taskmq.transport import (
     Settlement,
 )
 from taskmq.transports.redis.inbound import InboundStore, wrapped_message
+from taskmq_celery.control.revocation import REVOKED_HEADER
 from taskmq_celery.message import ID, KEY, MESSAGE
-from taskmq_celery.revoking import REVOKED_HEADER
 from taskmq_celery.wire.forwarding import ForwardingTransport, with_fields
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
 

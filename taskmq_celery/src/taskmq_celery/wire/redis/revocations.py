@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from taskmq import Transport
 from taskmq.envelope import DAY, VERSION, Envelope, seal
-from taskmq_celery.config import MAX_MESSAGE_BYTES
+from taskmq_celery.configuration.engine_config import MAX_MESSAGE_BYTES
 from taskmq_celery.message import TOMBSTONE
 
 __all__ = ["is_revoked", "revoke"]

@@ -14,7 +14,7 @@ from kombu.utils.url import url_to_parts
 from taskmq import ConfigError
 from taskmq.transports.redis.inbound import Lists
 from taskmq.transports.redis.options import PORT, SENTINEL_PORT, Options, batch_limit
-from taskmq_celery.config import failure_ttl, result_ttl
+from taskmq_celery.configuration.engine_config import failure_ttl, result_ttl
 from taskmq_celery.wire.mode import first_url, wire_of
 from taskmq_celery.wire.priorities import priority_steps
 

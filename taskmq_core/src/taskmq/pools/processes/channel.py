@@ -20,7 +20,7 @@ from termios import FIONREAD
 
 from .child import TOKEN
 from .control import CONTROL, Command
-from .nursery import Fds
+from .forkserver import Fds
 from .wire import Frames, Hello, Report, Work, decode_reports, encode
 
 __all__ = ["Channel"]

@@ -24,18 +24,18 @@ from collections.abc import Sequence
 from types import FrameType
 from typing import NoReturn
 
-from taskmq import progress
-from taskmq.dedup import Dedup
 from taskmq.events import Event, JobStarted
-from taskmq.executor import Executor
+from taskmq.execution.dedup import Dedup
+from taskmq.execution.executor import Executor
+from taskmq.model import progress
 from taskmq.pools.base import run_one
 from taskmq.pools.forking import reset_signals_in_forks
 from taskmq.transport import Delivery
 
+from .child_settings import Site
 from .control import CONTROL, Command
+from .forkserver import Fds, ignore_terminal_and_terminate
 from .limits import SoftLimit, resident_bytes
-from .nursery import Fds, ignore_terminal_and_terminate
-from .site import Site
 from .wire import (
     LENGTH,
     RELAYED,

@@ -11,10 +11,10 @@ import socket
 import sys
 
 from .child import Child, read_frame
+from .child_settings import settle
 from .forks import forking
-from .nursery import ANSWER, Fds, Spawn, Word, ignore_terminal_and_terminate, serve
-from .parentage import die_with_parent
-from .site import settle
+from .forkserver import ANSWER, Fds, Spawn, Word, ignore_terminal_and_terminate, serve
+from .parent_death import die_with_parent
 from .wire import Broken, decode_hello, encode
 
 

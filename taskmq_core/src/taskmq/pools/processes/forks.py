@@ -6,9 +6,9 @@ import os
 from typing import NoReturn
 
 from .child import Child
-from .nursery import Fds, Fork
-from .parentage import die_with_parent
-from .site import Site
+from .child_settings import Site
+from .forkserver import Fds, Fork
+from .parent_death import die_with_parent
 
 __all__ = ["forking"]
 

@@ -6,15 +6,15 @@ import logging
 import signal
 from collections.abc import Sequence
 
-from taskmq.executor import Executor
+from taskmq.execution.executor import Executor
 from taskmq.pools.base import Done, Execute, Setting
 from taskmq.transport import Delivery
 
-from .aftermath import Aftermath
-from .births import Births, choose_method
-from .charge import RemoteJob
-from .feeder import Feeder
-from .site import Site
+from .child_settings import Site
+from .child_state import RemoteJob
+from .forkserver_client import Births, choose_method
+from .lost_jobs import Aftermath
+from .supervisor import Feeder
 
 __all__ = ["ProcessPool"]
 

@@ -12,10 +12,11 @@ from collections.abc import Sequence
 
 import msgspec
 
-from taskmq import events, progress
+from taskmq import events
 from taskmq.codec import Payload
 from taskmq.config import Config
 from taskmq.envelope import Sealed, load
+from taskmq.model import progress
 from taskmq.records import Failure
 from taskmq.transport import (
     Ack,

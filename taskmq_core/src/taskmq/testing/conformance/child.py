@@ -11,7 +11,7 @@ import msgspec
 
 from taskmq.clock import SystemClock
 from taskmq.envelope import Envelope, Sealed, seal
-from taskmq.ids import new_id
+from taskmq.model.ids import new_id
 from taskmq.transport import Ack, Delivery, Release, Reservation, RetryLater, Settlement, Transport
 
 from .processes import Hold

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from taskmq.documents import Document, DocumentChange
-from taskmq.ids import new_id
+from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.ids import new_id
 
 from .case import case
 from .checks import equal, holds

@@ -7,7 +7,7 @@ from typing import Any, Literal
 
 from taskmq.envelope import Sealed
 from taskmq.errors import QueueFull
-from taskmq.limits import Capacity, Limit
+from taskmq.model.limits import Capacity, Limit
 from taskmq.states import Event, JobState
 from taskmq.transport import Ack, Defer, Enqueued, Release
 

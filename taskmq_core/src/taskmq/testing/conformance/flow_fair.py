@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from taskmq.limits import Fair, Limit
+from taskmq.model.limits import Fair, Limit
 from taskmq.transport import Ack, Release, RetryLater
 
 from .case import case

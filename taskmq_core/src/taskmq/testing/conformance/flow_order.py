@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from taskmq.limits import Fair, Limit
+from taskmq.model.limits import Fair, Limit
 from taskmq.transport import Ack, Release, RetryLater
 
 from .case import case

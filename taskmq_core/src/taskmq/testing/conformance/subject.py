@@ -10,7 +10,7 @@ import msgspec
 from taskmq.clock import Clock
 from taskmq.codec import Payload
 from taskmq.envelope import Dependency, Envelope, Sealed, seal
-from taskmq.ids import new_id
+from taskmq.model.ids import new_id
 from taskmq.records import Failure, JobRecord
 from taskmq.states import JobState
 from taskmq.testing.clock import FakeClock

@@ -9,9 +9,9 @@ from typing import Any, cast
 
 from taskmq.clock import Clock
 from taskmq.errors import JobCancelled, ReleaseJob
-from taskmq.executor import Attempt, Executor, Outcome
+from taskmq.execution.executor import Attempt, Executor, Outcome
 from taskmq.pools import Setting
-from taskmq.pools.leash import CoroutineLeash
+from taskmq.pools.cancellation import CoroutineLeash
 from taskmq.transport import DeadLetter, Defer, Delivery, Nack, RetryLater, Revoke, Settlement
 
 from .slots import Script, SlotPool

@@ -12,7 +12,7 @@ from taskmq.pools import Pool, Setting, SoloPool
 from taskmq.records import WorkerRecord
 from taskmq.retry import Retry
 from taskmq.testing.crash import WorkerCrashed
-from taskmq.worker.pace import Pace
+from taskmq.worker.timing import Pace
 
 from .coroutines import CoroutinePool
 from .people import People

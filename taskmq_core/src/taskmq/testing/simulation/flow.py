@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Mapping
 
-from taskmq.limits import Fair, Limit
+from taskmq.model.limits import Fair, Limit
 
 from .job import Job, Turn
 

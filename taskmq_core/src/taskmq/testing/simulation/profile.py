@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal
 
-from taskmq.limits import Capacity
+from taskmq.model.limits import Capacity
 
 __all__ = ["LEASE", "QUEUES", "PoolKind", "Profile", "QueueKind"]
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Protocol
 
 from taskmq.errors import ConfigError, HardTimeLimit, Interrupted, JobCancelled, WorkerLost
-from taskmq.executor import Attempt, Executor, Outcome
+from taskmq.execution.executor import Attempt, Executor, Outcome
 from taskmq.pools import Done, Execute, Setting
 from taskmq.pools.base import RunningJob, came_to_nothing
 from taskmq.transport import Defer, Delivery, Nack, Settlement

@@ -10,8 +10,8 @@ from taskmq.records import WorkerRecord
 from taskmq.testing.crash import WorkerCrashed
 from taskmq.transport import Listener
 from taskmq.worker.inbox import Inbox
-from taskmq.worker.pace import Pace
 from taskmq.worker.session import Session
+from taskmq.worker.timing import Pace
 
 from .slots import SlotPool
 from .watch import WorkerSide

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from taskmq.envelope import AckPolicy, Dependency, Envelope, RunIf, Sealed, seal
-from taskmq.limits import Fair, Limit
+from taskmq.model.limits import Fair, Limit
 
 from .profile import QUEUES, QueueKind
 

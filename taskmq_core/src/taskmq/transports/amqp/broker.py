@@ -18,7 +18,7 @@ from amqp import PreconditionFailed, spec
 from kombu.connection import Connection
 
 from taskmq.errors import ConfigError
-from taskmq.patience import left
+from taskmq.support.deadlines import left
 from taskmq.transports._poll import POLLIN, new_poll
 
 from .options import GENERIC, Options

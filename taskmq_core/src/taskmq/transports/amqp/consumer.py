@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from taskmq.errors import SchemaMismatch, TransportError
-from taskmq.transports._bell import Bell
+from taskmq.transports._wakeups import Bell
 
 from .broker import Broker, Link
 from .errors import translate

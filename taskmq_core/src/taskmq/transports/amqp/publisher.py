@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from taskmq.errors import TransportError, TransportUnavailable
-from taskmq.patience import left
+from taskmq.support.deadlines import left
 
 from .broker import Broker, Link
 from .errors import translate

@@ -8,9 +8,9 @@ import weakref
 from collections.abc import Iterable, Mapping, Sequence
 
 from taskmq.clock import Clock
-from taskmq.documents import Document, DocumentChange
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError, TransportError
+from taskmq.model.documents import Document, DocumentChange
 from taskmq.records import (
     JobFilter,
     JobRecord,

@@ -12,7 +12,7 @@ from taskmq.transport import Enqueued
 from taskmq.transports._capacity import DROPPED, make_room
 from taskmq.transports._fair import Line, Turnstile
 
-from . import dependencies, endings
+from . import dependencies, terminal_states
 from .fair import MemoryFairBooks
 from .gates import open_gates, refill
 from .job import Job
@@ -69,7 +69,7 @@ class MemoryRoom:
         for job in jobs:
             job.forfeit()
             job.dead_reason = DROPPED
-        endings.give_up_all(self._store, jobs, self._now)
+        terminal_states.give_up_all(self._store, jobs, self._now)
         refill(self._store, self._now)
 
     def _lowest(self, queue: str, count: int) -> list[Job]:

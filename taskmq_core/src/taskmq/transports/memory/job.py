@@ -6,7 +6,7 @@ import msgspec
 
 from taskmq.codec import Payload
 from taskmq.envelope import AckPolicy, Envelope, RunIf, Sealed
-from taskmq.limits import Limit
+from taskmq.model.limits import Limit
 from taskmq.records import Failure, Held, HistoryEntry, JobRecord, Loss
 from taskmq.states import Event, JobState
 from taskmq.transport import Delivery, Settlement

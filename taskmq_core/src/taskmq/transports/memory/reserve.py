@@ -7,14 +7,14 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from taskmq.model.weighted_turns import Turns
 from taskmq.records import Dropped
 from taskmq.states import TERMINAL, Event, JobState
 from taskmq.transport import Delivery, Reservation
 from taskmq.transports._fair import Line, Turn, Turnstile
 from taskmq.transports._gates import Gates, pause_gate
-from taskmq.turns import Turns
 
-from . import endings
+from . import terminal_states
 from .fair import MemoryFairBooks
 from .gates import open_gates
 from .job import Job
@@ -88,7 +88,7 @@ def drop_expired(
     for queue in queues:
         left = None if limit is None else limit - len(expired)
         expired += [store.jobs[id] for id in store.lanes[queue].expiring.due(now, left)]
-    endings.end_all(store, expired, Event.EXPIRE, now)
+    terminal_states.end_all(store, expired, Event.EXPIRE, now)
     return expired
 
 

@@ -21,7 +21,7 @@ from taskmq.transport import (
     Settlement,
 )
 
-from . import dependencies, endings
+from . import dependencies, terminal_states
 from .enqueue import check, enqueue
 from .job import Job
 from .store import Store
@@ -64,9 +64,9 @@ def lose(store: Store, job: Job, event: Event, now: float, *, visible_at: float,
     """A delivery came to nothing: run the job again, or make it a dead letter."""
     job.reclaims += 1
     if job.cancel_requested:
-        endings.end(store, job, Event.REVOKE, now)
+        terminal_states.end(store, job, Event.REVOKE, now)
     elif job.ack == "on_receipt" or job.reclaims >= job.max_deliveries:
-        endings.give_up(store, job, WORKER_LOST, now)
+        terminal_states.give_up(store, job, WORKER_LOST, now)
     else:
         job.note(event, now, why)
         _back(store, job, event, now, visible_at=visible_at)
@@ -75,7 +75,7 @@ def lose(store: Store, job: Job, event: Event, now: float, *, visible_at: float,
 def _back(store: Store, job: Job, event: Event, now: float, *, visible_at: float) -> None:
     """Into the queue again, unless somebody asked it to stop."""
     if job.cancel_requested:
-        endings.end(store, job, Event.REVOKE, now)
+        terminal_states.end(store, job, Event.REVOKE, now)
     else:
         job.visible_at = visible_at
         store.move(job, event, now)
@@ -85,12 +85,12 @@ def _ack(store: Store, job: Job, settlement: Ack, now: float) -> None:
     if settlement.spawn:
         enqueue(store, settlement.spawn, now)
         dependencies.join(store, job, [sealed.envelope.id for sealed in settlement.spawn], now)
-    endings.succeed(store, job, settlement.result, now)
+    terminal_states.succeed(store, job, settlement.result, now)
 
 
 def _delegate(store: Store, job: Job, settlement: Delegate, now: float) -> None:
     if job.cancel_requested:
-        endings.end(store, job, Event.REVOKE, now)
+        terminal_states.end(store, job, Event.REVOKE, now)
         return
     enqueue(store, settlement.jobs, now)
     dependencies.delegate(store, job, settlement.to, now)
@@ -112,7 +112,7 @@ def _nack(store: Store, job: Job, settlement: Nack, now: float) -> None:
 
 
 def _dead_letter(store: Store, job: Job, settlement: DeadLetter, now: float) -> None:
-    endings.give_up(store, job, settlement.reason, now, settlement.failure)
+    terminal_states.give_up(store, job, settlement.reason, now, settlement.failure)
 
 
 def _defer(store: Store, job: Job, settlement: Defer, now: float) -> None:
@@ -131,11 +131,11 @@ def _release(store: Store, job: Job, settlement: Release, now: float) -> None:
 
 
 def _expire(store: Store, job: Job, settlement: Expire, now: float) -> None:
-    endings.end(store, job, Event.EXPIRE, now)
+    terminal_states.end(store, job, Event.EXPIRE, now)
 
 
 def _revoke(store: Store, job: Job, settlement: Revoke, now: float) -> None:
-    endings.end(store, job, Event.REVOKE, now)
+    terminal_states.end(store, job, Event.REVOKE, now)
 
 
 _APPLY: dict[type[Settlement], Callable[[Store, Job, Any, float], None]] = {

@@ -8,9 +8,9 @@ from collections.abc import Iterable
 
 import msgspec
 
-from taskmq.documents import Document
 from taskmq.envelope import Sealed
-from taskmq.limits import concurrency_gate
+from taskmq.model.documents import Document
+from taskmq.model.limits import concurrency_gate
 from taskmq.records import PausedQueue, PausedWorkflow, WorkerRecord
 from taskmq.states import TERMINAL, Event, JobState, next_state
 from taskmq.transports._fair import Turn

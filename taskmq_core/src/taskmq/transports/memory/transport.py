@@ -8,9 +8,10 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Concatenate, ParamSpec, TypeVar
 
 from taskmq.clock import Clock
-from taskmq.documents import Document, DocumentChange
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError
+from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.weighted_turns import Turns
 from taskmq.records import (
     JobFilter,
     JobRecord,
@@ -35,9 +36,8 @@ from taskmq.transport import (
     Settlement,
 )
 from taskmq.transports._gates import pause_gate
-from taskmq.turns import Turns
 
-from . import dependencies, endings, upkeep
+from . import dependencies, maintenance, terminal_states
 from .enqueue import enqueue
 from .gates import refill
 from .listener import MemoryListener
@@ -192,11 +192,13 @@ class MemoryTransport:
     @_atomic
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
         found = (self._store.jobs.get(job_id) for job_id in job_ids)
-        return [upkeep.record_of(self._store, job) if job else None for job in found]
+        return [maintenance.record_of(self._store, job) if job else None for job in found]
 
     @_atomic
     def find(self, filter: JobFilter) -> list[JobRecord]:
-        return [upkeep.record_of(self._store, job) for job in upkeep.find(self._store, filter)]
+        return [
+            maintenance.record_of(self._store, job) for job in maintenance.find(self._store, filter)
+        ]
 
     @_atomic
     def revoke(
@@ -206,7 +208,7 @@ class MemoryTransport:
         found = [self._store.jobs.get(job_id) for job_id in job_ids]
         answers = [job is not None and job.state not in TERMINAL for job in found]
         wanted = {job.id: job for job in found if job is not None and job.state not in TERMINAL}
-        endings.revoke_all(self._store, wanted.values(), now, by=by, terminate=terminate)
+        terminal_states.revoke_all(self._store, wanted.values(), now, by=by, terminate=terminate)
         return answers
 
     @_atomic
@@ -217,7 +219,7 @@ class MemoryTransport:
     def stats(self, queues: Sequence[str] | None = None) -> list[QueueStats]:
         names = sorted(set(self._store.lanes if queues is None else queues))
         self._store.promote(names, self._clock.now())
-        every = [upkeep.stats_of(self._store, name) for name in names]
+        every = [maintenance.stats_of(self._store, name) for name in names]
         return [s for s in every if queues is not None or s != QueueStats(queue=s.queue)]
 
     @_atomic
@@ -226,7 +228,7 @@ class MemoryTransport:
         ids = [*lanes.delayed, *lanes.held, *(id for line in lanes.ready.values() for id in line)]
         for job_id in ids:
             job = self._store.jobs[job_id]
-            endings.discard(self._store, job, now)
+            terminal_states.discard(self._store, job, now)
             self._store.free_key(job)
         return len(ids)
 
@@ -258,7 +260,7 @@ class MemoryTransport:
         for job_id in job_ids:
             job = self._store.jobs.get(job_id)
             if job is not None and job.state in states:
-                endings.discard(self._store, job, now)
+                terminal_states.discard(self._store, job, now)
                 deleted += 1
         return deleted
 
@@ -379,7 +381,7 @@ class MemoryTransport:
 
     @_atomic
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
-        return upkeep.maintain(self._store, self._clock.now(), limit)
+        return maintenance.maintain(self._store, self._clock.now(), limit)
 
     def close(self) -> None:
         """Nothing to release: the store lives as long as this object."""

@@ -10,7 +10,7 @@ from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
 from taskmq.errors import ConfigError
-from taskmq.transports._callers import driver_connection
+from taskmq.transports._caller_connections import driver_connection
 
 from .database import Database, Rows
 from .errors import translate

@@ -12,7 +12,7 @@ import psycopg
 from psycopg.abc import PQGen
 from psycopg.waiting import wait_select
 
-from taskmq.patience import left
+from taskmq.support.deadlines import left
 from taskmq.transports._poll import POLLIN, SelectPoll, has_system_poll, new_poll
 
 from .options import Options

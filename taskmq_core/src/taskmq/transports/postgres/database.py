@@ -21,7 +21,7 @@ import psycopg
 from psycopg.pq import TransactionStatus
 
 from taskmq.errors import SchemaMismatch, TransportUnavailable
-from taskmq.patience import left
+from taskmq.support.deadlines import left
 
 from . import fork, schema
 from .connection import Connection, Rows, Values, connect

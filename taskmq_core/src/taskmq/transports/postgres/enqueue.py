@@ -10,7 +10,7 @@ import msgspec
 from taskmq.envelope import Sealed
 from taskmq.errors import IdempotencyConflict, QueueFull, TransportError, UnknownDependency
 from taskmq.transport import Enqueued
-from taskmq.transports._alike import all_plain
+from taskmq.transports._shared_fields import all_plain
 
 from .database import Database, Rows
 from .wire import Batch, is_plain, links_of

@@ -18,9 +18,9 @@ import msgspec
 import psycopg
 
 from taskmq.errors import TransportError
-from taskmq.transports._bell import Bell
 from taskmq.transports._poll import POLLIN, new_poll
 from taskmq.transports._tokens import TokenListener
+from taskmq.transports._wakeups import Bell
 
 from . import fork
 from .connection import Connection, connect

@@ -12,9 +12,9 @@ import psycopg
 from psycopg import pq
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
-from taskmq.checks import nearest
 from taskmq.errors import ConfigError
-from taskmq.urls import without_passwords
+from taskmq.support.urls import without_passwords
+from taskmq.support.validation import nearest
 
 __all__ = ["Options", "parse"]
 

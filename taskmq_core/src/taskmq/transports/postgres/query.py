@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from taskmq.codec import Payload
-from taskmq.limits import Limit
+from taskmq.model.limits import Limit
 from taskmq.records import Failure, Held, HistoryEntry, JobFilter, JobRecord, QueueStats
 from taskmq.states import JobState
 from taskmq.transport import Delivery, LeaseStatus

@@ -8,9 +8,9 @@ from typing import Any
 import msgspec
 
 from taskmq.clock import Clock, SystemClock
-from taskmq.documents import Document, DocumentChange
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportUnavailable
+from taskmq.model.documents import Document, DocumentChange
 from taskmq.records import (
     Dropped,
     JobFilter,

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from taskmq.envelope import Envelope, Sealed, fingerprint
-from taskmq.transports._alike import is_free
+from taskmq.transports._shared_fields import is_free
 
 __all__ = ["Batch", "array", "batch_of", "is_plain", "links_of", "numbers", "replacement", "texts"]
 

@@ -1,7 +1,7 @@
 """redis-py connection pools whose connections respect the caller's deadline.
 
 redis-py fixes a connection's timeouts when it is created. A call to the store has one deadline for
-all its steps (`taskmq.patience`), so these subclasses shorten the timeout of each step.
+all its steps (`taskmq.support.deadlines`), so these subclasses shorten the timeout of each step.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from redis.sentinel import (
     SentinelManagedSSLConnection,
 )
 
-from taskmq.patience import left, within
+from taskmq.support.deadlines import left, within
 
 from .options import Address, Options
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from taskmq.documents import Document, DocumentChange
+from taskmq.model.documents import Document, DocumentChange
 
 from .server import Server
 from .wire import raw_bytes

@@ -14,7 +14,7 @@ from redis.client import PubSub
 from redis.connection import AbstractConnection
 from redis.exceptions import ResponseError
 
-from taskmq.patience import within
+from taskmq.support.deadlines import within
 
 from .connections import DeadlineConnection, checkout, new_pool
 from .options import Options

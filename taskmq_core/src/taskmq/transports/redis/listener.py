@@ -21,8 +21,8 @@ import msgspec
 from redis.client import PubSub
 
 from taskmq.errors import TransportError, TransportUnavailable
-from taskmq.patience import within
 from taskmq.records import JobRecord
+from taskmq.support.deadlines import within
 from taskmq.transports._tokens import TokenListener
 
 from .errors import FAILURES

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from taskmq.checks import nearest
 from taskmq.errors import ConfigError
-from taskmq.urls import without_passwords
+from taskmq.support.urls import without_passwords
+from taskmq.support.validation import nearest
 
 __all__ = ["SCHEMES", "Address", "Options", "batch_limit", "parse"]
 

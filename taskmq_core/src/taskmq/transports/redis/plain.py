@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from taskmq.envelope import Envelope, Sealed
-from taskmq.transports._alike import is_free
+from taskmq.transports._shared_fields import is_free
 
 from .wire import encode, fields_of, raw_bytes
 

@@ -14,7 +14,7 @@ from redis.connection import AbstractConnection
 from redis.exceptions import NoScriptError, ResponseError
 
 from taskmq.errors import SchemaMismatch, TransportError
-from taskmq.patience import within
+from taskmq.support.deadlines import within
 
 from .cluster import ClusterLink
 from .errors import FAILURES, translate

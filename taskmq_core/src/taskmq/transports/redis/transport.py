@@ -9,8 +9,8 @@ import msgspec
 from msgspec.structs import replace
 
 from taskmq.clock import Clock, SystemClock
-from taskmq.documents import Document, DocumentChange
 from taskmq.envelope import Sealed
+from taskmq.model.documents import Document, DocumentChange
 from taskmq.records import (
     WORKER_MEMORY,
     Dropped,

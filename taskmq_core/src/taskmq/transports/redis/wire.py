@@ -13,7 +13,7 @@ import msgspec
 
 from taskmq.codec import Payload
 from taskmq.envelope import DAY, Envelope, Sealed, fingerprint
-from taskmq.limits import Limit
+from taskmq.model.limits import Limit
 from taskmq.records import Failure, Held, HistoryEntry, JobRecord, WorkerRecord
 from taskmq.states import JobState
 from taskmq.transports._fair import UNIT

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from taskmq.errors import ConfigError
-from taskmq.transports._callers import driver_connection
+from taskmq.transports._caller_connections import driver_connection
 
 from .errors import translate
 

@@ -8,9 +8,9 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Any
 
+from taskmq.model.weighted_turns import Turns
 from taskmq.transport import Delivery, Reservation
 from taskmq.transports._gates import Gates, pause_gate
-from taskmq.turns import Turns
 
 from . import dependencies, fair, patterns
 from .control import any_paused_workflow

@@ -10,14 +10,14 @@ import msgspec
 
 from taskmq.envelope import Envelope, Sealed, fingerprint
 from taskmq.errors import IdempotencyConflict
-from taskmq.ids import random_bits
+from taskmq.model.ids import random_bits
 from taskmq.transport import Enqueued
-from taskmq.transports._alike import all_plain, is_free
 from taskmq.transports._capacity import make_room
+from taskmq.transports._shared_fields import all_plain, is_free
 
 from . import fair, gates, patterns
-from .links import Node, Stored, insert_links, link, look_up
-from .room import SqliteRoom
+from .capacity import SqliteRoom
+from .dependency_links import Node, Stored, insert_links, link, look_up
 from .rows import (
     DELAYED,
     FINISHED,

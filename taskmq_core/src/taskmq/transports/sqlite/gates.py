@@ -13,7 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from taskmq.envelope import Envelope
-from taskmq.limits import Limit, concurrency_gate
+from taskmq.model.limits import Limit, concurrency_gate
 from taskmq.transports._gates import Gates, Lane
 
 from .statements import GATES as SQL

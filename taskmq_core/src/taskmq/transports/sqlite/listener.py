@@ -15,8 +15,8 @@ import time
 from collections.abc import Callable
 
 from taskmq.errors import TransportError
-from taskmq.transports._bell import Bell
 from taskmq.transports._poll import POLLIN, new_poll
+from taskmq.transports._wakeups import Bell
 
 from . import fork
 from .database import Database

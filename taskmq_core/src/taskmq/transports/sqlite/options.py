@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import parse_qsl, unquote
 
-from taskmq.checks import nearest
 from taskmq.errors import ConfigError
+from taskmq.support.validation import nearest
 
 __all__ = ["Options", "parse"]
 

@@ -7,19 +7,19 @@ from collections.abc import Iterable
 
 import msgspec
 
+from taskmq.model.weighted_turns import Turns
 from taskmq.records import Dropped
 from taskmq.states import TERMINAL, Event
 from taskmq.transport import Exchange, Reservation
-from taskmq.turns import Turns
 
 from . import fair
 from .claim import Claim, highest, without_used_up
 from .control import respect_pauses
-from .endings import departures_of, lose, lose_all, write_back
 from .gates import Departure, refill
 from .rows import WAITING, Row, json_of, json_of_numbers, load
 from .statements import RESERVE as SQL
 from .statements import SETTLE
+from .terminal_states import departures_of, lose, lose_all, write_back
 
 __all__ = [
     "Survey",

@@ -26,7 +26,6 @@ from taskmq.transport import (
 )
 
 from . import dependencies, workflows
-from .endings import ASKED, back, departures_of, give_up, lose, replace, write_back
 from .gates import Departure, refill
 from .rows import (
     RUNNING,
@@ -41,6 +40,7 @@ from .rows import (
 )
 from .statements import GATES
 from .statements import SETTLE as SQL
+from .terminal_states import ASKED, back, departures_of, give_up, lose, replace, write_back
 
 __all__ = ["check", "extend", "settle"]
 

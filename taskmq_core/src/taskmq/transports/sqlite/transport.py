@@ -10,8 +10,9 @@ from typing import Any
 import msgspec
 
 from taskmq.clock import Clock, SystemClock
-from taskmq.documents import Document, DocumentChange
 from taskmq.envelope import Sealed
+from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.weighted_turns import Turns
 from taskmq.records import (
     JobFilter,
     JobRecord,
@@ -35,9 +36,8 @@ from taskmq.transport import (
     Settled,
     Settlement,
 )
-from taskmq.turns import Turns
 
-from . import control, documents, query, registry, upkeep
+from . import control, documents, maintenance, query, registry
 from .caller import callers_connection
 from .database import Database
 from .enqueue import enqueue, lone_row
@@ -160,24 +160,24 @@ class SqliteTransport:
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
     ) -> list[bool]:
-        return self._database.write(upkeep.revoke, job_ids, self._clock.now(), terminate, by)
+        return self._database.write(maintenance.revoke, job_ids, self._clock.now(), terminate, by)
 
     def forget(self, job_ids: Sequence[str]) -> int:
-        return self._database.write(upkeep.delete, job_ids, FINISHED)
+        return self._database.write(maintenance.delete, job_ids, FINISHED)
 
     def stats(self, queues: Sequence[str] | None = None) -> list[QueueStats]:
         return self._database.read(query.stats, queues, self._clock.now())
 
     def purge(self, queue: str) -> int:
-        return self._database.write(upkeep.purge, queue, self._clock.now())
+        return self._database.write(maintenance.purge, queue, self._clock.now())
 
     # -- dead letters ------------------------------------------------------------------------
 
     def replay(self, job_ids: Sequence[str], envelopes: Mapping[str, Sealed]) -> list[bool]:
-        return self._database.write(upkeep.replay, job_ids, envelopes, self._clock.now())
+        return self._database.write(maintenance.replay, job_ids, envelopes, self._clock.now())
 
     def bury(self, job_ids: Sequence[str]) -> int:
-        return self._database.write(upkeep.delete, job_ids, DEAD)
+        return self._database.write(maintenance.delete, job_ids, DEAD)
 
     # -- workers and leaders -----------------------------------------------------------------
 
@@ -195,9 +195,9 @@ class SqliteTransport:
 
     def unpark(self, tasks: Sequence[str]) -> int:
         now = self._clock.now()
-        if not self._database.read(upkeep.any_parked):
+        if not self._database.read(maintenance.any_parked):
             return 0
-        return self._database.write(upkeep.unpark, tasks, now)
+        return self._database.write(maintenance.unpark, tasks, now)
 
     def acquire(self, name: str, owner: str, ttl: float) -> bool:
         now = self._clock.now()
@@ -245,10 +245,10 @@ class SqliteTransport:
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
         now = self._clock.now()
         report = MaintenanceReport()
-        if self._database.read(upkeep.is_due, now):
-            report = self._database.write(upkeep.maintain, now, limit)
-        if not self._database.is_shared and self._database.read(upkeep.is_mostly_unused):
-            self._database.write(upkeep.shrink)
+        if self._database.read(maintenance.is_due, now):
+            report = self._database.write(maintenance.maintain, now, limit)
+        if not self._database.is_shared and self._database.read(maintenance.is_mostly_unused):
+            self._database.write(maintenance.shrink)
         return report
 
     def close(self) -> None:

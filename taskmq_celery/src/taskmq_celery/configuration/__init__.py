@@ -1,0 +1,1 @@
+"""Turn Celery's settings into the engine's configuration, and check them."""

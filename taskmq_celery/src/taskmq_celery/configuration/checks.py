@@ -1,0 +1,111 @@
+"""Find the settings that have no effect here, and refuse those that cannot be ignored safely."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from taskmq import ConfigError
+from taskmq_celery.wire.mode import broker_kind, first_url
+
+from .catalog import SETTINGS
+
+__all__ = ["NOT_USED", "PREFORK_ONLY", "check_settings", "unused_settings"]
+
+_POOL = "the engine's pools work differently"
+_CHILD = "applies to the `prefork` pool only"
+_PREFETCH = "prefetch adapts to task duration; long tasks are not prefetched"
+_AZURE = "the Azure client library has its own retry policy"
+
+NOT_USED: Mapping[str, str] = {
+    "azureblockblob_retry_increment_base": _AZURE,
+    "azureblockblob_retry_initial_backoff_sec": _AZURE,
+    "azureblockblob_retry_max_attempts": _AZURE,
+    "cassandra_bundle_path": "use `cassandra_secure_bundle_path`",
+    "worker_enable_prefetch_count_reduction": _PREFETCH,
+    "worker_lost_wait": _POOL,
+    "worker_max_memory_per_child": _CHILD,
+    "worker_max_tasks_per_child": _CHILD,
+    "worker_pool_putlocks": _POOL,
+    "worker_pool_start_method": _CHILD,
+    "worker_proc_alive_timeout": _POOL,
+}
+"""Settings without effect on any broker, each with the reason."""
+PREFORK_ONLY = frozenset(name for name, reason in NOT_USED.items() if reason == _CHILD)
+
+_RABBITMQ = (
+    *("broker_heartbeat", "broker_heartbeat_checkrate", "broker_login_method"),
+    *("broker_native_delayed_delivery_queue_type", "task_create_missing_queue_type"),
+    *("task_default_queue_type", "task_queue_max_priority", "worker_detect_quorum_queues"),
+)
+NOT_USED_ON_REDIS: Mapping[str, str] = {
+    **NOT_USED,
+    **dict.fromkeys(_RABBITMQ, "applies to RabbitMQ only"),
+    "task_acks_on_failure": "a failed task is kept as a dead letter",
+    **dict.fromkeys(("worker_disable_prefetch", "worker_prefetch_multiplier"), _PREFETCH),
+    "broker_channel_error_retry": "a running worker always reconnects",
+    "broker_failover_strategy": "workers try the servers in the order in which they are listed",
+    "worker_eta_task_limit": "delayed tasks wait in the store, not in the worker",
+}
+_MESSAGING = (
+    *("broker_connection_max_retries", "broker_connection_retry", "broker_connection_timeout"),
+    *("broker_connection_retry_on_startup", "broker_failover_strategy", "broker_pool_limit"),
+    *("broker_pool_acquire_timeout", "broker_transport_options", "broker_use_ssl"),
+    *("result_chord_retry_interval", "result_exchange", "result_exchange_type"),
+    *("result_persistent", "task_compression", "task_default_delivery_mode"),
+)
+NOT_USED_ON_STORES: Mapping[str, str] = {
+    **NOT_USED_ON_REDIS,
+    **dict.fromkeys(_MESSAGING, "applies to message brokers, and the broker URL names a store"),
+}
+BY_BROKER = {"kombu": NOT_USED, "redis": NOT_USED_ON_REDIS, "store": NOT_USED_ON_STORES}
+
+STORE_OPTIONS = frozenset({"lease", "master_name", "sentinel_kwargs", "state"})
+"""The keys of ``broker_transport_options`` that the engine's stores read."""
+TLS_IN_URL = ("rediss:", "rediss+", "sslmode=require", "sslmode=verify")
+
+
+def unused_settings(conf: Any) -> dict[str, str]:
+    """The settings that were changed from their defaults and have no effect, with the reason."""
+    return {
+        name: reason
+        for name, reason in BY_BROKER[broker_kind(conf)].items()
+        if conf.value_set_for(name) and _is_changed(name, conf[name])
+    }
+
+
+def _refused_settings(conf: Any) -> dict[str, str]:
+    """Settings about encryption, credentials or isolation that this broker URL cannot honour,
+    each with what to do. kombu applies all of them to Celery's own brokers."""
+    url = first_url(conf.broker_write_url)
+    if broker_kind(conf) != "store" or url.startswith(("memory", "sqlite")):
+        return {}
+    refused = {
+        name: "put it in broker_url"
+        for name in ("broker_user", "broker_password", "broker_port", "broker_vhost")
+        if conf[name] and str(conf[name]) not in url
+    }
+    if conf.broker_use_ssl and not any(word in url for word in TLS_IN_URL):
+        refused["broker_use_ssl"] = "turn on TLS in broker_url (rediss://, or ?sslmode=verify-full)"
+    is_isolated = "namespace=" in url or "schema=" in url
+    if (conf.broker_transport_options or {}).get("global_keyprefix") and not is_isolated:
+        refused["global_keyprefix"] = "add ?namespace= (Redis) or ?schema= (PostgreSQL) to the URL"
+    if conf.broker_read_url not in (None, conf.broker_write_url):
+        refused["broker_read_url"] = "a store is read and written through one URL; set broker_url"
+    return refused
+
+
+def check_settings(conf: Any) -> None:
+    """Raises `ConfigError` that names every refused setting."""
+    refused = _refused_settings(conf)
+    if refused:
+        problems = (
+            f"{name} cannot be applied to this broker: {fix}" for name, fix in refused.items()
+        )
+        raise ConfigError("; ".join(problems))
+
+
+def _is_changed(name: str, value: Any) -> bool:
+    if name == "broker_transport_options":
+        return bool(value and value.keys() - STORE_OPTIONS)
+    return bool(value != SETTINGS[name].default)

@@ -1,0 +1,106 @@
+"""Celery's settings as the engine's configuration."""
+
+from __future__ import annotations
+
+import datetime
+import os
+from typing import Any
+
+from taskmq import Config, ConfigError
+from taskmq_celery.wire.mode import broker_kind, first_url
+
+from .broker_urls import UnsupportedBroker, broker_url
+
+__all__ = [
+    "SettingsError",
+    "UnsupportedBroker",
+    "broker_url",
+    "failure_ttl",
+    "is_native",
+    "is_wanted",
+    "native_config",
+    "result_ttl",
+    "slots",
+]
+
+FOREVER = 10 * 365 * 86_400.0
+"""``result_expires`` of 0 or None: results are kept."""
+
+NATIVE_BACKENDS = ("memory", "postgres", "postgresql", "sqlite")
+"""Schemes of the engine that no result backend of Celery's has."""
+
+
+SettingsError = ConfigError
+"""What every error about a setting is."""
+
+
+def is_wanted(backend: Any) -> bool:
+    """Whether results are wanted: then the engine keeps them, whatever else is done with them."""
+    return bool(backend) and backend not in ("disabled", "disabled://")
+
+
+def is_native(backend: str) -> bool:
+    """Whether a ``result_backend`` means the engine's records and nothing beside them."""
+    return backend.partition("://")[0].rstrip(":/") in NATIVE_BACKENDS
+
+
+def result_ttl(expires: Any, name: str = "result_expires") -> float:
+    """``result_expires`` in seconds. Raises `ConfigError`."""
+    if isinstance(expires, datetime.timedelta):
+        expires = expires.total_seconds()
+    if not expires:
+        return FOREVER
+    try:
+        return float(expires)
+    except (TypeError, ValueError):
+        raise ConfigError(f"{name} must be seconds or a timedelta, got {expires!r}") from None
+
+
+def failure_ttl(conf: Any) -> float:
+    """Seconds for which Redis keeps a task that failed by its own exception."""
+    for name in ("taskmq_dead_letter_expires", "result_failure_expires"):
+        if conf.get(name) is not None:
+            return result_ttl(conf.get(name), name)
+    return result_ttl(conf.result_expires)
+
+
+def slots(wanted: Any) -> int:
+    """How many tasks a worker runs at once: one for each CPU unless told. Raises `ConfigError`."""
+    if not wanted or wanted == "auto":
+        return os.cpu_count() or 1
+    try:
+        return int(wanted)
+    except (TypeError, ValueError):
+        raise ConfigError(
+            f"worker_concurrency must be a whole number or 'auto', got {wanted!r}"
+        ) from None
+
+
+def native_config(conf: Any) -> Config:
+    """The engine's configuration for an app's settings. Raises `ConfigError`."""
+    return Config(
+        transport=_transport_url(conf),
+        default_queue=conf.task_default_queue,
+        concurrency=slots(conf.worker_concurrency),
+        store_results=is_wanted(conf.result_backend),
+        result_ttl=result_ttl(conf.result_expires),
+        max_message_bytes=MAX_MESSAGE_BYTES,
+        max_result_bytes=MAX_RESULT_BYTES,
+    )
+
+
+def _transport_url(conf: Any) -> str:
+    """The store's URL. For Celery's brokers it is only a label: see `wire.opening`."""
+    if broker_kind(conf) == "store":
+        url = broker_url(conf.broker_write_url, conf.broker_transport_options)
+        if url.startswith(("redis", "unix")) and "failure_ttl=" not in url:
+            url += f"{'&' if '?' in url else '?'}failure_ttl={failure_ttl(conf):f}"
+        return url
+    url = first_url(conf.broker_write_url)
+    return url if "://" in url else f"{conf.broker_transport or 'amqp'}://{url}"
+
+
+MAX_MESSAGE_BYTES = 64 * 1024 * 1024
+"""Celery has no limit of its own, so programs may rely on sending large arguments."""
+MAX_RESULT_BYTES = 500 * 1024 * 1024
+"""Just under what Redis accepts as one value."""

@@ -1,0 +1,1 @@
+"""Inspect, revoke, diagnose and roll back; and the state that beats share."""

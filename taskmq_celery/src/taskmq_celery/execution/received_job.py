@@ -1,0 +1,125 @@
+"""A job in the hands of a worker, before anything of it has run."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from taskmq.envelope import Envelope
+from taskmq.model.dependency_inputs import inject
+from taskmq.transport import Delivery
+from taskmq_celery.message import BODY, MESSAGE, REPRS, stamps_of, task_id_of
+from taskmq_celery.wire.messages import decode_body
+
+from .request_fields import message_parts, request_dict
+
+__all__ = ["ANNOUNCED_HEADER", "Received"]
+
+ANNOUNCED_HEADER = "taskmq_announced"
+"""On a delivery whose task was already reported as received, while it waited in the worker."""
+
+
+class Received:
+    """A job as a worker was handed it. What is in it is decoded when it is asked for."""
+
+    __slots__ = ("_app", "_envelope", "_eta", "_worker", "delivery")
+
+    def __init__(
+        self,
+        app: Any,
+        delivery: Delivery,
+        envelope: Envelope,
+        worker: str,
+        *,
+        eta: float | None = None,
+    ) -> None:
+        """``eta``: when it is due, if that is another time than the caller said."""
+        self.delivery = delivery
+        self._app = app
+        self._envelope = envelope
+        self._eta = eta
+        self._worker = worker
+
+    @property
+    def id(self) -> str:
+        return task_id_of(self._envelope)
+
+    @property
+    def name(self) -> str:
+        """The task's name."""
+        return self._envelope.task
+
+    @property
+    def queue(self) -> str:
+        return self.delivery.queue
+
+    @property
+    def eta(self) -> float | None:
+        """Epoch seconds."""
+        return self._eta or self._envelope.eta
+
+    @property
+    def expires_at(self) -> float | None:
+        """Epoch seconds."""
+        return self._envelope.expires_at
+
+    @property
+    def first_time(self) -> bool:
+        """Whether it was not offered to a worker in vain before."""
+        return self.delivery.parked_at is None
+
+    @property
+    def keeps_result(self) -> bool:
+        """Whether anybody wants what it returns."""
+        return self._envelope.store_result or self._envelope.feeds
+
+    @property
+    def codec(self) -> str:
+        """How its arguments are encoded, and its result is to be."""
+        return self._envelope.codec
+
+    @property
+    def headers(self) -> dict[str, Any]:
+        """The envelope's headers."""
+        return self._envelope.headers
+
+    @property
+    def stamps(self) -> dict[str, set[Any]]:
+        """The stamps that it was given, by name."""
+        return stamps_of(self._envelope.headers)
+
+    @property
+    def request(self) -> dict[str, Any]:
+        """What ``task.request`` will be made of."""
+        return request_dict(self._app.celery_conf, self._envelope, self.delivery, self._worker)
+
+    @property
+    def argument_reprs(self) -> tuple[str | None, str | None]:
+        """The caller's ``argsrepr`` and ``kwargsrepr``, without building the whole request."""
+        headers = self._envelope.headers
+        shown = message_parts(self._envelope)[0] if MESSAGE in headers else headers.get(REPRS, {})
+        return shown.get("argsrepr"), shown.get("kwargsrepr")
+
+    @property
+    def full_request(self) -> dict[str, Any]:
+        """`request` with the decoded arguments. Raises `taskmq.errors.DecodeError`."""
+        args, kwargs = self.arguments
+        return {**self.request, "args": args, "kwargs": kwargs}
+
+    @property
+    def reported_request(self) -> dict[str, Any]:
+        """`full_request` for a job that may lack the results of its predecessors."""
+        if self._envelope.after and not self.delivery.inputs:
+            args, kwargs = self._app.arguments_of(self._envelope)
+            return {**self.request, "args": args, "kwargs": kwargs}
+        return self.full_request
+
+    @property
+    def arguments(self) -> tuple[list[Any], dict[str, Any]]:
+        """With what the jobs before it have handed over. Raises `taskmq.errors.DecodeError`."""
+        app, envelope = self._app, self._envelope
+        if BODY in envelope.headers:
+            return decode_body(app.celery_conf, envelope)[:2]
+        args, kwargs = app.arguments_of(envelope)
+        if not envelope.after:
+            return args, kwargs
+        return inject(self.delivery, envelope, app.codecs.decode, args, kwargs)

@@ -1,0 +1,178 @@
+"""Build the fields of ``task.request`` from a job."""
+
+from __future__ import annotations
+
+import datetime
+from typing import Any
+
+from kombu.utils.json import loads
+
+from taskmq.envelope import Envelope
+from taskmq.records import JobRecord
+from taskmq.transport import Delivery
+from taskmq_celery.codec import JsonCodec
+from taskmq_celery.message import (
+    BODY,
+    CHILDREN,
+    CHORD,
+    DEFAULTS,
+    ERRBACKS,
+    LISTED,
+    MESSAGE,
+    OF_OURS,
+    PRIORITY,
+    PROPERTIES,
+    REPRS,
+    REQUEUED,
+    RETRIES,
+    TYPED,
+    Growth,
+    task_id_of,
+)
+from taskmq_celery.wire.messages import EMBEDDED, decode_body
+
+from .request_state import (
+    FOLLOWS,
+    FROM_MESSAGE,
+    GIVEN_AS_LIST,
+    GROWTH,
+    OF_RUN,
+    PENDING_RETRY,
+    TRAIL,
+)
+
+__all__ = ["delivery_of", "message_parts", "request_dict"]
+
+UTC = datetime.timezone.utc
+NOT_FROM_PRODUCERS = OF_RUN | {"compression"}
+"""Headers that a message cannot pass on: the worker's own state, and how its body was packed."""
+
+_decode = JsonCodec().decode
+
+
+def request_dict(conf: Any, envelope: Envelope, delivery: Delivery, worker: str) -> dict[str, Any]:
+    """The fields of ``task.request`` for one delivery.
+
+    The arguments are filled in only if they had to be decoded to find the embedded canvas. Raises
+    `taskmq.errors.DecodeError` if that fails.
+    """
+    if MESSAGE in envelope.headers:
+        request = _message_fields(envelope)
+    else:
+        request = _native_fields(envelope, delivery)
+    hard, soft = request["timelimit"] or (None, None)
+    requeued = envelope.headers.get(REQUEUED, 0)
+    request["delivery_info"]["redelivered"] |= delivery.reclaims > 0 or requeued > 0
+    request |= {
+        "retries": int(request.get(RETRIES) or 0) + delivery.attempt - 1 - requeued,
+        "args": None,
+        "kwargs": None,
+        "hostname": worker,
+        "timelimit": [hard, soft],
+        "time_limit": hard,
+        "soft_time_limit": soft,
+        "stamps": dict(request["stamps"] or {}),
+        "called_directly": False,
+        "is_eager": False,
+        PENDING_RETRY: [],
+    }
+    if BODY in envelope.headers:
+        body = decode_body(conf, envelope)
+        request.update(body.embed, args=body.args, kwargs=body.kwargs)
+    return request
+
+
+def delivery_of(record: JobRecord) -> Delivery:
+    """A stand-in delivery for a job that no worker holds."""
+    return Delivery(
+        job_id=record.id,
+        queue=record.queue,
+        priority=record.priority,
+        envelope=record.envelope,
+        token=0,
+        attempt=record.attempt,
+        deliveries=record.deliveries,
+        reclaims=record.reclaims,
+        yields=0,
+        lease_until=0.0,
+    )
+
+
+def message_parts(envelope: Envelope) -> Any:
+    """Headers, properties, delivery info and embedded canvas of a job that came in a message."""
+    return _decode(envelope.headers[MESSAGE].encode())
+
+
+def _message_fields(envelope: Envelope) -> dict[str, Any]:
+    headers, properties, delivery_info, embed = message_parts(envelope)
+    for name in NOT_FROM_PRODUCERS.intersection(headers):
+        del headers[name]
+    return {
+        **DEFAULTS,
+        "ignore_result": None,
+        "eta": None,
+        "expires": None,
+        **headers,
+        **{name: embed.get(name) if embed else None for name in EMBEDDED},
+        "id": task_id_of(envelope),
+        "properties": properties,
+        "correlation_id": properties.get("correlation_id"),
+        "reply_to": properties.get("reply_to"),
+        "delivery_info": delivery_info,
+        FROM_MESSAGE: True,
+    }
+
+
+def _native_fields(envelope: Envelope, delivery: Delivery) -> dict[str, Any]:
+    """Links and the rest of a chain are absent: the job's settlement starts them."""
+    stored, task_id, growth = (
+        envelope.headers,
+        task_id_of(envelope),
+        Growth(bool(envelope.workflow)),
+    )
+    properties, errbacks = stored.get(PROPERTIES, {}), stored.get(ERRBACKS)
+    priority = stored.get(PRIORITY, delivery.priority)
+    return {
+        **DEFAULTS,
+        **{name: value for name, value in stored.items() if name not in OF_OURS},
+        **(loads(stored[TYPED]) if TYPED in stored else {}),
+        **stored.get(REPRS, {}),
+        "id": task_id,
+        "task": envelope.task,
+        "eta": _iso(envelope.eta),
+        "expires": _iso(envelope.expires_at),
+        "root_id": stored.get("root_id", task_id),
+        GIVEN_AS_LIST: LISTED in stored and delivery.attempt == 1,  # a retry gives a tuple
+        "properties": {**properties, "correlation_id": task_id, "priority": priority},
+        "correlation_id": task_id,
+        "reply_to": properties.get("reply_to"),
+        "delivery_info": {
+            "exchange": properties.get("exchange", ""),
+            "routing_key": properties.get("routing_key", delivery.queue),
+            "priority": priority,
+            "redelivered": False,
+        },
+        "callbacks": None,
+        "errbacks": loads(errbacks) if errbacks else None,
+        "chain": None,
+        "chord": _reference(*stored[CHORD]) if CHORD in stored else None,
+        GROWTH: growth,
+        TRAIL: growth.trail,
+        FOLLOWS: stored.get(CHILDREN),
+    }
+
+
+def _reference(task: str, task_id: str | None) -> dict[str, Any]:
+    """The body of a chord, as the tasks of its header know it."""
+    return {
+        "task": task,
+        "args": [],
+        "kwargs": {},
+        "options": {"task_id": task_id},
+        "subtask_type": None,
+        "immutable": False,
+    }
+
+
+def _iso(at: float | None) -> str | None:
+    return None if at is None else datetime.datetime.fromtimestamp(at, UTC).isoformat()

@@ -1,0 +1,32 @@
+"""The recent ``update_state`` calls of a task, kept in the store for ``get(on_message=...)``."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from . import custom_states
+
+__all__ = ["append", "read_new"]
+
+KIND = custom_states.PROGRESS
+KEPT = 256
+"""Updates of one task that a slow reader can catch up on."""
+
+
+def append(app: Any, task_id: str, payload: str | bytes) -> None:
+    """Add an update. Only the running task calls this."""
+    # After a long pause the counter has expired: restart above any number that a reader has seen.
+    count = int(custom_states.read(app, KIND, task_id) or time.time() * 1e6)
+    custom_states.write(app, KIND, f"{task_id}/{count % KEPT}", payload)
+    custom_states.write(app, KIND, task_id, str(count + 1))
+
+
+def read_new(app: Any, task_ids: Iterable[str], seen: dict[str, int]) -> Iterator[str | bytes]:
+    """The updates since the last call with the same ``seen``, in order for each task."""
+    for task_id, text in custom_states.read_many(app, KIND, list(task_ids)).items():
+        numbers = range(seen.get(task_id, 0), int(text))[-KEPT:]
+        names = [f"{task_id}/{number % KEPT}" for number in numbers]
+        found, seen[task_id] = custom_states.read_many(app, KIND, names), int(text)
+        yield from (found[name] for name in names if name in found)

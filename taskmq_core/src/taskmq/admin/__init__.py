@@ -1,0 +1,1 @@
+"""Operate on stored jobs: dead letters, pauses, revocation and diagnosis."""

@@ -1,0 +1,1 @@
+"""Declare tasks and submit jobs: registry, routing, envelopes, checks and backpressure."""

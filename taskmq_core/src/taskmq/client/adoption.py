@@ -1,0 +1,76 @@
+"""Find an app for tasks that were made by the app-less ``@task`` and that no app includes.
+
+An app made with ``adopt=True`` takes them. A front end such as the ``celery`` package runs them
+without owning them, so an app can still include them later.
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import TYPE_CHECKING, Any
+from weakref import WeakValueDictionary
+
+if TYPE_CHECKING:
+    from taskmq.app import App
+    from taskmq.tasks import Task
+
+__all__ = ["INCLUDED", "announce", "find_app", "set_adopter", "unowned"]
+
+INCLUDED: WeakValueDictionary[str, App] = WeakValueDictionary()
+"""The first app that named each module in ``include=``."""
+FRONT_END = "celery._state"
+"""If the program has imported this module, its ``adopt_native_task`` is told of each new task."""
+
+_tasks: WeakValueDictionary[int, Task[..., Any]] = WeakValueDictionary()
+_adopter: App | None = None
+
+
+def announce(task: Task[..., Any]) -> None:
+    """Record a new app-less task."""
+    _tasks[id(task)] = task
+    if _module_of(task) in INCLUDED:
+        return
+    if _adopter is not None:
+        _adopt(_adopter, task)
+    elif adopt := getattr(sys.modules.get(FRONT_END), "adopt_native_task", None):
+        adopt(task)
+
+
+def unowned() -> list[Task[..., Any]]:
+    """The app-less tasks that no app has registered or named in ``include=``, oldest first."""
+    tasks = list(_tasks.values())
+    return [task for task in tasks if not task.has_app and _module_of(task) not in INCLUDED]
+
+
+def set_adopter(app: App) -> None:
+    """Give ``app`` every unowned task, now and from now on, and those of the previous adopter."""
+    global _adopter
+    previous, _adopter = _adopter, app
+    for task in list(_tasks.values()):
+        if task.has_app and task.app is previous:
+            task.unbind()
+            _adopt(app, task)
+    for task in unowned():
+        _adopt(app, task)
+
+
+def find_app(task: Task[..., Any]) -> None:
+    """Register a task with the app that named its module in ``include=``, if there is one."""
+    module = _module_of(task)
+    app = INCLUDED.get(module)
+    if app is not None:
+        app.include(module)
+        if not task.has_app and app is _adopter:  # not at the module's top level
+            _adopt(app, task)
+
+
+def _adopt(app: App, task: Task[..., Any]) -> None:
+    if task.name in app.tasks:  # A module that was imported twice; the first task runs the jobs.
+        task.bind(app)
+    else:
+        app.register(task)
+
+
+def _module_of(task: Task[..., Any]) -> str:
+    module: str = getattr(task, "__wrapped__", type(task)).__module__
+    return module

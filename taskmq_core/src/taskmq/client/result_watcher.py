@@ -1,0 +1,171 @@
+"""Wait for the ends of many jobs with one thread, on behalf of coroutines."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from taskmq.errors import ResultTimeout, UnknownJob
+from taskmq.records import JobRecord
+from taskmq.states import TERMINAL
+from taskmq.transport import Listener, Transport
+
+if TYPE_CHECKING:
+    import asyncio
+
+__all__ = ["ResultWatcher", "timed_out", "unknown"]
+
+PAGE = 500
+FEW = 16
+REST = 5
+"""With more than `FEW` waiters the thread rests this many times as long as its last look took,
+which leaves the interpreter and the store to the rest of the program."""
+LONGEST_WAIT = 3600.0
+
+
+def unknown(job_id: str) -> UnknownJob:
+    """The error of a wait for a job that the store does not have."""
+    return UnknownJob(f"the store knows no job {job_id} (never stored, or past its TTL)")
+
+
+def timed_out(record: JobRecord, timeout: float | None) -> ResultTimeout:
+    """The error of a wait that ended before the job did."""
+    return ResultTimeout(f"job {record.id} is {record.state} after {timeout:g} s")
+
+
+@dataclass(eq=False, slots=True)
+class _Waiter:
+    job_id: str
+    timeout: float | None
+    deadline: float
+    future: asyncio.Future[JobRecord]
+
+
+class ResultWatcher:
+    """Of one app. Its thread exists only while a coroutine waits, in whichever event loop."""
+
+    def __init__(self, transport: Callable[[], Transport]) -> None:
+        self._transport = transport
+        self._reset()
+
+    def _reset(self) -> None:
+        self._pid = os.getpid()
+        self._lock = threading.Lock()
+        self._waiters: set[_Waiter] = set()
+        self._listener: Listener | None = None
+        self._is_running = False
+
+    async def finished(self, job_id: str, timeout: float | None) -> JobRecord:
+        """The job once it has ended. Raises `ResultTimeout`, `UnknownJob`, `TransportError`."""
+        import asyncio  # as in `aside`
+
+        if self._pid != os.getpid():
+            self._reset()
+        deadline = float("inf") if timeout is None else time.monotonic() + timeout
+        waiter = _Waiter(job_id, timeout, deadline, asyncio.get_running_loop().create_future())
+        with self._lock:
+            self._waiters.add(waiter)
+            self._wake()
+            if not self._is_running:
+                threading.Thread(target=self._run, name="taskmq-results", daemon=True).start()
+                self._is_running = True
+        try:
+            return await waiter.future
+        except asyncio.CancelledError:
+            with self._lock:
+                self._waiters.discard(waiter)
+                if not self._waiters:
+                    self._wake()
+            raise
+
+    def _wake(self) -> None:
+        if self._listener is not None:
+            self._listener.wake()
+
+    def _run(self) -> None:
+        listened: set[str] = set()
+        while waiters := self._next_round():
+            try:
+                listened = self._round(waiters, listened)
+            except Exception as error:
+                self._replace_listener(None)
+                listened = set()
+                self._answer([(waiter, error) for waiter in waiters])
+
+    def _next_round(self) -> list[_Waiter]:
+        """Who waits. If nobody does, the thread is over."""
+        listener = self._listener
+        if listener is not None and self._waiters:
+            listener.clear()  # first: whoever comes from now on wakes it
+        with self._lock:
+            waiters = list(self._waiters)
+            if waiters:
+                return waiters
+            self._listener, self._is_running = None, False
+        if listener is not None:
+            listener.close()
+        return []
+
+    def _round(self, waiters: list[_Waiter], listened: set[str]) -> set[str]:
+        """Look at every job, then wait for news. Returns the jobs that are listened to."""
+        began, transport = time.monotonic(), self._transport()
+        waiting = self._look(transport, waiters)
+        wanted = {waiter.job_id for waiter in waiting}
+        is_listening = wanted <= listened
+        if not is_listening:  # no wait yet: a job may have ended before the listener came
+            self._replace_listener(transport.listen(jobs=list(wanted)))
+        if len(waiting) > FEW:
+            time.sleep(min(REST * (time.monotonic() - began), _time_left(waiting)))
+        if is_listening and waiting and self._listener is not None:
+            self._listener.wait(_time_left(waiting))
+        return listened if is_listening else wanted
+
+    def _look(self, transport: Transport, waiters: list[_Waiter]) -> list[_Waiter]:
+        """Answer those whose wait is over; returns the others."""
+        waiting = []
+        for start in range(0, len(waiters), PAGE):
+            page, now = waiters[start : start + PAGE], time.monotonic()
+            answers: list[tuple[_Waiter, JobRecord | Exception]] = []
+            for waiter, record in zip(page, transport.get([w.job_id for w in page]), strict=True):
+                if record is None:
+                    answers.append((waiter, unknown(waiter.job_id)))
+                elif record.state in TERMINAL:
+                    answers.append((waiter, record))
+                elif now >= waiter.deadline:
+                    answers.append((waiter, timed_out(record, waiter.timeout)))
+                else:
+                    waiting.append(waiter)
+            self._answer(answers)
+        return waiting
+
+    def _answer(self, answers: Sequence[tuple[_Waiter, JobRecord | Exception]]) -> None:
+        with self._lock:
+            self._waiters.difference_update(waiter for waiter, _ in answers)
+        for waiter, answer in answers:
+            with contextlib.suppress(RuntimeError):  # its event loop is closed
+                waiter.future.get_loop().call_soon_threadsafe(_resolve, waiter.future, answer)
+
+    def _replace_listener(self, listener: Listener | None) -> None:
+        with self._lock:
+            before, self._listener = self._listener, listener
+        if before is not None:
+            before.close()
+
+
+def _time_left(waiters: Sequence[_Waiter]) -> float:
+    left = min(waiter.deadline for waiter in waiters) - time.monotonic()
+    return max(0.0, min(left, LONGEST_WAIT))
+
+
+def _resolve(future: asyncio.Future[JobRecord], answer: JobRecord | Exception) -> None:
+    if future.done():  # cancelled
+        return
+    if isinstance(answer, Exception):
+        future.set_exception(answer)
+    else:
+        future.set_result(answer)

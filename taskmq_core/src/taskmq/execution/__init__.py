@@ -1,0 +1,1 @@
+"""Run one delivery and decide how it is settled."""

@@ -1,0 +1,117 @@
+"""Eager mode: jobs run in the calling thread when they are submitted, through the real executor
+and the memory transport. Delays are not waited for: time jumps to the next thing that is due."""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING
+
+from taskmq.clock import Clock
+from taskmq.middleware import Middleware, Run
+from taskmq.plugins import open_transport
+from taskmq.states import TERMINAL, JobState
+from taskmq.transport import Reservation, Transport
+
+from .executor import Executor
+
+if TYPE_CHECKING:
+    from taskmq.app import App
+
+__all__ = ["EagerRunner", "LeapingClock"]
+
+LEASE = 1e9
+"""Seconds. No leap may end the lease of a job that waits, further up the stack, for another."""
+
+
+class LeapingClock:
+    """Another clock, plus every delay that was skipped."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._ahead = 0.0
+
+    def now(self) -> float:
+        return self._clock.now() + self._ahead
+
+    def monotonic(self) -> float:
+        return self._clock.monotonic() + self._ahead
+
+    def leap_to(self, at: float) -> None:
+        """Let ``at`` be past, if it is not yet."""
+        self._ahead += max(0.0, at - self.now())
+
+
+class _Failures(Middleware, threading.local):
+    """Keeps the exception of the first job that fails in this thread."""
+
+    first: BaseException | None = None
+
+    def after_run(self, run: Run, state: JobState) -> None:
+        if state is JobState.FAILED and self.first is None:
+            self.first = run.error
+
+
+class EagerRunner:
+    """Runs whatever is in the store until nothing is left, delayed jobs included.
+
+    Every thread that submits runs jobs, its own and those of others.
+    """
+
+    def __init__(self, app: App, clock: LeapingClock) -> None:
+        self._app = app
+        self._clock = clock
+        self._executor = Executor(app, worker="eager")
+        self._thread = threading.local()
+        self._failures: _Failures | None = None
+        if app.config.eager_propagates:
+            self._failures = next((m for m in app.middleware if isinstance(m, _Failures)), None)
+            if self._failures is None:
+                self._failures = _Failures()
+                app.add_middleware(self._failures)
+
+    def open(self) -> Transport:
+        """A private memory transport on the leaping clock."""
+        return open_transport("memory://", clock=self._clock)
+
+    def run(self, transport: Transport) -> None:
+        """Run to the end. Without ``eager_nested``, a submit from inside a task only queues its
+        job, and the outer call runs it."""
+        is_nested = getattr(self._thread, "busy", False)
+        if is_nested and not self._app.config.eager_nested:
+            return
+        self._thread.busy = True
+        failures = self._failures or _Failures()
+        outer, failures.first = failures.first, None
+        try:
+            self._app.load()
+            while self._step(transport):
+                pass
+        finally:
+            self._thread.busy = is_nested
+            error, failures.first = failures.first, outer
+        if error is not None:
+            raise error
+
+    def finish(self, transport: Transport, job_id: str) -> None:
+        """Run until that job is finished or nothing is left: a task waits for another's result."""
+        while self._unfinished(transport, job_id) and self._step(transport):
+            pass
+
+    def _unfinished(self, transport: Transport, job_id: str) -> bool:
+        (record,) = transport.get([job_id])
+        return record is not None and record.state not in TERMINAL
+
+    def _step(self, transport: Transport) -> bool:
+        """Run one job, or jump to when there is one; whether there was any."""
+        queues = {stats.queue: 1 for stats in transport.stats()}
+        wanted = Reservation(queues=queues, worker="eager", lease=LEASE, limit=1)
+        exchange = transport.exchange((), wanted)
+        for delivery in exchange.deliveries:
+            transport.settle([self._executor.execute(delivery).settlement])
+        if exchange.deliveries:
+            return True
+        unfinished = any(s.delayed > s.parked for s in transport.stats())
+        if unfinished and exchange.next_due_at is not None:
+            self._clock.leap_to(exchange.next_due_at)
+            return True
+        return False

@@ -1,0 +1,1 @@
+"""Job values and the pure rules about them: ids, limits, policies, failures and arguments."""

@@ -1,0 +1,218 @@
+"""Arguments and results back to the types that a task's annotations name.
+
+JSON has no datetime, set or dataclass: what travelled as text or list is converted where the
+annotation asks for such a type and left alone everywhere else (``int``, ``str``, plain ``list``
+and ``dict``, no annotation). Conversion is msgspec's, from built-in types.
+"""
+
+from __future__ import annotations
+
+import collections.abc
+import dataclasses
+import datetime
+import decimal
+import enum
+import inspect
+import typing
+import uuid
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from taskmq.codec import CodecRegistry
+from taskmq.errors import DecodeError, EncodeError
+from taskmq.support.annotations import Unresolved, field_hints, hints_of, signature_of
+
+__all__ = [
+    "ArgumentCheck",
+    "ArgumentConverter",
+    "argument_check",
+    "argument_converter",
+    "convert",
+    "result_type",
+]
+
+ArgumentConverter = Callable[
+    [Sequence[Any], dict[str, Any]], "tuple[Sequence[Any], dict[str, Any]]"
+]
+ArgumentCheck = Callable[[Sequence[Any], Mapping[str, Any], CodecRegistry, "str | None"], None]
+"""Takes a call's arguments, the app's codecs and the name of the codec in use."""
+
+PLAIN = (str, int, float, bool, type(None))
+CONVERTED = (
+    datetime.datetime,
+    datetime.date,
+    datetime.time,
+    datetime.timedelta,
+    uuid.UUID,
+    decimal.Decimal,
+    bytes,
+    bytearray,
+    set,
+    frozenset,
+    collections.abc.Set,
+    tuple,
+    enum.Enum,
+    msgspec.Struct,
+)
+
+
+def needs_conversion(hint: Any, seen: tuple[Any, ...] = ()) -> bool:
+    """Whether JSON would change a value of this type. ``seen`` ends a recursive type."""
+    if any(hint is each for each in seen):
+        return False
+    if isinstance(hint, (Unresolved, enum.Enum)):  # the latter as the argument of a Literal
+        return True
+    seen = (*seen, hint)
+    for wrapped in ("__supertype__", "__value__"):  # a NewType, a `type` statement
+        if hasattr(hint, wrapped):
+            return needs_conversion(getattr(hint, wrapped), seen)
+    origin, arguments = typing.get_origin(hint), typing.get_args(hint)
+    if any(needs_conversion(argument, seen) for argument in arguments):
+        return True
+    kind = origin or hint
+    if not isinstance(kind, type):
+        return False
+    if hasattr(kind, "__required_keys__"):  # a TypedDict
+        return any(needs_conversion(field, seen) for field in field_hints(kind))
+    if issubclass(kind, Mapping):
+        return bool(arguments) and arguments[0] is not str
+    is_record = dataclasses.is_dataclass(kind) or hasattr(kind, "__attrs_attrs__")
+    return is_record or issubclass(kind, CONVERTED)
+
+
+def convert(value: Any, hint: Any) -> Any:
+    """``value`` as ``hint``. Raises `DecodeError` if it does not fit."""
+    try:
+        return msgspec.convert(value, hint, str_keys=True, dec_hook=_keep_instance)
+    except Exception as error:  # a dataclass may raise anything when it is made
+        raise DecodeError(str(error)) from None
+
+
+class _Parameters:
+    """Finds the parameter that each argument of a call goes to, for those that have a hint."""
+
+    def __init__(self, function: Callable[..., Any], bound: bool) -> None:
+        self.hints: dict[str, Any] = {}
+        """By parameter: the type to convert to, or an `Unresolved`."""
+        self._by_position: list[str] = []
+        self._by_name: set[str] = set()
+        self._rest: dict[Any, str] = {}
+        written = hints_of(function)
+        parameters = list(signature_of(function).parameters.values()) if written else []
+        for parameter in parameters[bound:]:
+            hint = _conversion_of(written.get(parameter.name), parameter.default)
+            if hint is not None:
+                self.hints[parameter.name] = hint
+            if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
+                self._rest[parameter.kind] = parameter.name
+                continue
+            if parameter.kind is not parameter.KEYWORD_ONLY:
+                self._by_position.append(parameter.name)
+            if parameter.kind is not parameter.POSITIONAL_ONLY:
+                self._by_name.add(parameter.name)
+
+    def at(self, position: int) -> str:
+        if position < len(self._by_position):
+            return self._by_position[position]
+        return self._rest.get(inspect.Parameter.VAR_POSITIONAL, "")
+
+    def named(self, keyword: str) -> str:
+        if keyword in self._by_name:
+            return keyword
+        return self._rest.get(inspect.Parameter.VAR_KEYWORD, "")
+
+
+def argument_converter(
+    function: Callable[..., Any], *, bound: bool = False
+) -> ArgumentConverter | None:
+    """A converter for a call of ``function``, or ``None`` if no annotation asks for one.
+
+    ``bound``: the first parameter is filled in already.
+    """
+    parameters = _Parameters(function, bound)
+    hints = {name: h for name, h in parameters.hints.items() if not isinstance(h, Unresolved)}
+    if not hints:
+        return None
+
+    def as_annotated(name: str, value: Any) -> Any:
+        try:
+            return convert(value, hints[name]) if name in hints else value
+        except DecodeError as error:
+            raise DecodeError(f"argument {name!r}: {error}") from None
+
+    def converted(
+        args: Sequence[Any], kwargs: dict[str, Any]
+    ) -> tuple[Sequence[Any], dict[str, Any]]:
+        positional = [as_annotated(parameters.at(n), value) for n, value in enumerate(args)]
+        return positional, {k: as_annotated(parameters.named(k), v) for k, v in kwargs.items()}
+
+    return converted
+
+
+def argument_check(function: Callable[..., Any], *, bound: bool = False) -> ArgumentCheck | None:
+    """A check that raises `EncodeError` for an argument that would arrive as another type, because
+    its annotation cannot be converted to. ``None`` if ``function`` has no such annotation."""
+    parameters = _Parameters(function, bound)
+    unusable = {name: h for name, h in parameters.hints.items() if isinstance(h, Unresolved)}
+    if not unusable:
+        return None
+
+    def check(
+        args: Sequence[Any], kwargs: Mapping[str, Any], codecs: CodecRegistry, codec: str | None
+    ) -> None:
+        given = [(parameters.at(n), value) for n, value in enumerate(args)]
+        given += [(parameters.named(keyword), value) for keyword, value in kwargs.items()]
+        for name, value in given:
+            if name not in unusable or type(value) in PLAIN:
+                continue
+            if changed := _changed_type(value, codecs.decode(codecs.encode(value, codec))):
+                annotation, reason = unusable[name]
+                raise EncodeError(
+                    f"argument {name!r}: {changed}, because the annotation {annotation} cannot "
+                    f"be used at run time ({reason}). Import its names at module level, outside "
+                    "TYPE_CHECKING, or pass a plain JSON value"
+                )
+
+    return check
+
+
+def _changed_type(sent: Any, received: Any) -> str:
+    """Says which part of a value changes its type on the way. Tuples may become lists."""
+    if isinstance(sent, dict) and isinstance(received, dict):
+        sent, received = list(sent.items()), list(received.items())
+    is_sequence = type(sent) is tuple or isinstance(sent, list)
+    if is_sequence and isinstance(received, (list, tuple)):
+        return next(filter(None, map(_changed_type, sent, received)), "")
+    if type(sent) is type(received):
+        return ""
+    return f"a {type(sent).__name__} would arrive as a {type(received).__name__}"
+
+
+def _conversion_of(hint: Any, default: object = inspect.Parameter.empty) -> Any:
+    """The type to convert to, an `Unresolved` where that is beyond msgspec, and ``None`` where
+    JSON changes nothing."""
+    if isinstance(hint, Unresolved):
+        return hint
+    try:
+        if hint is None or not needs_conversion(hint):
+            return None
+        if default is None:
+            hint = hint | None  # `when: datetime = None` means it
+        msgspec.json.Decoder(hint, dec_hook=_keep_instance)
+    except (NameError, NotImplementedError, TypeError) as error:
+        return Unresolved(inspect.formatannotation(hint), str(error))
+    return hint
+
+
+def result_type(function: Callable[..., Any]) -> Any | None:
+    """The return annotation if a result needs converting to it, else ``None``."""
+    hint = _conversion_of(hints_of(function).get("return"))
+    return None if isinstance(hint, Unresolved) else hint
+
+
+def _keep_instance(hint: type, value: Any) -> Any:
+    if isinstance(value, hint):
+        return value
+    raise NotImplementedError(hint)

@@ -1,0 +1,77 @@
+"""Exceptions as text. Nothing in a stored failure is ever looked up, imported or called again."""
+
+from __future__ import annotations
+
+import traceback
+
+from taskmq.records import Failure
+from taskmq.support.text import storable
+
+__all__ = ["describe", "forget_frames", "text_of"]
+
+MAX_TRACEBACK = 64 * 1024
+MAX_MESSAGE = 16 * 1024
+MAX_ARGUMENT = 1000
+MAX_ARGUMENTS = 100
+
+
+def describe(error: BaseException) -> Failure:
+    """What a store keeps of an exception that was caught. Its text always fits into a store: it is
+    valid Unicode and of limited size."""
+    kind = type(error)
+    return Failure(
+        type=storable(f"{kind.__module__}.{kind.__qualname__}", MAX_ARGUMENT),
+        message=storable(text_of(error), MAX_MESSAGE),
+        traceback=storable(_traceback(error), MAX_TRACEBACK),
+        args=_reprs(error),
+    )
+
+
+def forget_frames(error: BaseException) -> None:
+    """Take the traceback off an exception that has been dealt with, and off those behind it.
+
+    A task that keeps its error in a local variable ties error, traceback and frames to a ring. All
+    its locals, megabytes perhaps, would wait for the garbage collector, which counts objects, not
+    bytes. The frames themselves are left alone: a coroutine that goes on may be among them.
+    """
+    left, seen = [error], {id(error)}
+    while left:
+        each = left.pop()
+        BaseException.with_traceback(each, None)  # also of a frozen dataclass
+        behind = (each.__cause__, each.__context__, *_members(each))
+        for other in behind:
+            if isinstance(other, BaseException) and id(other) not in seen:
+                seen.add(id(other))
+                left.append(other)
+
+
+def _members(error: BaseException) -> tuple[object, ...]:
+    """Those of an exception group. Other classes may use that attribute for anything."""
+    try:
+        return tuple(getattr(error, "exceptions", ()))
+    except Exception:
+        return ()
+
+
+def text_of(value: object) -> str:
+    """``str(value)``, whatever that raises."""
+    try:
+        return str.__str__(str(value))  # of a subclass of str, a plain one
+    except Exception as problem:
+        return f"<no text: str() raised {type(problem).__name__}>"
+
+
+def _traceback(error: BaseException) -> str:
+    frames = error.__traceback__
+    inner = (frames.tb_next if frames else None) or frames  # leave the frame that caught it out
+    try:
+        return "".join(traceback.format_exception(type(error), error, inner))
+    except Exception:  # an attribute of the exception raised
+        return "".join(traceback.format_tb(inner))
+
+
+def _reprs(error: BaseException) -> tuple[str, ...]:
+    try:
+        return tuple(storable(repr(value), MAX_ARGUMENT) for value in error.args[:MAX_ARGUMENTS])
+    except Exception:
+        return ()  # a __repr__ of the user's failed; the message has to do

@@ -1,0 +1,90 @@
+"""Progress that running jobs report, kept as one document per job."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+
+from taskmq.codec import CodecRegistry, Payload
+from taskmq.transport import Transport
+
+from .documents import Document, DocumentChange
+from .ids import new_id, random_bits
+
+__all__ = ["KIND", "Progress", "Report", "delete", "load", "prune", "save"]
+
+KIND = "progress"
+KEPT_FOR = 600.0
+"""Seconds for which the progress of a finished job stays readable, at least."""
+PAGE = 1000
+
+
+class Progress(msgspec.Struct, frozen=True):
+    """The last report of a job: what it passed, in which attempt, and when (epoch seconds)."""
+
+    state: str
+    meta: Any
+    attempt: int
+    at: float
+
+
+class Report(msgspec.Struct, frozen=True):
+    """`Progress` as it is stored."""
+
+    job_id: str
+    state: str
+    meta: Payload
+    attempt: int
+    at: float
+
+
+def save(store: Transport, report: Report) -> None:
+    """Replace the job's report. Raises `TransportError`."""
+    data = msgspec.json.encode(report)
+    while True:
+        old = store.documents(KIND, [report.job_id])
+        expected = old[0].revision if old else None
+        if store.write([_change(report.job_id, data, expected)])[0]:
+            break
+    # Workers that exit before their first periodic prune must not let reports pile up.
+    if not old and random_bits(10) == 0:
+        prune(store, report.at)
+
+
+def load(store: Transport, codecs: CodecRegistry, job_id: str) -> Progress | None:
+    """The job's last report, if there is one. Raises `TransportError` and `DecodeError`."""
+    found = store.documents(KIND, [job_id])
+    if not found:
+        return None
+    report = msgspec.json.decode(found[0].data, type=Report)
+    return Progress(report.state, codecs.decode(report.meta), report.attempt, report.at)
+
+
+def delete(store: Transport, job_id: str) -> None:
+    """Delete the job's report, if there is one."""
+    _delete(store, store.documents(KIND, [job_id]))
+
+
+def prune(store: Transport, now: float) -> None:
+    """Delete the reports of jobs that are gone, or finished more than `KEPT_FOR` ago."""
+    found = store.documents(KIND)
+    for start in range(0, len(found), PAGE):
+        page = found[start : start + PAGE]
+        jobs = store.get([each.name for each in page])
+        stale = [
+            each
+            for each, job in zip(page, jobs, strict=True)
+            if job is None or (job.finished_at is not None and job.finished_at < now - KEPT_FOR)
+        ]
+        _delete(store, stale)
+
+
+def _delete(store: Transport, documents: Sequence[Document]) -> None:
+    if documents:
+        store.write([_change(each.name, None, each.revision) for each in documents])
+
+
+def _change(job_id: str, data: bytes | None, expected: str | None) -> DocumentChange:
+    return DocumentChange(kind=KIND, name=job_id, data=data, revision=new_id(), expected=expected)

@@ -1,0 +1,105 @@
+"""A helper process that renews a worker's leases while a task holds the GIL.
+
+The worker writes a heartbeat and its deliveries to shared memory. The helper
+(`lease_helper_main`) does nothing until that heartbeat stops although the worker's process runs.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import mmap
+import os
+import signal
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+
+import msgspec
+
+from taskmq.transport import Delivery, reopen_specs
+
+from .lease_helper_main import BEAT, HEADER, SIZE
+
+__all__ = ["LeaseSidecar"]
+
+logger = logging.getLogger("taskmq.worker")
+
+PROGRAM = Path(__file__).with_name("lease_helper_main.py")
+
+_encode = msgspec.json.Encoder().encode
+
+
+class LeaseSidecar:
+    """The worker's end. Until `start` has succeeded, its methods do nothing."""
+
+    def __init__(self, transport: object, lease: float) -> None:
+        self._transport = transport
+        self._lease = lease
+        self._memory: mmap.mmap | None = None
+        self._pid: int | None = None
+        self._pipe: int | None = None
+
+    def start(self) -> None:
+        """Start the helper, if another process can open this store."""
+        specs = reopen_specs(self._transport)
+        if not specs or not hasattr(os, "posix_spawn") or getattr(sys, "frozen", False):
+            return
+        try:
+            self._spawn(_encode({"stores": specs, "path": [str(each) for each in sys.path]}))
+        except (OSError, TypeError) as error:  # TypeError: an option that is no plain value
+            self.stop()
+            logger.warning(
+                "no helper process for leases: a task that holds the GIL for %g s runs twice (%s)",
+                *(self._lease, error),
+            )
+
+    def _spawn(self, setup: bytes) -> None:
+        shared = _anonymous_file()
+        reader, self._pipe = os.pipe()
+        try:
+            os.ftruncate(shared, SIZE)
+            self._memory = mmap.mmap(shared, SIZE)
+            arguments = map(str, (PROGRAM, os.getpid(), self._lease))
+            self._pid = os.posix_spawn(
+                sys.executable,
+                [sys.executable, "-I", "-S", *arguments],
+                os.environ,
+                file_actions=[(os.POSIX_SPAWN_DUP2, reader, 0), (os.POSIX_SPAWN_DUP2, shared, 1)],
+            )
+        finally:
+            os.close(shared)
+            os.close(reader)
+        os.write(self._pipe, setup + b"\n")  # passwords stay off the command line
+
+    def beat(self) -> None:
+        """Show that the worker's own threads get to run."""
+        if (memory := self._memory) is not None:
+            memory[BEAT] = (memory[BEAT] + 1) % 256
+
+    def publish(self, held: Iterable[Delivery]) -> None:
+        """Name the deliveries to renew. Renewing one that was settled since changes nothing."""
+        if (memory := self._memory) is not None:
+            data = _encode([(each.job_id, each.queue, each.token) for each in held]) + b"\n"
+            if len(data) <= SIZE - HEADER:
+                memory[HEADER : HEADER + len(data)] = data
+
+    def stop(self) -> None:
+        """End the helper."""
+        pid, pipe = self._pid, self._pipe
+        self._pid = self._pipe = self._memory = None
+        if pipe is not None:
+            os.close(pipe)
+        with contextlib.suppress(ChildProcessError):  # a task has waited for it
+            if pid is not None and not os.waitpid(pid, os.WNOHANG)[0]:
+                os.kill(pid, signal.SIGKILL)
+                os.waitpid(pid, 0)
+
+
+def _anonymous_file() -> int:
+    if hasattr(os, "memfd_create"):  # works on a read-only file system too
+        return os.memfd_create("taskmq-leases")
+    import tempfile
+
+    with tempfile.TemporaryFile() as file:
+        return os.dup(file.fileno())

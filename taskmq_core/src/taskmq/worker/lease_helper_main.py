@@ -1,0 +1,102 @@
+"""The program of the lease helper: ``lease_helper_main.py WORKER_PID LEASE``.
+
+Its input is a pipe that brings the stores' addresses, and its descriptor 1 is the shared memory.
+
+It runs without ``site`` and imports next to nothing, so it starts in milliseconds and stays small.
+The engine and the store's driver are loaded when the worker first stalls.
+"""
+
+import mmap
+import os
+import select
+import signal
+import sys
+import time
+
+__all__ = ["BEAT", "HEADER", "SIZE", "main"]
+
+SIZE = 16 << 20
+"""Bytes of shared memory. Only the pages that are written take space."""
+BEAT, HEADER = 0, 8
+"""Offsets of the heartbeat, and of the deliveries: one line of JSON."""
+LOOK_EVERY, STALLED_AFTER = 1 / 20, 1 / 8
+"""Shares of a lease."""
+
+
+class _Renewer:
+    """Extends the published leases, over connections of its own."""
+
+    def __init__(self, setup: bytes) -> None:
+        import json
+        import site
+
+        settings = json.loads(setup)
+        site.main()  # for import hooks, such as those of editable installs
+        sys.path[:] = settings["path"]
+        from taskmq.plugins import reopen
+
+        self._stores = [reopen(*spec) for spec in settings["stores"]]
+
+    def renew(self, published: bytes, lease: float) -> None:
+        import json
+
+        from taskmq.transport import Delivery
+
+        unknown = dict.fromkeys(("priority", "attempt", "deliveries", "reclaims", "yields"), 0)
+        held = [
+            Delivery(
+                job_id=job_id,
+                queue=queue,
+                token=token,
+                envelope=b"",
+                lease_until=0.0,
+                parked_at=None,
+                inputs=None,
+                losses=None,
+                **unknown,
+            )
+            for job_id, queue, token in json.loads(published)
+        ]
+        for store in self._stores:
+            store.extend(held, lease)
+
+
+def _is_stopped(pid: int) -> bool:
+    """Whether a process is frozen by a signal or a debugger."""
+    if sys.platform == "linux":
+        with open(f"/proc/{pid}/stat", "rb") as file:  # noqa: PTH123  # pathlib is large
+            state = file.read().rpartition(b")")[2]
+    else:
+        import subprocess
+
+        state = subprocess.check_output(["/bin/ps", "-o", "stat=", "-p", str(pid)])
+    return state.strip()[:1] in (b"T", b"t")
+
+
+def main(worker: int, lease: float) -> None:
+    """Watch the worker until it ends."""
+    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM):
+        signal.signal(number, signal.SIG_IGN)  # a draining worker still needs its leases
+    memory = mmap.mmap(1, SIZE, access=mmap.ACCESS_READ)
+    os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
+    setup = sys.stdin.buffer.readline()
+    renewer, has_failed = None, False
+    beat, beat_at = memory[BEAT], time.monotonic()
+    # A process that a task has forked keeps the pipe open, so the parent's id is checked too.
+    while not select.select([0], [], [], lease * LOOK_EVERY)[0] and os.getppid() == worker:
+        if memory[BEAT] != beat:
+            beat, beat_at, has_failed = memory[BEAT], time.monotonic(), False
+        if time.monotonic() - beat_at < lease * STALLED_AFTER or not memory[HEADER]:
+            continue
+        try:
+            if not _is_stopped(worker):
+                renewer = renewer or _Renewer(setup)
+                renewer.renew(memory[HEADER : memory.find(b"\n", HEADER)], lease)
+        except Exception as error:
+            if not has_failed:
+                sys.stderr.write(f"taskmq: cannot renew the leases of a busy worker: {error}\n")
+            has_failed = True
+
+
+if __name__ == "__main__":
+    main(int(sys.argv[1]), float(sys.argv[2]))

@@ -1,0 +1,123 @@
+"""Find the settlements that a store refuses, so that the rest of their batch is committed."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+
+from msgspec.structs import replace
+
+from taskmq.errors import (
+    SchemaMismatch,
+    StoreCorrupt,
+    StoreFull,
+    TransportError,
+    TransportUnavailable,
+)
+from taskmq.model.failures import describe
+from taskmq.records import Failure
+from taskmq.transport import Ack, DeadLetter, Nack, Reserver, RetryLater, Settled, Settlement
+
+__all__ = ["FATAL", "Isolated", "settle_separately", "split_by_size"]
+
+logger = logging.getLogger("taskmq.worker")
+
+FATAL = (StoreCorrupt, SchemaMismatch)
+"""Waiting does not mend these: they end the worker."""
+REFUSED = "settlement_refused"
+"""The reason of a dead letter whose real outcome could not be stored."""
+RETRY_BYTES = 8 << 20
+
+
+@dataclass
+class Isolated:
+    """``done`` with the store's answer to each, and what is ``left`` for another attempt."""
+
+    done: list[Settlement] = field(default_factory=list)
+    answers: list[Settled] = field(default_factory=list)
+    left: list[Settlement] = field(default_factory=list)
+
+
+def settle_separately(store: Reserver, settlements: Sequence[Settlement]) -> Isolated:
+    """Send each settlement alone. One that is refused again makes its job a dead letter.
+
+    If the store refuses that too and accepts nothing else, the job is not to blame: the original
+    is kept. Otherwise the job is left to its lease. Raises `FATAL`.
+    """
+    isolated = Isolated()
+    refused: list[tuple[Settlement, Exception]] = []
+    for number, settlement in enumerate(settlements):
+        try:
+            stored, answer = _settle(store, settlement)
+        except FATAL:
+            raise
+        except TransportUnavailable:
+            isolated.left += settlements[number:]
+            break
+        except StoreFull:
+            isolated.left.append(settlement)
+        except Exception as error:
+            refused.append((settlement, error))
+        else:
+            isolated.done.append(stored)
+            isolated.answers.append(answer)
+    for settlement, refusal in refused:
+        if isinstance(refusal, TransportError) and not isolated.done:
+            isolated.left.append(settlement)
+        else:
+            logger.error("job %s cannot be settled", settlement.delivery.job_id, exc_info=refusal)
+    return isolated
+
+
+def _settle(store: Reserver, settlement: Settlement) -> tuple[Settlement, Settled]:
+    for form in _forms(settlement):
+        try:
+            return form, store.settle([form])[0]
+        except (*FATAL, StoreFull, TransportUnavailable):
+            raise
+        except Exception as error:
+            refusal = error
+    letter = DeadLetter(settlement.delivery, REFUSED, _in_ascii(describe(refusal)))
+    answer = store.settle([letter])[0]
+    logger.error(
+        "job %s is a dead letter: the store refused its outcome (%s): %s",
+        *(settlement.delivery.job_id, type(settlement).__name__, refusal),
+    )
+    return letter, answer
+
+
+def _forms(settlement: Settlement) -> Iterator[Settlement]:
+    """The settlement, then the same in ASCII, for a database whose encoding lacks a character."""
+    yield settlement
+    if isinstance(settlement, RetryLater):
+        yield replace(settlement, failure=_in_ascii(settlement.failure))
+    elif isinstance(settlement, DeadLetter):
+        reason, failure = _ascii(settlement.reason), _in_ascii(settlement.failure)
+        yield replace(settlement, reason=reason, failure=failure)
+    elif isinstance(settlement, Nack):
+        yield replace(settlement, detail=_ascii(settlement.detail))
+
+
+def _in_ascii(failure: Failure) -> Failure:
+    return Failure(
+        type=_ascii(failure.type),
+        message=_ascii(failure.message),
+        traceback=_ascii(failure.traceback),
+        args=tuple(map(_ascii, failure.args)),
+    )
+
+
+def _ascii(text: object) -> str:
+    return str(text).encode("ascii", "backslashreplace").decode()
+
+
+def split_by_size(settlements: list[Settlement]) -> tuple[list[Settlement], list[Settlement]]:
+    """What to send after a failure, and the rest: large results together may be what timed out."""
+    size = 0
+    for number, settlement in enumerate(settlements):
+        if isinstance(settlement, Ack) and settlement.result is not None:
+            size += len(settlement.result.data)
+        if number and size > RETRY_BYTES:
+            return settlements[:number], settlements[number:]
+    return settlements, []

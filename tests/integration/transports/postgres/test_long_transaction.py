@@ -1,0 +1,101 @@
+"""Claims while another session holds an old snapshot, so that dead rows cannot be vacuumed."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import psycopg
+import pytest
+
+from taskmq.envelope import Envelope, seal
+from taskmq.model.ids import new_id
+from taskmq.testing import FakeClock
+from taskmq.transport import Ack, Release, Reservation
+from taskmq.transports.postgres import from_url
+
+DEAD_ROWS = 5500
+TUPLES_READ = """
+SELECT sum(pg_stat_get_xact_tuples_returned(oid))::bigint
+FROM pg_class WHERE relnamespace = 'taskmq'::regnamespace
+"""
+
+
+def submit(store, count, **fields):
+    ids = [new_id() for _ in range(count)]
+    store.enqueue(
+        [seal(Envelope(v=1, id=i, task="t", queue="q", **fields), limit=999) for i in ids]
+    )
+    return ids
+
+
+def wanted(limit, queues=("q",)):
+    return Reservation(queues=dict.fromkeys(queues, 1), worker="w", lease=60.0, limit=limit)
+
+
+def ids_of(deliveries):
+    return [each.job_id for each in deliveries]
+
+
+@pytest.fixture
+def clock():
+    return FakeClock()
+
+
+@pytest.fixture
+def store(postgres_url, clock):
+    with closing(from_url(f"{postgres_url}?connections=1&timeout=30", clock=clock)) as store:
+        yield store
+
+
+@pytest.fixture
+def running(store, postgres_url):
+    """Deliveries whose rows in the index of ready jobs are dead, but visible to a snapshot."""
+    submit(store, DEAD_ROWS)
+    with psycopg.connect(postgres_url) as other:
+        other.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+        other.execute("SELECT 1")
+        yield store.reserve(wanted(DEAD_ROWS))
+
+
+def test_claims_do_not_step_over_dead_rows(store, running, clock):
+    normal, low = submit(store, 40), submit(store, 10, priority=-3)
+    got = list(store.reserve(wanted(10)))  # the one full scan
+    call = store.database.call
+    call("BEGIN")  # the counters are only reset between transactions
+    ((before,),) = call(TUPLES_READ)
+    got += store.reserve(wanted(10))
+    urgent = submit(store, 5, priority=5)
+    got += store.exchange([Ack(each, None) for each in got], wanted(10)).deliveries
+    got += store.reserve(wanted(10, queues=("q", "empty")))
+    got += store.reserve(wanted(20))
+    ((after,),) = call(TUPLES_READ)
+    call("COMMIT")
+    assert ids_of(got) == normal[:20] + urgent + normal[20:] + low
+    assert 0 < after - before < DEAD_ROWS / 5
+
+
+def test_jobs_behind_the_scan_start_are_not_lost(store, running, clock):
+    newer = submit(store, 4)
+    assert ids_of(store.reserve(wanted(1))) == newer[:1]
+
+    answer = store.exchange([Release(running[0])], wanted(1))
+    assert ids_of(answer.deliveries) == newer[1:2]
+    assert answer.next_due_at == clock.now() + 1
+    clock.advance(1)
+    assert ids_of(store.reserve(wanted(3))) == [running[0].job_id, *newer[2:]]
+
+    store.settle([Release(running[1])])
+    assert ids_of(store.reserve(wanted(1))) == [running[1].job_id], "nothing else is ready"
+
+    (delayed,) = submit(store, 1, eta=clock.now() + 0.5)
+    assert store.exchange((), wanted(1)).next_due_at == clock.now() + 0.5
+    clock.advance(0.5)
+    assert ids_of(store.reserve(wanted(1))) == [delayed]
+
+
+def test_a_locked_urgent_job_does_not_block_lower_priorities(store, running, postgres_url):
+    (urgent,), normal = submit(store, 1, priority=5), submit(store, 2)
+    with psycopg.connect(postgres_url) as other:
+        other.execute("SELECT 1 FROM taskmq.jobs WHERE id = %s FOR UPDATE", (urgent,))
+        assert ids_of(store.reserve(wanted(5))) == normal
+    assert ids_of(store.reserve(wanted(5))) == [urgent]
