@@ -10,7 +10,7 @@ PARALLEL = -n $$(( $$(getconf _NPROCESSORS_ONLN) + 2 )) --dist worksteal
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env lock upgrade servers demo test test-full test-all matrix installs soak compat compat-ci swap swap-ci lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo check docs test test-full test-all matrix installs soak compat compat-ci swap swap-ci lint contracts typecheck format coverage bench dist clean
 
 # $(call step,what is done,command,what to say when it fails)
 step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
@@ -36,6 +36,13 @@ servers: env ## install the servers that tests use (as root), or say which are m
 
 demo: env ## watch an unmodified Celery program work on the engine, without any server
 	@$(BIN)/python demo/run.py
+
+check: lint contracts typecheck ## the quick loop: lint, types and the unit tests that need no server
+	$(call step,unit tests,$(BIN)/pytest -q -n auto -m "not slow and not extended and not integration" tests/unit $(ARGS),a test failed (see above))
+
+docs: env ## build the manual into build/site
+	@$(BIN)/pip install --quiet --disable-pip-version-check --requirement requirements-docs.txt
+	@$(BIN)/mkdocs build
 
 test: lint contracts typecheck servers ## check style, layers and types, and run the tests
 	$(call step,tests,$(BIN)/pytest $(PARALLEL) -m "not extended" $(ARGS),a test failed (see above))

@@ -30,6 +30,7 @@ SHOWN = 12
 def write_html(
     records: Sequence[Record], history: Sequence[Mapping[str, Any]], catalog: Catalog
 ) -> None:
+    HTML.parent.mkdir(parents=True, exist_ok=True)
     HTML.write_text(html(records, history, catalog))
 
 

@@ -20,7 +20,7 @@ BASELINES = SUITES / "baselines"
 RESULTS = SUITES / "results.json"
 HISTORY = SUITES / "history.json"
 PAGE = TOP / "docs" / "compatibility.md"
-HTML = TOP / "docs" / "compatibility.html"
+HTML = TOP / "compat-suite" / ".cache" / "compatibility.html"
 README = TOP / "README.md"
 
 
