@@ -280,14 +280,16 @@ class PythonFile(Document):
 
     def references(self) -> Iterator[cst.Name | cst.Attribute]:
         """The uses of names: whole, with their attributes, and outside of imports."""
+        return iter(self._references)
+
+    @cached_property
+    def _references(self) -> list[cst.Name | cst.Attribute]:
         found: list[cst.Name | cst.Attribute] = [*self.nodes(cst.Name), *self.nodes(cst.Attribute)]
-        for node in found:
-            if isinstance(self.parent(node), cst.Attribute | cst.ImportAlias | cst.AsName):
-                continue
-            if not any(
-                isinstance(each, cst.ImportFrom | cst.Import) for each in self.ancestors(node)
-            ):
-                yield node
+        holders, parents = (
+            {cst.Attribute, cst.ImportAlias, cst.AsName, cst.ImportFrom},
+            self.parents,
+        )
+        return [node for node in found if type(parents.get(node)) not in holders]
 
     def bound_to(
         self, node: cst.CSTNode

@@ -115,7 +115,10 @@ def _own_retries(file: PythonFile, function: cst.FunctionDef) -> list[cst.Call]:
     return [
         call
         for call in file.nodes(cst.Call)
-        if dotted(call.func) == wanted and any(each is function for each in file.ancestors(call))
+        if type(call.func) is cst.Attribute
+        and call.func.attr.value == "retry"
+        and dotted(call.func) == wanted
+        and any(each is function for each in file.ancestors(call))
     ]
 
 

@@ -177,6 +177,7 @@ def _survey(
     updates = [each for each in rules if each.stage_of() is Stage.ANY and each.id in selected]
     try:
         text, _ = decode(read(root / path), Kind.PYTHON)
+        updates = [each for each in updates if any(word in text for word in each.words)]
         original = open_document(path, Kind.PYTHON, text, facts)
         file = settle(original, updates, unsafe, lambda *_: True).file
         if not isinstance(file, PythonFile):
