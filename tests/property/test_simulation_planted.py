@@ -12,7 +12,7 @@ from taskmq.clock import Clock
 from taskmq.envelope import Sealed
 from taskmq.errors import Interrupted, JobCancelled
 from taskmq.execution.executor import Executor, Outcome
-from taskmq.execution.outcomes import Verdicts
+from taskmq.execution.outcomes import OutcomeResolver
 from taskmq.model.failures import describe
 from taskmq.model.limits import Fair, Limit
 from taskmq.pools.solo import SoloPool
@@ -471,7 +471,7 @@ def a_kill_settles_twice(patch: Patch) -> None:
 
 
 def a_lost_child_is_a_failure(patch: Patch) -> None:
-    patch.setattr(Verdicts, "on_loss", lambda verdicts, *rest: _as_failure(*rest))
+    patch.setattr(OutcomeResolver, "on_loss", lambda verdicts, *rest: _as_failure(*rest))
 
 
 def _as_failure(

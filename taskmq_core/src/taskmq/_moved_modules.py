@@ -29,15 +29,32 @@ MOVED = {
     "conversion": Moved("model.argument_conversion"),
     "deadletters": Moved("admin.dead_letters"),
     "decorators": Moved("client.decorators"),
-    "dedup": Moved("execution.dedup"),
-    "demands": Moved("client.capability_checks"),
-    "diagnose": Moved("admin.diagnosis"),
+    "dedup": Moved("execution.dedup", {"dedup_of": "client.job_limits:dedup_of"}),
+    "demands": Moved(
+        "client.capability_checks",
+        {
+            "refuse_jobs": "check_jobs",
+            "refuse_program": "check_tasks_and_queues",
+            "refuse_required": "check_required",
+            "refuse_growth": "check_dynamic_workflows",
+            "refuse_pause": "check_workflow_pauses",
+        },
+    ),
+    "diagnose": Moved("admin.diagnosis", {"in_words": "format_duration"}),
     "documents": Moved("model.documents"),
-    "eager": Moved("execution.eager"),
-    "executor": Moved("execution.executor"),
+    "eager": Moved("execution.eager", {"LeapingClock": "SkippingClock"}),
+    "executor": Moved("execution.executor", {"Leash": "Interrupter"}),
     "failures": Moved("model.failures"),
-    "flow": Moved("client.job_limits"),
-    "ids": Moved("model.ids"),
+    "flow": Moved(
+        "client.job_limits",
+        {
+            "flow_of": "limits_of_call",
+            "Rules": "model.task_limits:Rules",
+            "rules_of": "model.task_limits:rules_of",
+            "goes_by_arguments": "model.task_limits:depends_on_arguments",
+        },
+    ),
+    "ids": Moved("model.ids", {"offspring_id": "child_id"}),
     "inputs": Moved("model.dependency_inputs"),
     "limits": Moved("model.limits"),
     "patience": Moved("support.deadlines"),
@@ -45,10 +62,12 @@ MOVED = {
     "policy": Moved("model.policy"),
     "references": Moved("model.payload_references"),
     "registry": Moved("client.registry"),
-    "sealing": Moved("client.envelope_builder"),
+    "sealing": Moved("client.envelope_builder", {"Sealer": "EnvelopeBuilder"}),
     "turns": Moved("model.weighted_turns"),
     "urls": Moved("support.urls"),
-    "verdicts": Moved("execution.outcomes"),
+    "verdicts": Moved(
+        "execution.outcomes", {"Verdicts": "OutcomeResolver", "PUT_OFF": "OUTAGE_DELAY"}
+    ),
 }
 
 

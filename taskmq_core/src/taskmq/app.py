@@ -8,16 +8,16 @@ import pkgutil
 import sys
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from functools import cached_property, partial
+from functools import cached_property
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
-from .admin.control import author, note, revoke_where, whoami
 from .admin.dead_letters import DeadLetterBox
+from .admin.queue_control import QueueOperations
 from .call import Call
-from .client.adoption import INCLUDED, announce, set_adopter
-from .client.backpressure import enqueue_or_wait
-from .client.capability_checks import refuse_jobs, refuse_program, refuse_required
+from .client import decorators
+from .client.adoption import INCLUDED, set_adopter
+from .client.capability_checks import check_required, check_tasks_and_queues
 from .client.decorators import (
     BoundTaskDecorator,
     TaskBase,
@@ -25,7 +25,9 @@ from .client.decorators import (
     apply_default_base,
     task_of,
 )
-from .client.envelope_builder import Sealer
+from .client.enqueue import store_jobs
+from .client.envelope_builder import EnvelopeBuilder
+from .client.optional_stores import make_offload, make_spool
 from .client.registry import Registry
 from .client.result_watcher import ResultWatcher
 from .client.routing import Router, Routing
@@ -34,26 +36,23 @@ from .codec import Codec, CodecRegistry
 from .config import Config
 from .envelope import Envelope, Sealed
 from .errors import ConfigError, SoftTimeLimit, TransportError
-from .events import Emitter, EventSink, JobSubmitted, JsonLinesSink
+from .events import Emitter, EventSink, JsonLinesSink
 from .execution.builtin_tasks import builtin_tasks
-from .execution.eager import EagerRunner, LeapingClock
+from .execution.eager import EagerRunner, SkippingClock
 from .execution.foreign_jobs import ForeignJobs, celery_jobs
 from .hooks import WorkerHook
 from .middleware import Middleware, MiddlewareChain
 from .model import progress
-from .model.payload_references import OFFLOADED
 from .plugins import PREFIX, Plugins
-from .records import JobFilter, JobRecord, PausedQueue
 from .result import Result
-from .support.deadlines import within
+from .support.imports import import_task_module
 from .support.to_thread import in_thread
 from .tasks import CoroutineTask, FunctionTask, Task
-from .transport import Capabilities, Delivery, Enqueued, TransactionalProducer, Transport
+from .transport import Capabilities, Delivery, Transport
 
 if TYPE_CHECKING:
-    from .payloads import Offload, PayloadStore
+    from .payloads import PayloadStore
     from .schedule import Schedule
-    from .spool import Spool
 
 __all__ = ["App", "task"]
 
@@ -65,7 +64,7 @@ T = TypeVar("T")
 AnyTask = TypeVar("AnyTask", bound=Task[..., Any])
 
 
-class App:
+class App(QueueOperations):
     """One program's tasks and the store that they go through. There may be several.
 
     >>> app = App(Config(transport="sqlite:///jobs.db"))
@@ -120,7 +119,7 @@ class App:
         self._real_clock: Clock = clock or SystemClock()
         self.middleware = MiddlewareChain(middleware)
         self.routing = Routing(router)
-        self.tasks = Registry(builtin_tasks(self))
+        self.tasks: Registry[Task[..., Any]] = Registry(builtin_tasks(self))
         self.plugins = Plugins()
         """What it has from outside: see `load_plugins`."""
         self.emitter = Emitter()
@@ -131,7 +130,7 @@ class App:
         self.dead_letters = DeadLetterBox(self)
         self.result_watcher = ResultWatcher(lambda: self.transport)
         """Waits for the coroutines that await results."""
-        self.foreign: ForeignJobs | None = None
+        self.foreign: ForeignJobs[Task[..., Any]] | None = None
         """Runs what Celery left behind; `load` sets it if ``config.drain_celery`` is on."""
         self._adopts = adopt
         self._base = base
@@ -148,7 +147,7 @@ class App:
         self._configured_sink: EventSink | None = None
         self._configure(config or Config.from_env(), payloads)
         if transport is not None:
-            refuse_required(self.config.require, self.store_name, transport.capabilities)
+            check_required(self.config.require, self.store_name, transport.capabilities)
         if adopt:
             set_adopter(self)
 
@@ -162,46 +161,21 @@ class App:
             self.codecs = CodecRegistry(config.serializer, self.plugins.make_codec)
         self._wants_foreign = config.drain_celery and not config.eager
         self.load_plugins(*config.plugins)
-        self.offload = self._make_offload(payloads)
+        self.offload = make_offload(config, self.plugins, payloads)
         """What puts large arguments and results into a payload store, if there is one."""
-        self._sealer = Sealer(config, self.codecs, self.offload)
-        self.new_id = self._sealer.new_id
+        if self.offload is not None:
+            self.codecs.fetch = self.offload.fetch_result
+        self._envelope_builder = EnvelopeBuilder(config, self.codecs, self.offload)
+        self.new_id = self._envelope_builder.new_id
         """Makes a job id in the format of ``config.id_format``."""
-        self.spool = self._make_spool()
+        self.spool = make_spool(config, lambda: self.transport)
         """What keeps jobs on this host while the store cannot be reached, if there is one."""
         eager = None
         if config.eager:
-            self.clock = leaping = LeapingClock(self.clock)
+            self.clock = leaping = SkippingClock(self.clock)
             eager = EagerRunner(self, leaping)
         self._eager: EagerRunner | None = eager
         self.write_events(config.events)
-
-    def _make_offload(self, payloads: PayloadStore | None) -> Offload | None:
-        url, above = self.config.payload_store, self.config.offload_above
-        if payloads is None and url is None:
-            if above is not None:
-                raise ConfigError("offload_above needs a payload_store, e.g. file:///var/payloads")
-            return None
-        from . import payloads as module  # only where it is used
-
-        def open_store() -> PayloadStore:
-            return payloads or module.open_payload_store(str(url), self.plugins)
-
-        offload = module.Offload(open_store, above)
-        self.codecs.fetch = offload.fetch_result
-        return offload
-
-    def _make_spool(self) -> Spool | None:
-        path = self.config.spool
-        if path is None or self.config.eager:
-            return None
-        from . import spool as module  # only where it is used
-
-        def send(sealed: Sequence[Sealed]) -> None:
-            with within(self.config.publish_timeout):
-                self.transport.enqueue(sealed)
-
-        return module.Spool(path, send)
 
     # -- defining tasks ----------------------------------------------------------------------
 
@@ -282,14 +256,14 @@ class App:
         does not exist; an exception of the module itself is not touched.
         """
         for named in modules:
-            module = _import(named) if isinstance(named, str) else named
+            module = import_task_module(named) if isinstance(named, str) else named
             for value in list(vars(module).values()):
                 if isinstance(value, Task) and value.is_free_for(self):
                     self.register(value)
 
     def discover(self, package: str) -> None:
         """`include` a package and every module below it."""
-        root = _import(package)
+        root = import_task_module(package)
         self.include(root)
         for found in pkgutil.walk_packages(getattr(root, "__path__", ()), f"{package}."):
             self.include(found.name)
@@ -410,8 +384,8 @@ class App:
         if self.routing.active or self.middleware.wraps_submits:
             return self._submit_through_middleware([call], connection)[0]
         now = self.clock.now()
-        sealed = (self._sealer.seal(call, now),)
-        (stored,) = self._store(sealed, now, connection)
+        sealed = (self._envelope_builder.seal(call, now),)
+        (stored,) = store_jobs(self, sealed, now, connection)
         if self._eager is not None:
             self._eager.run(self.transport)
         return Result(self, stored.job_id, task=call.task, created=stored.created)
@@ -424,7 +398,7 @@ class App:
         if self.routing.active or self.middleware.wraps_submits:
             return self._submit_through_middleware(calls, connection)
         now = self.clock.now()
-        stored = self._store(self._sealer.seal_many(calls, now), now, connection)
+        stored = store_jobs(self, self._envelope_builder.seal_many(calls, now), now, connection)
         if self._eager is not None:
             self._eager.run(self.transport)
         return [
@@ -444,7 +418,7 @@ class App:
         calls = self.before_submit(calls)
         now = self.clock.now()
         try:
-            stored = self._store(self._sealer.seal_many(calls, now), now, connection)
+            stored = store_jobs(self, self._envelope_builder.seal_many(calls, now), now, connection)
         except BaseException as error:
             self.middleware.on_submit_error(calls, error)
             raise
@@ -453,44 +427,6 @@ class App:
             self._eager.run(self.transport)
         pairs = zip(stored, calls, strict=True)
         return [Result(self, one.job_id, call.task, one.created) for one, call in pairs]
-
-    def _store(
-        self, sealed: Sequence[Sealed], now: float, connection: object | None
-    ) -> Sequence[Enqueued]:
-        transport, config = self.transport, self.config
-        refuse_jobs(sealed, self.store_name, transport.capabilities)
-        if self._eager is not None:
-            stored = transport.enqueue(sealed)  # nobody else would make room
-        elif connection is not None:
-            stored = self._enqueue_within(sealed, connection)
-        else:
-            timeout = config.publish_timeout
-            store = partial(
-                enqueue_or_wait, transport, sealed, config.queues, publish_timeout=timeout
-            )
-            stored = store() if self.spool is None else self.spool.submit(sealed, store)
-        if self.offload is not None:
-            self._discard_unused(self.offload, sealed, stored)
-        if self.emitter.active:
-            self._report(sealed, stored, now)
-        return stored
-
-    def _enqueue_within(self, sealed: Sequence[Sealed], connection: object) -> list[Enqueued]:
-        store = self.transport
-        if not store.capabilities.transactional or not isinstance(store, TransactionalProducer):
-            raise ConfigError(
-                f"connection= needs a store in a database (sqlite://, postgresql://): "
-                f"{self.store_name} cannot store jobs within a transaction of yours"
-            )
-        return store.enqueue_within(sealed, connection)
-
-    def _discard_unused(
-        self, offload: Offload, sealed: Sequence[Sealed], stored: Sequence[Enqueued]
-    ) -> None:
-        """The payloads of jobs whose key stood for another one."""
-        for one, known in zip(sealed, stored, strict=True):
-            if known.job_id != one.envelope.id and one.envelope.codec == OFFLOADED:
-                offload.discard(one.envelope)
 
     async def asubmit(self, call: Call[R]) -> Result[R]:
         """`submit` for asyncio callers, through a thread."""
@@ -508,91 +444,27 @@ class App:
         """The same call, from which many are made that differ in ``id``, ``args`` and ``kwargs``
         alone (by ``msgspec.structs.replace``): what these have in common is worked out, if it
         depends neither on the time nor on the arguments. Raises `ConfigError`."""
-        return self._sealer.prepared(call, self.clock.now())
+        return self._envelope_builder.prepared(call, self.clock.now())
 
     def seal(self, call: Call[Any], now: float) -> Sealed:
-        """See `taskmq.client.envelope_builder.Sealer.seal`."""
-        return self._sealer.seal(call, now)
+        """See `taskmq.client.envelope_builder.EnvelopeBuilder.seal`."""
+        return self._envelope_builder.seal(call, now)
 
     def seal_many(self, calls: Sequence[Call[Any]], now: float) -> list[Sealed]:
-        """See `taskmq.client.envelope_builder.Sealer.seal_many`."""
-        return self._sealer.seal_many(calls, now)
+        """See `taskmq.client.envelope_builder.EnvelopeBuilder.seal_many`."""
+        return self._envelope_builder.seal_many(calls, now)
 
     def seal_envelope(self, envelope: Envelope) -> Sealed:
-        """See `taskmq.client.envelope_builder.Sealer.seal_envelope`."""
-        return self._sealer.seal_envelope(envelope)
+        """See `taskmq.client.envelope_builder.EnvelopeBuilder.seal_envelope`."""
+        return self._envelope_builder.seal_envelope(envelope)
 
     def fetch(self, envelope: Envelope) -> Envelope:
-        """See `taskmq.client.envelope_builder.Sealer.fetch`."""
-        return self._sealer.fetch(envelope)
+        """See `taskmq.client.envelope_builder.EnvelopeBuilder.fetch`."""
+        return self._envelope_builder.fetch(envelope)
 
     def arguments_of(self, envelope: Envelope) -> tuple[list[Any], dict[str, Any]]:
-        """See `taskmq.client.envelope_builder.Sealer.arguments_of`."""
-        return self._sealer.arguments_of(envelope)
-
-    # -- control -----------------------------------------------------------------------------
-
-    def pause(self, queue: str, *, reason: str = "") -> bool:
-        """Let no worker take jobs from a queue, until `resume`; false if it is paused already.
-
-        It is stored, with ``user@host`` and the time: workers that start later wait as well.
-        What runs goes on, and so does what workers hold already; jobs can be submitted.
-
-        >>> app.pause("email", reason="the provider is down")
-        True
-        """
-        if not queue:
-            raise ConfigError("which queue? its name is empty")
-        return self.transport.pause(queue, by=whoami(), reason=note("reason", reason))
-
-    def resume(self, queue: str) -> bool:
-        """End a pause; waiting workers take jobs at once. False if the queue is not paused."""
-        return self.transport.resume(queue)
-
-    def paused(self) -> list[PausedQueue]:
-        """Every paused queue, by name: who, since when, why."""
-        return self.transport.paused()
-
-    def revoke(
-        self,
-        *,
-        task: str | None = None,
-        queue: str | None = None,
-        key: str | None = None,
-        workflow: str | None = None,
-        terminate: bool = False,
-        by: str | None = None,
-    ) -> int:
-        """Take out every unfinished job that matches all of these; how many there were.
-
-        What has not started never will (jobs that depend on it are skipped, and not counted);
-        what runs is asked to stop, or with ``terminate`` ended by force where the pool can do so.
-        In batches: each is atomic, the whole is not. Raises `ConfigError` if nothing is given.
-        ``by`` says to people who wanted it; ``user@host`` unless given. For single jobs:
-        `Result.revoke`.
-
-        >>> app.revoke(task="shop.send", queue="email")
-        1204
-        """
-        wanted = JobFilter(task=task, queue=queue, key=key, workflow=workflow)
-        return revoke_where(self.transport, wanted, terminate=terminate, by=author(by))
-
-    def revoked(
-        self,
-        *,
-        task: str | None = None,
-        queue: str | None = None,
-        key: str | None = None,
-        workflow: str | None = None,
-        limit: int = 100,
-    ) -> list[JobRecord]:
-        """Jobs that somebody revoked and that match all of these, oldest first: ``revoked_by``
-        says who, ``revoked_at`` when, ``state`` whether they have ended. They are known for as
-        long as any finished job (``result_ttl``)."""
-        wanted = JobFilter(
-            task=task, queue=queue, key=key, workflow=workflow, revoked=True, limit=limit
-        )
-        return self.transport.find(wanted)
+        """See `taskmq.client.envelope_builder.EnvelopeBuilder.arguments_of`."""
+        return self._envelope_builder.arguments_of(envelope)
 
     # -- the store ---------------------------------------------------------------------------
 
@@ -614,7 +486,7 @@ class App:
         if transport is None:
             transport = self.plugins.open_transport(self.config.transport, clock=self.clock)
         try:
-            refuse_required(self.config.require, self.store_name, transport.capabilities)
+            check_required(self.config.require, self.store_name, transport.capabilities)
         except ConfigError:
             transport.close()
             raise
@@ -643,7 +515,7 @@ class App:
         if self.offload is not None:
             _ = self.offload.store
         has = self.transport.capabilities
-        refuse_program(self.tasks, self.config.queues, self.store_name, has)
+        check_tasks_and_queues(self.tasks, self.config.queues, self.store_name, has)
 
     def _save_progress(self, report: progress.Report) -> None:
         try:
@@ -683,80 +555,5 @@ class App:
     def __exit__(self, *exc_info: object) -> None:
         self.close()
 
-    def _report(self, sealed: Iterable[Sealed], stored: Iterable[Enqueued], now: float) -> None:
-        self.emitter.emit(
-            *(
-                JobSubmitted(
-                    at=now,
-                    job_id=known.job_id,
-                    task=one.envelope.task,
-                    queue=one.envelope.queue,
-                    trace=one.envelope.trace,
-                    key=one.envelope.key,
-                    created=known.created,
-                )
-                for one, known in zip(sealed, stored, strict=True)
-            )
-        )
 
-
-@overload
-def task(function: Callable[P, Coroutine[Any, Any, R]], /) -> CoroutineTask[P, R]: ...
-
-
-@overload
-def task(function: Callable[P, R], /) -> FunctionTask[P, R]: ...
-
-
-@overload
-def task(
-    *,
-    bind: Literal[False] = False,
-    name: str | None = None,
-    base: TaskBase | None = None,
-    **policy: Any,
-) -> TaskDecorator: ...
-
-
-@overload
-def task(
-    *,
-    bind: Literal[True],
-    name: str | None = None,
-    base: TaskBase | None = None,
-    **policy: Any,
-) -> BoundTaskDecorator: ...
-
-
-def task(
-    function: Any = None,
-    *,
-    bind: bool = False,
-    name: str | None = None,
-    base: TaskBase | None = None,
-    **policy: Any,
-) -> Any:
-    """A task without an app: an app takes it in when it includes the module.
-
-    >>> @task(queue="email")
-    ... def send(to: str) -> str: ...
-    >>> app = App(include=["myapp.tasks"])
-    """
-
-    def make(body: Callable[..., Any]) -> FunctionTask[..., Any]:
-        made = task_of(body, name=name, options=policy, bind=bind, base=base)
-        announce(made)
-        return made
-
-    return make if function is None else make(function)
-
-
-def _import(name: str) -> ModuleType:
-    try:
-        return importlib.import_module(name)
-    except ModuleNotFoundError as error:
-        if error.name and f"{name}.".startswith(f"{error.name}."):
-            raise ConfigError(
-                f"cannot include {name!r}: there is no module {error.name!r}"
-            ) from None
-        raise
+task = decorators.task

@@ -2,30 +2,14 @@
 
 from __future__ import annotations
 
-import datetime
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, fields, replace
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar, Union, get_args
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
-from .envelope import AckPolicy, Dependency, Envelope, RunIf
-from .errors import ConfigError
-from .support.validation import (
-    Check,
-    boolean,
-    count,
-    identifier,
-    name_of,
-    nearest,
-    not_negative,
-    number,
-    one_of,
-    positive,
-    priority,
-    text,
-    text_map,
-)
+from .envelope import Dependency, Envelope, RunIf
+from .model.options import NO_OPTIONS, Options, When, instant
 
 if TYPE_CHECKING:
     from .model.limits import Capacity
@@ -47,115 +31,6 @@ __all__ = [
 ]
 
 R = TypeVar("R")
-When = Union[float, datetime.timedelta, datetime.datetime]  # noqa: UP007  # evaluated on 3.10
-"""Seconds from now, or an instant (a timezone-aware datetime)."""
-
-
-def instant(name: str, when: When, now: float) -> float:
-    """The instant meant by ``when``, as epoch seconds. Raises `ConfigError` for a naive one."""
-    if isinstance(when, datetime.datetime):
-        if when.tzinfo is None:
-            raise ConfigError(
-                f"{name}={when!r} has no time zone; pass seconds or an aware datetime"
-            )
-        return when.timestamp()
-    if isinstance(when, datetime.timedelta):
-        return now + when.total_seconds()
-    if isinstance(when, bool) or not isinstance(when, (int, float)):
-        raise ConfigError(f"{name} must be seconds, a timedelta or an aware datetime, got {when!r}")
-    return now + number(name, when)
-
-
-def _when(name: str, value: Any) -> None:
-    instant(name, value, 0.0)
-
-
-def _headers(name: str, value: object) -> None:
-    if not isinstance(value, Mapping) or not all(isinstance(key, str) for key in value):
-        raise ConfigError(f"{name} must be a dict with str keys, got {value!r}")
-
-
-_CHECKS: tuple[tuple[str, Check], ...] = (
-    ("queue", name_of),
-    ("eta", _when),
-    ("expires", _when),
-    ("timeout", positive),
-    ("hard_timeout", positive),
-    ("priority", priority),
-    ("key", text),
-    ("key_ttl", positive),
-    ("headers", _headers),
-    ("ack", one_of(*get_args(AckPolicy))),
-    ("max_attempts", count),
-    ("max_deliveries", count),
-    ("store_result", boolean),
-    ("result_ttl", not_negative),
-    ("codec", name_of),
-    ("id", identifier),
-    ("trace", text_map),
-    ("rate_key", text),
-    ("concurrency_key", text),
-    ("fair_key", text),
-    ("dedup", text),
-    ("dedup_ttl", positive),
-)
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Options:
-    """How one job differs from its task's policy. ``None``: as the policy says.
-
-    Raises `ConfigError` for a value that is out of range: an envelope that was stored can be read.
-    """
-
-    queue: str | None = None
-    eta: When | None = None
-    """Not before: seconds from now or an aware datetime."""
-    expires: When | None = None
-    """Not started by then: never run."""
-    timeout: float | None = None
-    hard_timeout: float | None = None
-    priority: int | None = None
-    key: str | None = None
-    """Idempotency key: one job for it within ``key_ttl``."""
-    key_ttl: float | None = None
-    headers: Mapping[str, Any] | None = None
-    ack: AckPolicy | None = None
-    max_attempts: int | None = None
-    """How often it may run, in place of what its task's `Retry` says; the rest of that holds, or
-    the default one, if the task has none. 1: no retry."""
-    max_deliveries: int | None = None
-    store_result: bool | None = None
-    result_ttl: float | None = None
-    codec: str | None = None
-    id: str | None = None
-    """The job's id, for callers that make their own."""
-    trace: Mapping[str, str] | None = None
-    rate_key: str | None = None
-    """The key itself, instead of what the task's template would give; so the next two."""
-    concurrency_key: str | None = None
-    fair_key: str | None = None
-    dedup: str | None = None
-    """Likewise: another job with this key that ran, or runs, makes this one be skipped."""
-    dedup_ttl: float | None = None
-
-    def __post_init__(self) -> None:
-        for name, check in _CHECKS:
-            value = getattr(self, name)
-            if value is not None:
-                check(name, value)
-
-    @classmethod
-    def of(cls, options: Mapping[str, Any]) -> Options:
-        """Options by name. Raises `ConfigError` naming the nearest for an unknown one."""
-        for name in options:
-            if name not in OPTION_NAMES:
-                raise ConfigError(f"no option {name!r}{nearest(name, OPTION_NAMES)}")
-        return cls(**options)
-
-
-OPTION_NAMES = frozenset(f.name for f in fields(Options))
-NO_OPTIONS = Options()
 
 
 class Expandable(Protocol):

@@ -43,8 +43,16 @@ __all__ = ["Config", "QueueConfig"]
 T = TypeVar("T")
 
 PREFIX = "TASKMQ_"
-TRUTH = {"1": True, "true": True, "yes": True, "on": True, "0": False, "false": False, "no": False}
-TRUTH |= {"off": False}
+BOOLEANS = {
+    "1": True,
+    "true": True,
+    "yes": True,
+    "on": True,
+    "0": False,
+    "false": False,
+    "no": False,
+}
+BOOLEANS |= {"off": False}
 CAPABILITIES = (
     "durable",
     "shared",
@@ -259,7 +267,7 @@ class Config:
         8
         """
         environ = os.environ if environ is None else environ
-        _refuse_unknown(environ, cls.environment_variables())
+        _check_variable_names(environ, cls.environment_variables())
         hints = {f.name: str(f.type) for f in dataclasses.fields(cls)}
         values = {}
         for variable, name in cls.environment_variables().items():
@@ -279,7 +287,7 @@ class Config:
         return declared.weight if declared else 1
 
 
-def _refuse_unknown(environ: Mapping[str, str], known: Mapping[str, str]) -> None:
+def _check_variable_names(environ: Mapping[str, str], known: Mapping[str, str]) -> None:
     for name in environ:
         if not name.startswith(PREFIX) or name in known:
             continue
@@ -313,7 +321,7 @@ def _parse(variable: str, name: str, text: str, hint: str) -> Any:
         return None
     try:
         if hint == "bool":
-            return TRUTH[text.strip().lower()]
+            return BOOLEANS[text.strip().lower()]
         if hint.startswith("tuple[str"):
             return tuple(part.strip() for part in text.split(",") if part.strip())
         if hint.startswith("tuple"):
@@ -389,7 +397,7 @@ def _url(name: str, value: object) -> None:
         )
 
 
-def _place(name: str, value: object) -> None:
+def _payload_url(name: str, value: object) -> None:
     if not isinstance(value, str) or not value.partition("://")[2]:
         raise ConfigError(
             f"{name} must be a URL such as file:///var/lib/payloads or s3://bucket, "
@@ -450,7 +458,7 @@ _CHECKS: dict[str, Check] = {
     "spool": optional(name_of),
     "max_message_bytes": count,
     "max_result_bytes": count,
-    "payload_store": optional(_place),
+    "payload_store": optional(_payload_url),
     "offload_above": optional(count),
     "timezone": _zone,
     "log_format": one_of("json", "pretty"),

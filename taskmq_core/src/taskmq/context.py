@@ -14,7 +14,7 @@ from .clock import Clock
 from .envelope import Dependency, Envelope
 from .errors import JobCancelled, MessageTooLarge, RetryJob, TaskmqError
 from .model.dependency_inputs import inject
-from .model.ids import new_id, offspring_id
+from .model.ids import child_id, new_id
 from .model.progress import Report
 from .retry import DEFAULT_RETRY, policy_of_job
 from .support.to_thread import in_thread
@@ -229,12 +229,10 @@ class TaskContext:
             calls = list(expanded)
         # Their ids say which node of the workflow they were added by.
         ids = {
-            str(call.id): offspring_id(self.id, str(call.id))
-            for call in calls
-            if call.with_.id is None
+            str(call.id): child_id(self.id, str(call.id)) for call in calls if call.with_.id is None
         }
         return Replacement(
-            tuple(self._following(_renamed(call, ids)) for call in calls), ids.get(to, to)
+            tuple(self._with_trace(_renamed(call, ids)) for call in calls), ids.get(to, to)
         )
 
     def extend(self, *calls: Call[Any], result: Any = None) -> Extension:
@@ -247,13 +245,13 @@ class TaskContext:
                 call,
                 feeds=True,
                 workflow=self.envelope.workflow,
-                id=call.with_.id or offspring_id(self.id, job_id),
+                id=call.with_.id or child_id(self.id, job_id),
             )
             for call, job_id in zip(calls, ids, strict=True)
         ]
-        return Extension(tuple(self._following(call) for call in members), result)
+        return Extension(tuple(self._with_trace(call) for call in members), result)
 
-    def _following(self, call: Call[Any]) -> Call[Any]:
+    def _with_trace(self, call: Call[Any]) -> Call[Any]:
         """With this job's trace, unless it has one of its own."""
         if call.with_.trace is not None or not self.trace:
             return call

@@ -103,7 +103,7 @@ class Envelope(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc
 
 OWN = ("id", "args", "kwargs", "codec", "after", "feeds", "enqueued_at")
 """The fields in which an envelope may differ from the pattern that it was made of."""
-BYTES_EACH = 80
+BYTES_PER_DEPENDENCY = 80
 """Of a dependency, at most: what a job waits for does not count for the limit of its size."""
 
 
@@ -151,7 +151,7 @@ def seal(
             refuse_non_finite(envelope.headers)
     except (TypeError, ValueError, OverflowError, RecursionError) as error:
         raise EncodeError(f"cannot encode a job of {envelope.task!r}: {error}") from None
-    if len(data) > limit + BYTES_EACH * len(envelope.after):
+    if len(data) > limit + BYTES_PER_DEPENDENCY * len(envelope.after):
         raise MessageTooLarge(
             f"job of task {envelope.task!r} is {len(data):,} bytes, over the limit of {limit:,} "
             "(max_message_bytes); pass a reference to the data instead of the data"
@@ -207,7 +207,7 @@ def load(data: bytes) -> Envelope:
     try:
         envelope = _decode(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        _refuse_other_version(data)
+        _check_version(data)
         raise MalformedEnvelope(f"not a version {VERSION} envelope: {error}") from None
     if envelope.v != VERSION:
         raise UnsupportedVersion(f"envelope version {envelope.v}; this worker reads {VERSION}")
@@ -243,7 +243,7 @@ def limited(data: bytes, limits: Limits) -> bytes:
     return _encode(msgspec.structs.replace(load(data), **changes))
 
 
-def _refuse_other_version(data: bytes) -> None:
+def _check_version(data: bytes) -> None:
     try:
         version = _decode_version(data).v
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):

@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 from .records import Dropped
 from .transport import Delivery, Settlement
 
 if TYPE_CHECKING:
     from .app import App
-    from .worker import Worker, WorkerReport
 
 __all__ = ["MOST_HELD", "WorkerHook"]
+
+# The worker imports this module, so these two are not imported from it. An override can still
+# annotate its parameters with the real classes.
+Worker: TypeAlias = Any
+"""A `taskmq.worker.Worker`."""
+WorkerReport: TypeAlias = Any
+"""A `taskmq.worker.WorkerReport`."""
 
 MOST_HELD = 256
 """Deliveries that a worker holds at most, where nothing says how many: those of short jobs."""

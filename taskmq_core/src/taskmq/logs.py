@@ -34,7 +34,7 @@ __all__ = ["LEVELS", "JsonFormatter", "LogSink", "PrettyFormatter", "configure"]
 
 LEVELS = ("debug", "info", "warning", "error", "critical")
 STOPPED = ("malformed", "revoked", "lease_lost")
-ABOUT_THE_JOB = ("job_id", "task", "attempt", "worker", "queue")
+JOB_FIELDS = ("job_id", "task", "attempt", "worker", "queue")
 COLORS = {"DEBUG": "2", "INFO": "32", "WARNING": "33", "ERROR": "31", "CRITICAL": "31;1"}
 
 logger = logging.getLogger("taskmq.jobs")
@@ -72,7 +72,7 @@ class JsonFormatter(logging.Formatter):
             "level": record.levelname.lower(),
             "event": fields.pop("event", record.name),
         }
-        line |= {name: fields.pop(name, None) for name in ABOUT_THE_JOB}
+        line |= {name: fields.pop(name, None) for name in JOB_FIELDS}
         line["msg"] = record.getMessage()
         for name, value in fields.items():
             line[f"{name}_" if name in line else name] = value
@@ -98,14 +98,14 @@ class PrettyFormatter(logging.Formatter):
         who = fields.pop("task", None) or record.name.removeprefix("taskmq.")
         at = datetime.datetime.fromtimestamp(record.created).strftime("%H:%M:%S.%f")[:-3]
         details = "".join(f"  {name}={value}" for name, value in fields.items())
-        level = self._paint(f"{record.levelname:<7}", COLORS.get(record.levelname, "0"))
-        text = f"{at} {level} {self._paint(who, '1')}  {_indented(record.getMessage())}"
-        text += self._paint(details, "2")
+        level = self._colorize(f"{record.levelname:<7}", COLORS.get(record.levelname, "0"))
+        text = f"{at} {level} {self._colorize(who, '1')}  {_indented(record.getMessage())}"
+        text += self._colorize(details, "2")
         if record.exc_info:
             trace = self.formatException(record.exc_info)
         return f"{text}\n{printable(trace.rstrip())}" if trace else text
 
-    def _paint(self, text: str, code: str) -> str:
+    def _colorize(self, text: str, code: str) -> str:
         text = printable_line(text)
         return f"\x1b[{code}m{text}\x1b[0m" if self._color and text else text
 
@@ -127,7 +127,7 @@ class LogSink:
             level, message = describe_event(event)
             if level and logger.isEnabledFor(level):
                 fields = msgspec.structs.asdict(event)
-                about = {name: fields[name] for name in ABOUT_THE_JOB if name in fields}
+                about = {name: fields[name] for name in JOB_FIELDS if name in fields}
                 about["event"] = type(event).__struct_config__.tag
                 if level == logging.ERROR:
                     about["exc"] = fields["traceback"]

@@ -33,9 +33,9 @@ if TYPE_CHECKING:
 __all__ = ["Result"]
 
 R = TypeVar("R")
-NEW = 0.003
+JUST_SUBMITTED = 0.003
 """Seconds."""
-LONGEST_CHAIN = 1000
+MAX_SKIP_CHAIN = 1000
 """Skipped jobs, one because of the other, that are looked at for the first reason."""
 
 
@@ -207,12 +207,12 @@ class _Wait:
     def run(self) -> JobRecord:
         """The finished job. Raises `ResultTimeout` and `UnknownJob`."""
         if not self._is_new():
-            record = self._look()
+            record = self._read()
             if record.state in TERMINAL:
                 return record
         if not self._result.app.run_eagerly(self._result.id):
             return self._listen()
-        record = self._look()
+        record = self._read()
         if record.state not in TERMINAL and record.state is not JobState.RUNNING:
             why = f" ({record.parked_reason})" if record.parked_reason else ""
             raise ResultTimeout(f"job {record.id} is {record.state}{why}, and nothing runs it")
@@ -224,7 +224,7 @@ class _Wait:
             age = self._result.app.clock.now() - timestamp_of(self._result.id)
         except ValueError:  # an id of the caller's
             return False
-        return age < NEW
+        return age < JUST_SUBMITTED
 
     def _listen(self) -> JobRecord:
         deadline = None if self._timeout is None else time.monotonic() + self._timeout
@@ -232,7 +232,7 @@ class _Wait:
         try:
             while True:
                 listener.clear()
-                record = self._look()
+                record = self._read()
                 if record.state in TERMINAL:
                     return record
                 left = None if deadline is None else deadline - time.monotonic()
@@ -245,7 +245,7 @@ class _Wait:
         finally:
             listener.close()
 
-    def _look(self) -> JobRecord:
+    def _read(self) -> JobRecord:
         record = self._result.record
         if record is None:
             raise unknown(self._result.id)
@@ -265,7 +265,7 @@ def _error_of(record: JobRecord) -> ResultError:
 
 def _skipped(app: App, record: JobRecord) -> JobSkipped:
     """Which job is the reason, and why that did not succeed, as far as the store still knows."""
-    culprit = _culprit(app, record)
+    culprit = _root_cause(app, record)
     if culprit is None and _run_if(record) == "failed":
         return JobSkipped(f"job {record.id} was skipped: it runs if another one fails; none did")
     if culprit is None:
@@ -288,13 +288,13 @@ _ENDED = {
 }
 
 
-def _culprit(app: App, record: JobRecord) -> JobRecord | None:
+def _root_cause(app: App, record: JobRecord) -> JobRecord | None:
     """The job that is the reason, at the end of a chain of skipped ones."""
-    for _ in range(LONGEST_CHAIN):
+    for _ in range(MAX_SKIP_CHAIN):
         if record.state in _ENDED:
             return record
         skipped = None
-        for needed in app.transport.get(_needs(record)):
+        for needed in app.transport.get(_dependency_ids(record)):
             if needed is not None and needed.state in _ENDED:
                 return needed
             if needed is not None and needed.state is JobState.SKIPPED:
@@ -305,7 +305,7 @@ def _culprit(app: App, record: JobRecord) -> JobRecord | None:
     return None
 
 
-def _needs(record: JobRecord) -> list[str]:
+def _dependency_ids(record: JobRecord) -> list[str]:
     if record.delegated_to is not None:
         return [record.delegated_to]
     envelope = _envelope(record)

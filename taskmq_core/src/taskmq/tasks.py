@@ -30,7 +30,6 @@ from typing import (
 
 from .call import NO_OPTIONS, Call, Options, Partial, When
 from .client.adoption import find_app
-from .client.job_limits import Rules, rules_of
 from .context import TaskContext, current_task
 from .errors import ConfigError, TaskNotBound
 from .model.argument_conversion import (
@@ -41,6 +40,7 @@ from .model.argument_conversion import (
     result_type,
 )
 from .model.policy import TaskPolicy
+from .model.task_limits import Rules, rules_of
 from .support.annotations import signature_of
 from .support.to_thread import in_thread
 

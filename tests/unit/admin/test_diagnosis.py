@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from taskmq import JobState
-from taskmq.admin.diagnosis import Situation, diagnose, in_words
+from taskmq.admin.diagnosis import Situation, diagnose, format_duration
 from taskmq.model.limits import Limit
 from taskmq.records import Failure, Held, JobRecord, PausedQueue, QueueStats, WorkerRecord
 
@@ -261,7 +261,7 @@ def test_every_state_has_an_answer(state: JobState) -> None:
     ],
 )
 def test_durations_in_words(seconds: float, words: str) -> None:
-    assert in_words(seconds) == words
+    assert format_duration(seconds) == words
 
 
 def test_a_held_job_names_its_key_and_who_runs() -> None:

@@ -97,7 +97,7 @@ def test_names_that_a_program_makes_up_do_not_pile_up() -> None:
     for number in range(1_100):
         task = app.task(name=f"made.up.{number}")(anything)
         app.seal(task.call(), NOW)
-    assert len(app._sealer._patterns) <= 1_000
+    assert len(app._envelope_builder._patterns) <= 1_000
 
 
 def test_what_one_of_a_batch_cannot_be_is_said_as_for_it_alone() -> None:

@@ -22,7 +22,7 @@ from taskmq import (
 from taskmq.call import Call
 from taskmq.envelope import Dependency
 from taskmq.errors import ReleaseJob
-from taskmq.execution.eager import LeapingClock
+from taskmq.execution.eager import SkippingClock
 from taskmq.plugins import open_transport
 from taskmq.testing import FakeClock
 
@@ -213,7 +213,7 @@ def test_it_brings_its_own_store() -> None:
 
 def test_a_leap_moves_both_hands_and_never_back() -> None:
     inner = FakeClock()
-    clock = LeapingClock(inner)
+    clock = SkippingClock(inner)
     now, monotonic = clock.now(), clock.monotonic()
     clock.leap_to(now + 5)
     clock.leap_to(now + 1)

@@ -16,7 +16,7 @@ from taskmq.transport import MAX_TEXT, JobStore, Transport
 __all__ = ["author", "note", "paused_workflows", "revoke_where", "whoami"]
 
 BATCH = 500
-MOST_RUNNING = 1_000_000
+MAX_RUNNING = 1_000_000
 OPEN = tuple(state for state in JobState if state not in TERMINAL | {JobState.UNKNOWN})
 SELECTION = ("task", "queue", "key", "workflow")
 
@@ -62,7 +62,7 @@ def revoke_where(
         raise ConfigError(f"which jobs? give one of {', '.join(SELECTION)}")
     count = 0
     if terminate:  # also those that were asked before, but not to be ended by force
-        running = msgspec.structs.replace(wanted, states=(JobState.RUNNING,), limit=MOST_RUNNING)
+        running = msgspec.structs.replace(wanted, states=(JobState.RUNNING,), limit=MAX_RUNNING)
         count += sum(store.revoke([job.id for job in store.find(running)], terminate=True, by=by))
     page = msgspec.structs.replace(wanted, states=OPEN, stopping=False, limit=BATCH, after=None)
     while revoked := _revoke_pages(store, page, terminate=terminate, by=by):

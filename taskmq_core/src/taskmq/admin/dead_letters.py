@@ -5,21 +5,35 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
 import msgspec
 
+from taskmq.clock import Clock
+from taskmq.codec import CodecRegistry
 from taskmq.envelope import Envelope, Sealed, embed, load
 from taskmq.errors import UnknownJob
 from taskmq.records import JobFilter, JobRecord
-
-if TYPE_CHECKING:
-    from taskmq.app import App
+from taskmq.transport import Transport
 
 __all__ = ["DeadLetterBox"]
 
 PAGE = 500
-MOST_PRUNED = 1000
+MAX_PRUNED = 1000
+
+
+class JobAccess(Protocol):
+    """The parts of an app that are needed to read and rewrite stored jobs."""
+
+    @property
+    def transport(self) -> Transport: ...
+    @property
+    def clock(self) -> Clock: ...
+    @property
+    def codecs(self) -> CodecRegistry: ...
+    def fetch(self, envelope: Envelope) -> Envelope: ...
+    def arguments_of(self, envelope: Envelope) -> tuple[list[Any], dict[str, Any]]: ...
+    def seal_envelope(self, envelope: Envelope) -> Sealed: ...
 
 
 class DeadLetterBox:
@@ -29,7 +43,7 @@ class DeadLetterBox:
     ...     print(letter.id, letter.dead_reason, letter.failure.message)
     """
 
-    def __init__(self, app: App) -> None:
+    def __init__(self, app: JobAccess) -> None:
         self._app = app
 
     def list(
@@ -96,19 +110,19 @@ class DeadLetterBox:
 
     def prune(self, *, ttl: float | None = None, keep: int | None = None) -> int:
         """Delete dead letters that failed more than ``ttl`` seconds ago, and the oldest jobs beyond
-        the newest ``keep``. Returns how many: `MOST_PRUNED` at most, so a call stays short."""
+        the newest ``keep``. Returns how many: `MAX_PRUNED` at most, so a call stays short."""
         transport = self._app.transport
         excess = 0 if keep is None else sum(each.dead for each in transport.stats()) - keep
         cutoff = -math.inf if ttl is None else self._app.clock.now() - ttl
-        doomed = []
+        expired = []
         for number, letter in enumerate(self.list()):
             if number < excess or (letter.finished_at or math.inf) <= cutoff:
-                doomed.append(letter.id)
+                expired.append(letter.id)
             elif letter.enqueued_at > cutoff:  # so are all behind it, and they failed even later
                 break
-            if len(doomed) == MOST_PRUNED:
+            if len(expired) == MAX_PRUNED:
                 break
-        return transport.bury(doomed) if doomed else 0
+        return transport.bury(expired) if expired else 0
 
     def _replay(self, letters: Sequence[JobRecord], edit: _Edit) -> int:
         now = self._app.clock.now()
@@ -153,7 +167,7 @@ def _has_expired(letter: JobRecord, now: float) -> bool:
 
 
 def _arguments(
-    app: App, envelope: Envelope, edit: _Edit
+    app: JobAccess, envelope: Envelope, edit: _Edit
 ) -> tuple[Envelope, list[Any], dict[str, Any]]:
     """Those that it will have, and the envelope with the codec that they are to be in. What both
     are given for need not be readable."""

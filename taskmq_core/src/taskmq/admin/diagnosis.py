@@ -9,7 +9,7 @@ from taskmq.records import Held, JobRecord, PausedQueue, PausedWorkflow, QueueSt
 from taskmq.states import JobState
 from taskmq.support.validation import nearest
 
-__all__ = ["Finding", "Situation", "diagnose", "in_words"]
+__all__ = ["Finding", "Situation", "diagnose", "format_duration"]
 
 UNITS = ((86_400.0, "d"), (3600.0, "h"), (60.0, "min"))
 PARKED = {
@@ -58,7 +58,7 @@ def diagnose(job: JobRecord | None, situation: Situation) -> list[Finding]:
     return _BY_STATE[job.state](job, situation)
 
 
-def in_words(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """A duration as people say it: ``0.3 s``, ``45 s``, ``3 min``, ``5 h``, ``2 d``."""
     seconds = abs(seconds)
     for size, unit in UNITS:
@@ -73,7 +73,7 @@ def in_words(seconds: float) -> str:
 def _queued(job: JobRecord, situation: Situation) -> list[Finding]:
     now = situation.now
     if job.expires_at is not None and job.expires_at <= now:
-        text = f"it expired {in_words(now - job.expires_at)} ago and will never run; "
+        text = f"it expired {format_duration(now - job.expires_at)} ago and will never run; "
         return [Finding("expired", f"{text}the next look at its queue takes it out")]
     findings = [_paused(pause, now) for pause in situation.paused if pause.queue == job.queue]
     stopped = (pause for pause in situation.paused_workflows if pause.workflow == job.workflow)
@@ -84,7 +84,7 @@ def _queued(job: JobRecord, situation: Situation) -> list[Finding]:
         findings += _parked(job, situation)
     elif job.visible_at > now:
         findings.append(_delayed(job, now))
-    findings += _nobody_serves(job, situation)
+    findings += _no_worker(job, situation)
     if not findings:
         findings += _ahead(job, situation)
     return findings or [Finding("ready", "it is ready: the next free slot takes it")]
@@ -92,13 +92,15 @@ def _queued(job: JobRecord, situation: Situation) -> list[Finding]:
 
 def _paused(pause: PausedQueue, now: float) -> Finding:
     why = f" ({_first_line(pause.reason)})" if pause.reason else ""
-    text = f"its queue {pause.queue!r} was paused by {pause.by} {in_words(now - pause.paused_at)}"
+    text = f"its queue {pause.queue!r} was paused by {pause.by} {format_duration(now - pause.paused_at)}"
     return Finding("paused", f"{text} ago{why}; to go on: taskmq resume {pause.queue}")
 
 
 def _workflow_paused(pause: PausedWorkflow, now: float) -> Finding:
     why = f" ({_first_line(pause.reason)})" if pause.reason else ""
-    text = f"its workflow was paused by {pause.by} {in_words(now - pause.paused_at)} ago{why}"
+    text = (
+        f"its workflow was paused by {pause.by} {format_duration(now - pause.paused_at)} ago{why}"
+    )
     go_on = f"to go on: taskmq workflow resume {pause.workflow}"
     return Finding("workflow_paused", f"{text}; {go_on}")
 
@@ -108,13 +110,13 @@ def _held(held: Held) -> Finding:
     if limit.kind == "concurrency":
         text = f"held: {held.running} of {limit.amount} running for key {limit.key}"
     else:
-        every = in_words(limit.interval)
+        every = format_duration(limit.interval)
         text = f"held: one job starts every {every} for key {limit.key}, and others are before it"
     return Finding("held", text)
 
 
 def _delayed(job: JobRecord, now: float) -> Finding:
-    wait = f"for another {in_words(job.visible_at - now)}"
+    wait = f"for another {format_duration(job.visible_at - now)}"
     if job.state is JobState.RETRYING:
         text = f"attempt {job.attempt - 1} failed; attempt {job.attempt} is delayed {wait}"
         if job.failure is not None:
@@ -125,10 +127,10 @@ def _delayed(job: JobRecord, now: float) -> Finding:
 
 def _parked(job: JobRecord, situation: Situation) -> list[Finding]:
     now, reason = situation.now, job.parked_reason or ""
-    since = "" if job.parked_at is None else f" since {in_words(now - job.parked_at)}"
+    since = "" if job.parked_at is None else f" since {format_duration(now - job.parked_at)}"
     again = max(0.0, job.visible_at - now)
     text = f"it is parked{since}: {PARKED.get(reason, reason)}"
-    findings = [Finding("parked", f"{text}; it is offered again in {in_words(again)}")]
+    findings = [Finding("parked", f"{text}; it is offered again in {format_duration(again)}")]
     if reason == "unknown_task":
         knowing = [worker for worker in situation.live() if job.task in worker.tasks]
         if knowing:
@@ -143,7 +145,7 @@ def _parked(job: JobRecord, situation: Situation) -> list[Finding]:
     return findings
 
 
-def _nobody_serves(job: JobRecord, situation: Situation) -> list[Finding]:
+def _no_worker(job: JobRecord, situation: Situation) -> list[Finding]:
     live = situation.live()
     if situation.serving(job.queue):
         return []
@@ -192,12 +194,12 @@ def _running(job: JobRecord, situation: Situation) -> list[Finding]:
     findings = []
     now, until = situation.now, job.lease_until or situation.now
     holder = next((w for w in situation.workers if w.id == job.worker), None)
-    started = "" if job.started_at is None else f" for {in_words(now - job.started_at)}"
+    started = "" if job.started_at is None else f" for {format_duration(now - job.started_at)}"
     if until > now:
-        text = f"it runs{started}: {job.worker} holds its lease for another {in_words(until - now)}"
+        text = f"it runs{started}: {job.worker} holds its lease for another {format_duration(until - now)}"
         findings.append(Finding("running", text))
     else:
-        text = f"{job.worker} let its lease end {in_words(now - until)} ago"
+        text = f"{job.worker} let its lease end {format_duration(now - until)} ago"
         findings.append(Finding("lease_over", f"{text}; the next worker to look takes it over"))
     if job.cancel_requested:
         text = f"it was revoked{_by(job)} and has been asked to stop"
@@ -206,7 +208,7 @@ def _running(job: JobRecord, situation: Situation) -> list[Finding]:
         text = f"{job.worker} is not registered any more: it ended without giving the job back"
         findings.append(Finding("worker_gone", text))
     elif holder.is_stale(now):
-        text = f"{job.worker} has been silent for {in_words(now - holder.heartbeat_at)}"
+        text = f"{job.worker} has been silent for {format_duration(now - holder.heartbeat_at)}"
         findings.append(Finding("worker_stale", text))
     return findings
 
@@ -234,12 +236,12 @@ def _by(job: JobRecord) -> str:
 
 
 def _ended(code: str, text: str) -> Callable[[JobRecord, Situation], list[Finding]]:
-    def told(job: JobRecord, situation: Situation) -> list[Finding]:
+    def findings(job: JobRecord, situation: Situation) -> list[Finding]:
         ended = job.finished_at
-        when = "" if ended is None else f" {in_words(situation.now - ended)} ago"
+        when = "" if ended is None else f" {format_duration(situation.now - ended)} ago"
         return [Finding(code, text.format(when=when, by=_by(job)))]
 
-    return told
+    return findings
 
 
 _BY_STATE: dict[JobState, Callable[[JobRecord, Situation], list[Finding]]] = {

@@ -7,7 +7,7 @@ import sys
 
 from taskmq import App, ConfigError
 from taskmq.admin.control import whoami
-from taskmq.admin.diagnosis import in_words
+from taskmq.admin.diagnosis import format_duration
 from taskmq.support.validation import nearest
 
 from .admin import confirm
@@ -30,7 +30,7 @@ def pause(arguments: argparse.Namespace) -> int:
         return Exit.OK
     for known in app.paused():
         if known.queue == queue:
-            ago = in_words(app.clock.now() - known.paused_at)
+            ago = format_duration(app.clock.now() - known.paused_at)
             Printer().line(f"queue {queue!r} was paused by {known.by} {ago} ago")
     return Exit.OK
 
@@ -93,7 +93,7 @@ def revoked(arguments: argparse.Namespace) -> int:
             job.queue,
             job.state,
             job.revoked_by or "",
-            "" if job.revoked_at is None else f"{in_words(now - job.revoked_at)} ago",
+            "" if job.revoked_at is None else f"{format_duration(now - job.revoked_at)} ago",
         )
         for job in jobs[:limit]
     ]

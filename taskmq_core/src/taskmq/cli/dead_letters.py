@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 
 from taskmq import ConfigError
-from taskmq.admin.diagnosis import in_words
+from taskmq.admin.diagnosis import format_duration
 from taskmq.records import JobRecord
 
 from .admin import confirm
@@ -39,7 +39,7 @@ def _row(letter: JobRecord, now: float) -> tuple[str, ...]:
     error = ""
     if letter.failure is not None:
         error = f"{letter.failure.type}: {letter.failure.message}".removesuffix(": ")
-    died = "" if letter.finished_at is None else f"{in_words(now - letter.finished_at)} ago"
+    died = "" if letter.finished_at is None else f"{format_duration(now - letter.finished_at)} ago"
     return (
         letter.id,
         letter.task,

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from taskmq import App, Progress
-from taskmq.admin.diagnosis import in_words
+from taskmq.admin.diagnosis import format_duration
 from taskmq.codec import BUILT_IN
 from taskmq.envelope import Envelope, load
 from taskmq.errors import MessageError
@@ -29,7 +29,9 @@ def show_facts(job: JobRecord, printer: Printer, app: App) -> None:
     def instant(at: float | None) -> str:
         if at is None:
             return ""
-        distance = f"in {in_words(at - now)}" if at > now else f"{in_words(now - at)} ago"
+        distance = (
+            f"in {format_duration(at - now)}" if at > now else f"{format_duration(now - at)} ago"
+        )
         return f"{printer.instant(at)} ({distance})"
 
     envelope, where = _envelope(job.envelope), ""

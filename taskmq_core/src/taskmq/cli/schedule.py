@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from taskmq import App, ConfigError
-from taskmq.admin.diagnosis import in_words
+from taskmq.admin.diagnosis import format_duration
 from taskmq.schedule import At, Cron, Every, Rule, Schedule
 from taskmq.scheduler import ScheduleInfo, Schedules
 
@@ -131,7 +131,7 @@ def pause_schedules(arguments: argparse.Namespace) -> int:
             continue
         entry = schedules.get(name).entry
         if entry is not None and entry.paused_at is not None:
-            ago = in_words(app.clock.now() - entry.paused_at)
+            ago = format_duration(app.clock.now() - entry.paused_at)
             printer.line(f"schedule {name!r} was paused by {entry.paused_by} {ago} ago")
     return Exit.OK
 
@@ -215,7 +215,7 @@ def _in_zone(instant: datetime) -> str:
 def _last(info: ScheduleInfo, now: float) -> str:
     if info.journal is None or not info.journal.runs:
         return ""
-    return f"{in_words(now - info.journal.runs[-1].due)} ago"
+    return f"{format_duration(now - info.journal.runs[-1].due)} ago"
 
 
 def _state(info: ScheduleInfo, printer: Printer, now: float) -> str:
@@ -225,10 +225,12 @@ def _state(info: ScheduleInfo, printer: Printer, now: float) -> str:
     if entry.disabled:
         return printer.style("red", f"DISABLED: {shorten(entry.disabled)}")
     if entry.paused_at is not None:
-        ago = in_words(now - entry.paused_at)
+        ago = format_duration(now - entry.paused_at)
         return printer.style("yellow", f"paused by {entry.paused_by} {ago} ago")
     if info.overdue is not None:
-        return printer.style("red", f"OVERDUE for {in_words(now - info.overdue.timestamp())}")
+        return printer.style(
+            "red", f"OVERDUE for {format_duration(now - info.overdue.timestamp())}"
+        )
     return "" if info.next_run is not None else "over"
 
 

@@ -11,7 +11,7 @@ import msgspec
 
 from taskmq import App
 from taskmq.admin.control import paused_workflows
-from taskmq.admin.diagnosis import in_words
+from taskmq.admin.diagnosis import format_duration
 from taskmq.records import JobFilter, PausedQueue, PausedWorkflow
 from taskmq.support.urls import without_passwords
 
@@ -109,7 +109,7 @@ class Snapshot:
                 each.pool,
                 f"{each.running}/{each.concurrency}",
                 each.processed,
-                f"{in_words(self.now - each.heartbeat_at)} ago",
+                f"{format_duration(self.now - each.heartbeat_at)} ago",
                 printer.style("red", "STALE") if each.is_stale(self.now) else "",
             )
             for each in self.workers
@@ -121,7 +121,7 @@ class Snapshot:
         any_held = any(each.held for each in self.queues)
         for each in self.queues:
             oldest = each.oldest_ready_at
-            wait = "" if oldest is None else in_words(max(0.0, self.now - oldest))
+            wait = "" if oldest is None else format_duration(max(0.0, self.now - oldest))
             held = (each.held,) if any_held else ()
             counts = (each.ready, each.delayed, each.parked, *held, each.waiting, each.running)
             rows.append((each.queue, *counts, each.dead, wait))
@@ -147,7 +147,7 @@ class Snapshot:
         printer.line("  to go on: taskmq workflow resume WORKFLOW")
 
     def _who(self, pause: PausedQueue | PausedWorkflow) -> tuple[str, str, str]:
-        since = f"{in_words(self.now - pause.paused_at)} ago"
+        since = f"{format_duration(self.now - pause.paused_at)} ago"
         return pause.by, since, shorten(pause.reason, 60)
 
     def _show_priorities(self, printer: Printer) -> None:

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from taskmq import App, ConfigError
-from taskmq.admin.diagnosis import in_words
+from taskmq.admin.diagnosis import format_duration
 from taskmq.records import PausedWorkflow
 from taskmq.workflow import (
     InvalidWorkflow,
@@ -69,7 +69,7 @@ def list_workflows(arguments: argparse.Namespace) -> int:
             head.id,
             head.name,
             head.size,
-            f"{in_words(now - head.created_at)} ago",
+            f"{format_duration(now - head.created_at)} ago",
             _styled(printer, state),
         )
         for head, state in found[:limit]
@@ -150,7 +150,7 @@ def pause_workflow(arguments: argparse.Namespace) -> int:
     pause = run.status().paused
     if pause is None:
         raise CommandFailed(f"workflow {run.id} has ended")
-    ago = in_words(app.clock.now() - pause.paused_at)
+    ago = format_duration(app.clock.now() - pause.paused_at)
     printer.line(f"workflow {run.id} was paused by {pause.by} {ago} ago")
     return Exit.OK
 
@@ -228,9 +228,9 @@ def _print(
         {
             "state": _styled(printer, status.state),
             "done": f"{status.done:,} of {status.total:,} jobs ({_counts(status.counts)})",
-            "submitted": f"{in_words(now - status.created_at)} ago",
+            "submitted": f"{format_duration(now - status.created_at)} ago",
             "paused": "" if status.paused is None else _pause(status.paused, now),
-            "took": "" if ended is None else in_words(ended - status.created_at),
+            "took": "" if ended is None else format_duration(ended - status.created_at),
             "critical path": _path(status),
         }
     )
@@ -243,15 +243,15 @@ def _print(
 
 def _pause(pause: PausedWorkflow, now: float) -> str:
     why = f" ({shorten(pause.reason, 60)})" if pause.reason else ""
-    return f"by {pause.by} {in_words(now - pause.paused_at)} ago{why}"
+    return f"by {pause.by} {format_duration(now - pause.paused_at)} ago{why}"
 
 
 def _row(node: NodeStatus, now: float) -> tuple[object, ...]:
     waited = ran = ""
     if node.queued_at is not None:
-        waited = in_words((node.started_at or now) - node.queued_at)
+        waited = format_duration((node.started_at or now) - node.queued_at)
     if node.started_at is not None and node.queued_at is not None:
-        ran = in_words((node.finished_at or now) - node.started_at)
+        ran = format_duration((node.finished_at or now) - node.started_at)
     attempt = node.attempt if node.started_at is not None else 0
     added = _counts(node.added)
     return (node.name, node.state, attempt, waited, ran, added, shorten(node.error, 60))
@@ -262,10 +262,10 @@ def _counts(counts: Any) -> str:
 
 
 def _path(status: WorkflowStatus) -> str:
-    legs = [f"{leg.name} {in_words(leg.waited + leg.ran)}" for leg in status.critical_path]
+    legs = [f"{leg.name} {format_duration(leg.waited + leg.ran)}" for leg in status.critical_path]
     if len(legs) > 8:
         legs = [*legs[:4], f"… {len(legs) - 8} more …", *legs[-4:]]
-    return f"{in_words(status.critical_seconds)}: {' > '.join(legs)}" if legs else ""
+    return f"{format_duration(status.critical_seconds)}: {' > '.join(legs)}" if legs else ""
 
 
 def _styled(printer: Printer, state: WorkflowState) -> str:

@@ -14,7 +14,7 @@ from taskmq.transport import Enqueued, Transport
 
 __all__ = ["enqueue_or_wait"]
 
-LONGEST_WAIT = 0.5
+MAX_WAIT = 0.5
 """Seconds until the next try if nothing is heard: room that a purge or an expiry made is silent."""
 
 
@@ -51,7 +51,7 @@ def enqueue_or_wait(
                 left = deadline - monotonic()
                 if left <= 0 or not _may_wait(full, sealed, queues):
                     raise
-            listener.wait(min(left, LONGEST_WAIT))
+            listener.wait(min(left, MAX_WAIT))
     finally:
         listener.close()
 

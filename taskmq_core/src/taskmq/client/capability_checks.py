@@ -7,19 +7,23 @@ submitted. Without that, a limit would silently not hold.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from taskmq.config import QueueConfig
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError
+from taskmq.model.task_limits import Rules
 from taskmq.transport import Capabilities
 
-if TYPE_CHECKING:
-    from taskmq.tasks import Task
+__all__ = [
+    "check_dynamic_workflows",
+    "check_jobs",
+    "check_required",
+    "check_tasks_and_queues",
+    "check_workflow_pauses",
+]
 
-__all__ = ["refuse_growth", "refuse_jobs", "refuse_pause", "refuse_program", "refuse_required"]
-
-ADVICE = {
+CONSEQUENCES = {
     "durable": "it forgets its jobs with its process",
     "shared": "only one process can use it",
     "global_priority": "it keeps priorities within a queue, not across queues",
@@ -36,44 +40,53 @@ ADVICE = {
 }
 """What the lack of a capability means, in words."""
 
-Need = tuple[str, str]
+Requirement = tuple[str, str]
 """Who needs something, and which capability that is."""
 
 
-def refuse_required(required: Iterable[str], store: str, has: Capabilities) -> None:
+class LimitedTask(Protocol):
+    """The parts of a task that can need a capability."""
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def flow(self) -> Rules | None: ...
+
+
+def check_required(required: Iterable[str], store: str, has: Capabilities) -> None:
     """Raises `ConfigError` for the first capability of ``Config.require`` that the store lacks."""
-    _refuse(((f"require names {name!r}", name) for name in required), store, has)
+    _require(((f"require names {name!r}", name) for name in required), store, has)
 
 
-def refuse_program(
-    tasks: Iterable[Task[..., object]],
+def check_tasks_and_queues(
+    tasks: Iterable[LimitedTask],
     queues: Mapping[str, QueueConfig],
     store: str,
     has: Capabilities,
 ) -> None:
     """Raises `ConfigError` for the first task or queue that needs what the store lacks."""
-    _refuse(_of_tasks(tasks), store, has)
-    _refuse(_of_queues(queues), store, has)
+    _require(_of_tasks(tasks), store, has)
+    _require(_of_queues(queues), store, has)
 
 
-def refuse_jobs(batch: Sequence[Sealed], store: str, has: Capabilities) -> None:
+def check_jobs(batch: Sequence[Sealed], store: str, has: Capabilities) -> None:
     """Raises `ConfigError` for the first job that needs what the store lacks."""
     if has.limits and has.capacity and has.fair_turns and has.dependencies and has.workflows:
         return
-    _refuse(_of_jobs(batch), store, has)
+    _require(_of_jobs(batch), store, has)
 
 
-def refuse_growth(store: str, has: Capabilities) -> None:
+def check_dynamic_workflows(store: str, has: Capabilities) -> None:
     """Raises `ConfigError` where a job cannot add others to its workflow."""
-    _refuse([("a task replaces or extends itself", "workflows")], store, has)
+    _require([("a task replaces or extends itself", "workflows")], store, has)
 
 
-def refuse_pause(store: str, has: Capabilities) -> None:
+def check_workflow_pauses(store: str, has: Capabilities) -> None:
     """Raises `ConfigError` where a workflow cannot be paused."""
-    _refuse([("a workflow is to be paused", "workflow_pauses")], store, has)
+    _require([("a workflow is to be paused", "workflow_pauses")], store, has)
 
 
-def _of_tasks(tasks: Iterable[Task[..., object]]) -> Iterator[Need]:
+def _of_tasks(tasks: Iterable[LimitedTask]) -> Iterator[Requirement]:
     for task in tasks:
         rules = task.flow
         if rules is None:
@@ -86,7 +99,7 @@ def _of_tasks(tasks: Iterable[Task[..., object]]) -> Iterator[Need]:
             yield f"task {task.name!r} has a fair_key", "fair_turns"
 
 
-def _of_queues(queues: Mapping[str, QueueConfig]) -> Iterator[Need]:
+def _of_queues(queues: Mapping[str, QueueConfig]) -> Iterator[Requirement]:
     for name, declared in queues.items():
         if declared.rate_limit is not None and declared.rate_scope == "fleet":
             yield f"queue {name!r} has a rate_limit", "limits"
@@ -98,7 +111,7 @@ def _of_queues(queues: Mapping[str, QueueConfig]) -> Iterator[Need]:
             yield f"queue {name!r} has a weight", "weighted_turns"
 
 
-def _of_jobs(batch: Sequence[Sealed]) -> Iterator[Need]:
+def _of_jobs(batch: Sequence[Sealed]) -> Iterator[Requirement]:
     for one in batch:
         job = f"a job of {one.envelope.task!r}"
         if one.envelope.limits:
@@ -113,10 +126,10 @@ def _of_jobs(batch: Sequence[Sealed]) -> Iterator[Need]:
             yield f"queue {one.envelope.queue!r} has a capacity", "capacity"
 
 
-def _refuse(needs: Iterable[Need], store: str, has: Capabilities) -> None:
+def _require(needs: Iterable[Requirement], store: str, has: Capabilities) -> None:
     for who, capability in needs:
         if not getattr(has, capability):
             raise ConfigError(
-                f"{who}, which the store {store} cannot do ({ADVICE[capability]}): "
+                f"{who}, which the store {store} cannot do ({CONSEQUENCES[capability]}): "
                 "take it off or use another store, e.g. sqlite:///jobs.db"
             )

@@ -4,14 +4,23 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Coroutine
-from typing import Any, Concatenate, ParamSpec, Protocol, TypeVar, overload
+from typing import Any, Concatenate, Literal, ParamSpec, Protocol, TypeVar, overload
 
 from taskmq.errors import ConfigError
 from taskmq.model.policy import TaskPolicy
 from taskmq.support.validation import nearest
 from taskmq.tasks import POLICY, CoroutineTask, FunctionTask, Task
 
-__all__ = ["BoundTaskDecorator", "TaskBase", "TaskDecorator", "apply_default_base", "task_of"]
+from .adoption import announce
+
+__all__ = [
+    "BoundTaskDecorator",
+    "TaskBase",
+    "TaskDecorator",
+    "apply_default_base",
+    "task",
+    "task_of",
+]
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -38,6 +47,57 @@ class BoundTaskDecorator(Protocol):
 
     @overload
     def __call__(self, function: Callable[Concatenate[Any, P], R], /) -> FunctionTask[P, R]: ...
+
+
+@overload
+def task(function: Callable[P, Coroutine[Any, Any, R]], /) -> CoroutineTask[P, R]: ...
+
+
+@overload
+def task(function: Callable[P, R], /) -> FunctionTask[P, R]: ...
+
+
+@overload
+def task(
+    *,
+    bind: Literal[False] = False,
+    name: str | None = None,
+    base: TaskBase | None = None,
+    **policy: Any,
+) -> TaskDecorator: ...
+
+
+@overload
+def task(
+    *,
+    bind: Literal[True],
+    name: str | None = None,
+    base: TaskBase | None = None,
+    **policy: Any,
+) -> BoundTaskDecorator: ...
+
+
+def task(
+    function: Any = None,
+    *,
+    bind: bool = False,
+    name: str | None = None,
+    base: TaskBase | None = None,
+    **policy: Any,
+) -> Any:
+    """A task without an app: an app takes it in when it includes the module.
+
+    >>> @task(queue="email")
+    ... def send(to: str) -> str: ...
+    >>> app = App(include=["myapp.tasks"])
+    """
+
+    def make(body: Callable[..., Any]) -> FunctionTask[..., Any]:
+        made = task_of(body, name=name, options=policy, bind=bind, base=base)
+        announce(made)
+        return made
+
+    return make if function is None else make(function)
 
 
 def task_of(

@@ -13,23 +13,23 @@ from taskmq.codec import BUILT_IN, JSON, NO_PAYLOAD_STORE, CodecRegistry
 from taskmq.config import Config
 from taskmq.envelope import DAY, VERSION, Envelope, Sealed, embed, extract, seal, seal_alike
 from taskmq.errors import DecodeError, MalformedEnvelope
-from taskmq.execution.dedup import dedup_of
 from taskmq.model.ids import new_id, new_ids, new_uuid, new_uuids
 from taskmq.model.payload_references import OFFLOADED
+from taskmq.model.task_limits import depends_on_arguments
 
-from .job_limits import flow_of, goes_by_arguments
+from .job_limits import dedup_of, limits_of_call
 
 if TYPE_CHECKING:
     from taskmq.payloads import Offload
 
-__all__ = ["Sealer"]
+__all__ = ["EnvelopeBuilder"]
 
 T = TypeVar("T")
-MOST_PATTERNS = 1000
+MAX_PATTERNS = 1000
 """So many tasks' are kept: a program may make up names of tasks without end."""
 
 
-class Sealer:
+class EnvelopeBuilder:
     """Seals what an app submits, and opens what its workers get.
 
     ``offload`` puts large arguments into a payload store and gets them from there, if there is one.
@@ -67,7 +67,7 @@ class Sealer:
         while start < count:
             first, stop = calls[start], start + 1
             task, options, workflow = first.task, first.with_, first.workflow
-            if not goes_by_arguments(task.policy):
+            if not depends_on_arguments(task.policy):
                 run_if, fail_fast = first.run_if, first.fail_fast
                 while stop < count:
                     call = calls[stop]
@@ -140,7 +140,7 @@ class Sealer:
     def prepared(self, call: Call[Any], now: float) -> Call[Any]:
         """See `taskmq.App.prepared`."""
         pattern = self._make_pattern(call, now)
-        return replace(call, pattern=pattern) if _can_be_kept(pattern) else call
+        return replace(call, pattern=pattern) if _is_cacheable(pattern) else call
 
     def _pattern(self, call: Call[Any], now: float) -> Pattern:
         """What all jobs of such calls have in common. It is kept for calls without options, which
@@ -153,8 +153,8 @@ class Sealer:
         if known is not None and known.policy is task.policy and known.options is options:
             return known
         pattern = self._make_pattern(call, now)
-        if is_plain and _can_be_kept(pattern):
-            if len(self._patterns) >= MOST_PATTERNS:
+        if is_plain and _is_cacheable(pattern):
+            if len(self._patterns) >= MAX_PATTERNS:
                 self._patterns.clear()
             self._patterns[task.name] = pattern
         return pattern
@@ -165,7 +165,7 @@ class Sealer:
         expires = policy.expires if options.expires is None else options.expires
         queue = options.queue or policy.queue or config.default_queue
         declared = config.queues.get(queue)
-        limits, fair = flow_of(call, queue, declared)
+        limits, fair = limits_of_call(call, queue, declared)
         dedup = None
         if policy.dedup is not None or options.dedup is not None:
             dedup = dedup_of(call)
@@ -243,13 +243,13 @@ class Sealer:
         return list(args), kwargs
 
 
-def _can_be_kept(pattern: Pattern) -> bool:
+def _is_cacheable(pattern: Pattern) -> bool:
     """Whether it depends neither on the time nor on the arguments."""
     envelope = pattern.envelope
     return (
         envelope.eta is None
         and envelope.expires_at is None
-        and not goes_by_arguments(pattern.policy)
+        and not depends_on_arguments(pattern.policy)
     )
 
 

@@ -3,79 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from taskmq.call import NO_OPTIONS, Call
 from taskmq.config import QueueConfig
 from taskmq.errors import ConfigError
-from taskmq.model.limits import Fair, Limit, Rate, rate_of, render, template_names
-from taskmq.support.validation import nearest
+from taskmq.model.limits import Fair, Limit, rate_of, render
 
-if TYPE_CHECKING:
-    import inspect
+__all__ = ["dedup_of", "key_of", "limits_of_call"]
 
-    from taskmq.model.policy import TaskPolicy
-
-__all__ = ["Rules", "flow_of", "goes_by_arguments", "key_of", "rules_of"]
-
-NOTHING: tuple[tuple[Limit, ...], Fair | None] = ((), None)
-TEMPLATES = ("rate_key", "concurrency_key", "fair_key", "dedup")
+NO_LIMITS: tuple[tuple[Limit, ...], Fair | None] = ((), None)
 
 
-@dataclass(frozen=True, slots=True)
-class Rules:
-    """What a task's policy says of limits and turns."""
-
-    rate: Rate | None
-    rate_key: str | None
-    concurrency: int | None
-    concurrency_key: str | None
-    fair_key: str | None
-
-
-def rules_of(name: str, policy: TaskPolicy, signature: inspect.Signature) -> Rules | None:
-    """The rules of a task, if it has any. Raises `ConfigError` for a template that names what is
-    no parameter."""
-    _check_templates(name, policy, signature)
-    limited = policy.concurrency_key is not None or policy.concurrency_limit is not None
-    rate = policy.rate_limit if policy.rate_scope == "fleet" else None
-    if rate is None and not limited and policy.fair_key is None:
-        return None
-    return Rules(
-        None if rate is None else rate_of(rate),
-        policy.rate_key,
-        (policy.concurrency_limit or 1) if limited else None,
-        policy.concurrency_key,
-        policy.fair_key,
-    )
-
-
-def _check_templates(name: str, policy: TaskPolicy, signature: inspect.Signature) -> None:
-    if not any(getattr(policy, option) for option in TEMPLATES):
-        return
-    known = signature.parameters
-    if not any(parameter.kind is parameter.VAR_KEYWORD for parameter in known.values()):
-        for option in TEMPLATES:
-            for argument in template_names(getattr(policy, option) or ""):
-                if argument not in known:
-                    raise ConfigError(
-                        f"task {name!r}: {option} names {argument!r}, which is no parameter of "
-                        f"it{nearest(argument, known)}"
-                    )
-
-
-def goes_by_arguments(policy: TaskPolicy) -> bool:
-    """Whether limits, turns or the dedup key of a task's jobs depend on their arguments."""
-    return (
-        policy.rate_key is not None
-        or policy.concurrency_key is not None
-        or policy.fair_key is not None
-        or policy.dedup is not None
-    )
-
-
-def flow_of(
+def limits_of_call(
     call: Call[Any], queue: str, declared: QueueConfig | None
 ) -> tuple[tuple[Limit, ...], Fair | None]:
     """The limits of a job and whose turn it takes.
@@ -83,7 +23,7 @@ def flow_of(
     Raises `ConfigError` where a template does not fit the arguments.
     """
     if call.task.flow is None and declared is None and call.with_ is NO_OPTIONS:
-        return NOTHING
+        return NO_LIMITS
     limits = [*_own_limits(call)]
     if declared is not None and declared.rate_limit is not None and declared.rate_scope == "fleet":
         limits.append(rate_of(declared.rate_limit).limit(f"queue:{queue}"))
@@ -115,6 +55,12 @@ def _key(option: str, call: Call[Any]) -> str | None:
     return key_of(option, call, getattr(rules, option) if rules is not None else None)
 
 
+def dedup_of(call: Call[Any]) -> str | None:
+    """The key of a call, or what its task's template makes of the arguments. Raises
+    `ConfigError`."""
+    return key_of("dedup", call, call.task.policy.dedup)
+
+
 def key_of(option: str, call: Call[Any], template: str | None) -> str | None:
     """The key that the call gives, or that ``template`` makes of the arguments. Raises
     `ConfigError`."""
@@ -124,7 +70,7 @@ def key_of(option: str, call: Call[Any], template: str | None) -> str | None:
     return render(f"{call.task.name}: {option}", template, _arguments(call))
 
 
-class _Later:
+class _PendingResult:
     """Stands for the result of another job, which nobody knows when a job is submitted."""
 
     def __format__(self, spec: str) -> str:
@@ -136,8 +82,8 @@ def _arguments(call: Call[Any]) -> Mapping[str, object]:
     args, kwargs = list(call.args), dict(call.kwargs)
     places = {dependency.into for dependency in call.after if dependency.into is not None}
     for place in sorted(place for place in places if isinstance(place, int)):
-        args.insert(place, _Later())
-    kwargs |= {place: _Later() for place in places if isinstance(place, str)}
+        args.insert(place, _PendingResult())
+    kwargs |= {place: _PendingResult() for place in places if isinstance(place, str)}
     try:
         bound = call.task.signature.bind_partial(*args, **kwargs)
     except TypeError as error:

@@ -4,25 +4,34 @@ path to something importable."""
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import Generic, Protocol, TypeVar
 
 from taskmq.errors import ConfigError, UnknownTask
 from taskmq.support.validation import nearest
-from taskmq.tasks import Task
 
 __all__ = ["Registry"]
 
 
-class Registry:
+class Named(Protocol):
+    """Anything that has a task name."""
+
+    @property
+    def name(self) -> str: ...
+
+
+T = TypeVar("T", bound=Named)
+
+
+class Registry(Generic[T]):
     """The tasks of one app. Those that every app has are found by name, and not listed."""
 
-    def __init__(self, builtin: Iterable[Task[..., Any]] = ()) -> None:
-        self._tasks: dict[str, Task[..., Any]] = {}
+    def __init__(self, builtin: Iterable[T] = ()) -> None:
+        self._tasks: dict[str, T] = {}
         self._known = {task.name: task for task in builtin}
         self.find = self._known.get
         """The task of that name, or ``None``."""
 
-    def add(self, task: Task[..., Any]) -> None:
+    def add(self, task: T) -> None:
         """Raises `ConfigError` if another task has that name."""
         known = self._known.setdefault(task.name, task)
         if known is not task:
@@ -31,7 +40,7 @@ class Registry:
             )
         self._tasks[task.name] = task
 
-    def __getitem__(self, name: str) -> Task[..., Any]:
+    def __getitem__(self, name: str) -> T:
         try:
             return self._known[name]
         except KeyError:
@@ -40,7 +49,7 @@ class Registry:
     def __contains__(self, name: object) -> bool:
         return name in self._tasks
 
-    def __iter__(self) -> Iterator[Task[..., Any]]:
+    def __iter__(self) -> Iterator[T]:
         return iter(list(self._tasks.values()))
 
     def __len__(self) -> int:

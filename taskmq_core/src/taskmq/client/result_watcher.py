@@ -21,11 +21,11 @@ if TYPE_CHECKING:
 __all__ = ["ResultWatcher", "timed_out", "unknown"]
 
 PAGE = 500
-FEW = 16
-REST = 5
-"""With more than `FEW` waiters the thread rests this many times as long as its last look took,
+THROTTLE_ABOVE = 16
+THROTTLE_FACTOR = 5
+"""With more than `THROTTLE_ABOVE` waiters the thread rests this many times as long as its last look took,
 which leaves the interpreter and the store to the rest of the program."""
-LONGEST_WAIT = 3600.0
+MAX_WAIT = 3600.0
 
 
 def unknown(job_id: str) -> UnknownJob:
@@ -114,18 +114,18 @@ class ResultWatcher:
     def _round(self, waiters: list[_Waiter], listened: set[str]) -> set[str]:
         """Look at every job, then wait for news. Returns the jobs that are listened to."""
         began, transport = time.monotonic(), self._transport()
-        waiting = self._look(transport, waiters)
+        waiting = self._poll(transport, waiters)
         wanted = {waiter.job_id for waiter in waiting}
         is_listening = wanted <= listened
         if not is_listening:  # no wait yet: a job may have ended before the listener came
             self._replace_listener(transport.listen(jobs=list(wanted)))
-        if len(waiting) > FEW:
-            time.sleep(min(REST * (time.monotonic() - began), _time_left(waiting)))
+        if len(waiting) > THROTTLE_ABOVE:
+            time.sleep(min(THROTTLE_FACTOR * (time.monotonic() - began), _time_left(waiting)))
         if is_listening and waiting and self._listener is not None:
             self._listener.wait(_time_left(waiting))
         return listened if is_listening else wanted
 
-    def _look(self, transport: Transport, waiters: list[_Waiter]) -> list[_Waiter]:
+    def _poll(self, transport: Transport, waiters: list[_Waiter]) -> list[_Waiter]:
         """Answer those whose wait is over; returns the others."""
         waiting = []
         for start in range(0, len(waiters), PAGE):
@@ -159,7 +159,7 @@ class ResultWatcher:
 
 def _time_left(waiters: Sequence[_Waiter]) -> float:
     left = min(waiter.deadline for waiter in waiters) - time.monotonic()
-    return max(0.0, min(left, LONGEST_WAIT))
+    return max(0.0, min(left, MAX_WAIT))
 
 
 def _resolve(future: asyncio.Future[JobRecord], answer: JobRecord | Exception) -> None:

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, TypeVar
 
-from taskmq.call import Call, Options
-from taskmq.errors import ConfigError
+from taskmq.call import Call
+from taskmq.model.routes import (
+    Route,
+    Router,
+    check_router,
+    find_route,
+    flatten_routers,
+    route_options,
+)
 
 if TYPE_CHECKING:
     from taskmq.model.policy import TaskPolicy
@@ -16,14 +21,6 @@ if TYPE_CHECKING:
 __all__ = ["Route", "Router", "Routing", "check_router"]
 
 R = TypeVar("R")
-Route: TypeAlias = str | Mapping[str, Any] | None
-"""A queue name, options as for `Call.options`, or ``None`` to let the next router decide."""
-Router: TypeAlias = (
-    "Callable[[str, tuple[Any, ...], Mapping[str, Any]], Route]"
-    " | Mapping[Any, Route] | Sequence[Router]"
-)
-"""A function of task name, args and kwargs; a mapping from task names, glob patterns or compiled
-regular expressions to routes; or a list of routers, of which the first that has a route decides."""
 
 
 class Routing:
@@ -46,11 +43,11 @@ class Routing:
         policy = call.task.policy
         for router in self._routers_of(policy):
             if isinstance(router, Mapping):
-                route = _look_up(router, call.task.name)
+                route = find_route(router, call.task.name)
             else:
                 route = router(call.task.name, call.args, call.kwargs)
             if route is not None:
-                options = _options_of(f"the route of {call.task.name}", route)
+                options = route_options(f"the route of {call.task.name}", route)
                 unset = {name: value for name, value in options.items() if _is_unset(call, name)}
                 return call.options(**unset) if unset else call
         return call
@@ -65,51 +62,7 @@ class Routing:
 
     def _routers_of(self, policy: TaskPolicy) -> Iterator[Any]:
         own = [] if policy.router is None else [policy.router]
-        return _flattened([*own, *self._routers])
-
-
-def check_router(name: str, value: object) -> None:
-    """Raises `ConfigError` unless ``value`` is a `Router`."""
-    for router in _flattened(value):
-        if isinstance(router, Mapping):
-            for pattern, route in router.items():
-                if not isinstance(pattern, (str, re.Pattern)):
-                    raise ConfigError(f"{name}: {pattern!r} must be a task name or a pattern")
-                if route is not None:
-                    _options_of(f"{name}[{pattern!r}]", route)
-        elif not callable(router):
-            raise ConfigError(
-                f"{name} must be a function (name, args, kwargs) or a dict such as "
-                f"{{'shop.mail.*': 'email'}}, got {router!r}"
-            )
-
-
-def _flattened(router: object) -> Iterator[Any]:
-    if isinstance(router, (list, tuple)):
-        for each in router:
-            yield from _flattened(each)
-    else:
-        yield router
-
-
-def _look_up(routes: Mapping[Any, Route], task: str) -> Route:
-    if task in routes:
-        return routes[task]
-    for pattern, route in routes.items():
-        if fnmatchcase(task, pattern) if isinstance(pattern, str) else pattern.match(task):
-            return route
-    return None
-
-
-def _options_of(where: str, route: object) -> Mapping[str, Any]:
-    options = {"queue": route} if isinstance(route, str) else route
-    if not isinstance(options, Mapping):
-        raise ConfigError(f"{where} must be a queue name, a dict of options or None, got {route!r}")
-    try:
-        Options.of(options)
-    except ConfigError as error:
-        raise ConfigError(f"{where}: {error}") from None
-    return options
+        return flatten_routers([*own, *self._routers])
 
 
 def _is_unset(call: Call[Any], option: str) -> bool:

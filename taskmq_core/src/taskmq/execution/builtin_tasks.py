@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from taskmq.call import Call, Replacement
 from taskmq.context import current_task
 from taskmq.envelope import Dependency
-from taskmq.model.ids import new_id, offspring_id
+from taskmq.model.ids import child_id, new_id
 from taskmq.model.policy import TaskPolicy
 from taskmq.tasks import FunctionTask
 
@@ -54,7 +54,7 @@ def map_items(
     calls: list[Call[Any]] = []
     ids = sorted(new_id() for _ in items)
     for item, own in zip(items, ids, strict=True):
-        job_id = offspring_id(context.id, own)
+        job_id = child_id(context.id, own)
         call = mapped.call(item)
         call = call.options(**options) if options else call
         calls.append(replace(call, workflow=workflow, feeds=True, id=job_id))
@@ -62,5 +62,5 @@ def map_items(
         return []
     after = tuple(Dependency(str(call.id), 0, collect=True) for call in calls)
     gather: Call[Any] = Call(app.tasks[COLLECT], after=after, workflow=workflow, feeds=True)
-    last = replace(gather.options(queue=context.queue), id=offspring_id(context.id, new_id()))
+    last = replace(gather.options(queue=context.queue), id=child_id(context.id, new_id()))
     return Replacement((*calls, last), str(last.id))

@@ -12,27 +12,39 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
 import msgspec
 
-from taskmq.client.job_limits import key_of
 from taskmq.codec import SKIPPED, Payload
 from taskmq.envelope import Envelope, load
 from taskmq.errors import MessageError, TransportError
-from taskmq.transport import Ack, DeadLetter, Delegate, Delivery, Expire, Nack, Revoke, Settlement
+from taskmq.transport import (
+    Ack,
+    DeadLetter,
+    Delegate,
+    Delivery,
+    Expire,
+    Nack,
+    NamedLeases,
+    Revoke,
+    Settlement,
+)
 
-if TYPE_CHECKING:
-    from taskmq.app import App
-    from taskmq.call import Call
-
-__all__ = ["Dedup", "dedup_of", "skipped"]
+__all__ = ["Dedup", "skipped"]
 
 logger = logging.getLogger("taskmq.dedup")
 
 PREFIX = "dedup:"
-MARK = b'"dedup":"'
+KEY_MARKER = b'"dedup":"'
 """Is in every envelope with a key; so most others need not be decoded."""
+
+
+class LeaseOwner(Protocol):
+    """Provides the store that holds the claims. It is opened only when a job has a dedup key."""
+
+    @property
+    def transport(self) -> NamedLeases: ...
 
 
 class Running(Protocol):
@@ -52,12 +64,6 @@ class Ended(Protocol):
     def runtime(self) -> float: ...
 
 
-def dedup_of(call: Call[Any]) -> str | None:
-    """The key of a call, or what its task's template makes of the arguments. Raises
-    `ConfigError`."""
-    return key_of("dedup", call, call.task.policy.dedup)
-
-
 def skipped(envelope: Envelope) -> Payload:
     """The result of a job that did not run since another one did the work."""
     return Payload(SKIPPED, msgspec.json.encode({"dedup": envelope.dedup}))
@@ -70,11 +76,11 @@ class Dedup:
     ``hold`` is how long a claim lasts without being renewed, in seconds.
     """
 
-    def __init__(self, app: App, *, lease: float, closes: bool = True) -> None:
+    def __init__(self, app: LeaseOwner, *, lease: float, closes: bool = True) -> None:
         """``lease`` is that of the worker. ``closes`` is false in a child process: its parent,
         which renews the claims, closes them too, so that the two do not cross."""
         self.hold = 2 * lease
-        self._app = app
+        self._owner = app
         self._closes = closes
         self._lock = threading.Lock()
 
@@ -96,20 +102,20 @@ class Dedup:
     def give_up(self, delivery: Delivery, envelope: Envelope) -> None:
         """Without a run: the claim is free again, if the store answers."""
         try:
-            self._app.transport.surrender(_name(envelope), delivery.job_id)
+            self._owner.transport.surrender(_name(envelope), delivery.job_id)
         except TransportError as error:
             logger.debug("dedup key not given up: %s", error)
 
     def closing(self, done: Callable[[Any], None]) -> Callable[[Any], None]:
         """``done`` for what runs in child processes, with its claims closed first."""
 
-        def close_and_tell(ended: Ended) -> None:
+        def close_and_notify(ended: Ended) -> None:
             envelope = _load(ended.settlement.delivery)
             if envelope is not None and ended.runtime > 0:  # else it was skipped, or put back
                 self._close(ended.settlement, envelope)
             done(ended)
 
-        return close_and_tell
+        return close_and_notify
 
     def renew(self, running: Mapping[str, Running]) -> None:
         """Keep the claims of what runs. A job leaves ``running`` before it is closed."""
@@ -139,7 +145,7 @@ class Dedup:
                 if isinstance(settlement, (Ack, Delegate)):
                     self._acquire(delivery, envelope, envelope.dedup_ttl)
                 elif _is_final(settlement, envelope):
-                    self._app.transport.surrender(_name(envelope), delivery.job_id)
+                    self._owner.transport.surrender(_name(envelope), delivery.job_id)
                 else:
                     delay = getattr(settlement, "delay", 0.0)
                     self._acquire(delivery, envelope, delay + self.hold)
@@ -153,7 +159,7 @@ class Dedup:
                 )
 
     def _acquire(self, delivery: Delivery, envelope: Envelope, ttl: float) -> bool:
-        return self._app.transport.acquire(_name(envelope), delivery.job_id, ttl)
+        return self._owner.transport.acquire(_name(envelope), delivery.job_id, ttl)
 
 
 def _is_final(settlement: Settlement, envelope: Envelope) -> bool:
@@ -170,7 +176,7 @@ def _name(envelope: Envelope) -> str:
 
 def _load(delivery: Delivery) -> Envelope | None:
     """The envelope of a job with a key."""
-    if MARK not in delivery.envelope:
+    if KEY_MARKER not in delivery.envelope:
         return None
     try:
         envelope = load(delivery.envelope)

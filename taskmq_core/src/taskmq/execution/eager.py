@@ -17,13 +17,13 @@ from .executor import Executor
 if TYPE_CHECKING:
     from taskmq.app import App
 
-__all__ = ["EagerRunner", "LeapingClock"]
+__all__ = ["EagerRunner", "SkippingClock"]
 
 LEASE = 1e9
 """Seconds. No leap may end the lease of a job that waits, further up the stack, for another."""
 
 
-class LeapingClock:
+class SkippingClock:
     """Another clock, plus every delay that was skipped."""
 
     def __init__(self, clock: Clock) -> None:
@@ -57,7 +57,7 @@ class EagerRunner:
     Every thread that submits runs jobs, its own and those of others.
     """
 
-    def __init__(self, app: App, clock: LeapingClock) -> None:
+    def __init__(self, app: App, clock: SkippingClock) -> None:
         self._app = app
         self._clock = clock
         self._executor = Executor(app, worker="eager")

@@ -61,13 +61,13 @@ from taskmq.transport import (
 )
 
 from .dedup import Dedup, skipped
-from .outcomes import PUT_OFF, Verdicts, call_hook, state_after
+from .outcomes import OUTAGE_DELAY, OutcomeResolver, call_hook, state_after
 
 if TYPE_CHECKING:
     from taskmq.app import App
     from taskmq.tasks import Task
 
-__all__ = ["Attempt", "Executor", "Leash", "Outcome", "never_ran", "park_delay"]
+__all__ = ["Attempt", "Executor", "Interrupter", "Outcome", "never_ran", "park_delay"]
 
 T = TypeVar("T")
 C = TypeVar("C", bound=TaskContext)
@@ -100,7 +100,7 @@ class Attempt(msgspec.Struct):
     kwargs: dict[str, Any]
 
 
-class Leash(Protocol):
+class Interrupter(Protocol):
     """How a coroutine is interrupted from outside, and why that was."""
 
     def hold(self, context: CoroutineContext) -> None:
@@ -142,7 +142,7 @@ class Executor:
         self._clock = app.clock
         self._find = app.tasks.find
         self._codecs = app.codecs
-        self._verdicts = Verdicts(app)
+        self._outcomes = OutcomeResolver(app)
         self._arguments_of = app.arguments_of
         self._emitter = app.emitter
         self._middleware = app.middleware
@@ -196,7 +196,7 @@ class Executor:
             self._drop(delivery, error.reason, envelope)
             return Outcome(DeadLetter(delivery, error.reason, describe(error)))
         except PayloadUnavailable as error:
-            return self._put_off(delivery, envelope, error)
+            return self._defer_for_outage(delivery, envelope, error)
         except DecodeError as error:
             if delivery.parked_at is None:
                 logger.warning("job %s of %s cannot run: %s", envelope.id, envelope.task, error)
@@ -224,15 +224,15 @@ class Executor:
         context = TaskContext(self._app, delivery, envelope, worker=self._worker, clock=self._clock)
         state: JobState | None = None
         if isinstance(cause, WorkerLost):
-            settlement, state = self._verdicts.on_loss(cause, delivery, envelope, task, context)
+            settlement, state = self._outcomes.on_loss(cause, delivery, envelope, task, context)
         else:
-            settlement = self._verdicts.on_raise(cause, delivery, envelope, task, context)
+            settlement = self._outcomes.on_raise(cause, delivery, envelope, task, context)
         call_hook(task, "after_return", context, state or state_after(settlement))
         if self._middleware.wraps_runs:
             run = Run(context, task, [], {}, error=cause, killed=True)
             with suppress(TaskmqError):
                 run.args, run.kwargs = context.arguments
-            self._verdicts.after_run(run, settlement, state)
+            self._outcomes.after_run(run, settlement, state)
         if self._emitter.active:
             self._report(settlement, delivery, envelope, runtime, reason="revoked")
             if state is not None:  # lost: no verdict on the task
@@ -268,7 +268,7 @@ class Executor:
         started = self._clock.monotonic()
         try:
             if task.hooks:
-                _before(task, context)
+                _call_before_start(task, context)
             if run is not None:
                 result = self._run_in_middleware(run)
             elif envelope.timeout is None or self._interrupt is None:
@@ -277,18 +277,18 @@ class Executor:
                 with self._interrupt(envelope.timeout):
                     result = task.body(*args, **kwargs)
             if task.is_async:
-                result = _complete(result)
-            settlement = self._verdicts.on_result(result, delivery, envelope, task, context)
+                result = _run_coroutine(result)
+            settlement = self._outcomes.on_result(result, delivery, envelope, task, context)
             if self._offload is not None:
-                settlement = self._sent(settlement, envelope)
+                settlement = self._offload_result(settlement, envelope)
         except KeyboardInterrupt:
             raise  # of whoever sits at the terminal, not of the task
         except BaseException as error:
-            if _did_not_fit(error, task, args, kwargs):
+            if _is_signature_mismatch(error, task, args, kwargs):
                 if envelope.dedup is not None:
                     self._dedup.give_up(delivery, envelope)
                 return self._park(delivery, "arguments_do_not_fit", envelope)
-            settlement = self._verdicts.on_raise(error, delivery, envelope, task, context, run)
+            settlement = self._outcomes.on_raise(error, delivery, envelope, task, context, run)
         finally:
             runtime = self._clock.monotonic() - started
             active_context.reset(token)
@@ -296,9 +296,9 @@ class Executor:
         if envelope.dedup is not None:
             self._dedup.close(settlement, envelope, lost=context.lease_lost)
         if run is not None:
-            self._verdicts.after_run(run, settlement)
+            self._outcomes.after_run(run, settlement)
         if task.hooks or self._emitter.active:
-            self._tell(settlement, delivery, envelope, task, context, runtime)
+            self._notify(settlement, delivery, envelope, task, context, runtime)
         return Outcome(settlement, runtime)
 
     def _run_in_middleware(self, run: Run) -> Any:
@@ -321,7 +321,7 @@ class Executor:
             if self._dedup.claim(delivery, envelope):
                 return None
         except (StoreFull, TransportUnavailable) as error:
-            return self._put_off(delivery, envelope, error)
+            return self._defer_for_outage(delivery, envelope, error)
         except TransportError as error:
             self._drop(delivery, "dedup_unavailable", envelope)
             return Outcome(DeadLetter(delivery, "dedup_unavailable", describe(error)))
@@ -344,8 +344,8 @@ class Executor:
         self.running[delivery.job_id] = context
         return context
 
-    async def run_async(self, attempt: Attempt, leash: Leash) -> Outcome:
-        """`run`, with the task awaited and ``leash`` to interrupt it. With context variables of its
+    async def run_async(self, attempt: Attempt, interrupter: Interrupter) -> Outcome:
+        """`run`, with the task awaited and ``interrupter`` to interrupt it. With context variables of its
         own: what the context is for `current_task` is never taken back there."""
         delivery, envelope, task = attempt.delivery, attempt.envelope, attempt.task
         if envelope.dedup is not None:
@@ -360,27 +360,29 @@ class Executor:
         started = self._clock.monotonic()
         try:
             if task.hooks:
-                _before(task, context)
+                _call_before_start(task, context)
             if run is not None:
-                result = await self._middleware.arun(run, partial(_leashed, task, context, leash))
+                result = await self._middleware.arun(
+                    run, partial(_interruptible, task, context, interrupter)
+                )
             else:
-                leash.hold(context)
+                interrupter.hold(context)
                 try:
                     result = await task.body(*attempt.args, **attempt.kwargs)
                 finally:
-                    leash.let_go()
-            settlement = self._verdicts.on_result(result, delivery, envelope, task, context)
+                    interrupter.let_go()
+            settlement = self._outcomes.on_result(result, delivery, envelope, task, context)
             if self._offload is not None:
-                settlement = await in_thread(self._sent, settlement, envelope)
+                settlement = await in_thread(self._offload_result, settlement, envelope)
         except KeyboardInterrupt:
             raise
         except BaseException as error:
-            if _did_not_fit(error, task, attempt.args, attempt.kwargs):
+            if _is_signature_mismatch(error, task, attempt.args, attempt.kwargs):
                 if envelope.dedup is not None:
                     await in_thread(self._dedup.give_up, delivery, envelope)
                 return self._park(delivery, "arguments_do_not_fit", envelope)
-            settlement = self._verdicts.on_raise(
-                leash.explain(error), delivery, envelope, task, context, run
+            settlement = self._outcomes.on_raise(
+                interrupter.explain(error), delivery, envelope, task, context, run
             )
         finally:
             runtime = self._clock.monotonic() - started
@@ -389,14 +391,14 @@ class Executor:
             lost = context.lease_lost
             await in_thread(self._dedup.close, settlement, envelope, lost=lost)
         if run is not None:
-            self._verdicts.after_run(run, settlement)
+            self._outcomes.after_run(run, settlement)
         if task.hooks or self._emitter.active:
-            self._tell(settlement, delivery, envelope, task, context, runtime)
+            self._notify(settlement, delivery, envelope, task, context, runtime)
         return Outcome(settlement, runtime)
 
     # -- after the task ----------------------------------------------------------------------
 
-    def _tell(
+    def _notify(
         self,
         settlement: Settlement,
         delivery: Delivery,
@@ -412,7 +414,7 @@ class Executor:
             reason = "lease_lost" if context.lease_lost else "revoked"
             self._report(settlement, delivery, envelope, runtime, reason=reason)
 
-    def _sent(self, settlement: Settlement, envelope: Envelope) -> Settlement:
+    def _offload_result(self, settlement: Settlement, envelope: Envelope) -> Settlement:
         """With a large result put into the payload store, if there is one."""
         if self._offload is None or not isinstance(settlement, Ack) or settlement.result is None:
             return settlement
@@ -420,12 +422,14 @@ class Executor:
         stored = self._offload.send_result(job_id, settlement.result, envelope.workflow)
         return msgspec.structs.replace(settlement, result=stored)
 
-    def _put_off(self, delivery: Delivery, envelope: Envelope, error: TransportError) -> Outcome:
+    def _defer_for_outage(
+        self, delivery: Delivery, envelope: Envelope, error: TransportError
+    ) -> Outcome:
         """Until what is needed before the task can start answers again; that costs nothing."""
         logger.warning("job %s is put off: %s", delivery.job_id, error)
         if self._emitter.active:
             self._emit(JobDeferred, delivery, envelope, reason="unavailable", parked=False)
-        return Outcome(Defer(delivery, PUT_OFF))
+        return Outcome(Defer(delivery, OUTAGE_DELAY))
 
     def _park(self, delivery: Delivery, reason: str, envelope: Envelope | None = None) -> Outcome:
         """Until a worker comes that can run it, or its time in the park is over. The offer at that
@@ -529,7 +533,7 @@ def park_delay(parked_at: float | None, now: float) -> float:
     return 1.0 if parked_at is None else min(30.0, max(1.0, (now - parked_at) / 10))
 
 
-def _did_not_fit(
+def _is_signature_mismatch(
     error: BaseException, task: Task[..., Any], args: Sequence[Any], kwargs: dict[str, Any]
 ) -> bool:
     """Whether the call itself failed, not the body: checked only when a TypeError came without
@@ -545,17 +549,22 @@ def _did_not_fit(
     return False
 
 
-async def _leashed(
-    task: Task[..., Any], context: CoroutineContext, leash: Leash, /, *args: Any, **kwargs: Any
+async def _interruptible(
+    task: Task[..., Any],
+    context: CoroutineContext,
+    interrupter: Interrupter,
+    /,
+    *args: Any,
+    **kwargs: Any,
 ) -> Any:
-    leash.hold(context)
+    interrupter.hold(context)
     try:
         return await task.body(*args, **kwargs)
     finally:
-        leash.let_go()
+        interrupter.let_go()
 
 
-def _complete(coroutine: Coroutine[Any, Any, Any]) -> Any:
+def _run_coroutine(coroutine: Coroutine[Any, Any, Any]) -> Any:
     import asyncio  # as in `aside`
 
     try:
@@ -564,6 +573,6 @@ def _complete(coroutine: Coroutine[Any, Any, Any]) -> Any:
         coroutine.close()  # never started where a loop runs already, as in an eager app's test
 
 
-def _before(task: Task[..., Any], context: TaskContext) -> None:
+def _call_before_start(task: Task[..., Any], context: TaskContext) -> None:
     if "before_start" in task.hooks:
         task.before_start(context)

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import logging
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 if TYPE_CHECKING:
-    from taskmq.app import App
     from taskmq.envelope import Envelope
-    from taskmq.tasks import Task
     from taskmq.transport import Transport
 
 __all__ = ["ForeignJobs", "celery_jobs"]
@@ -19,20 +17,23 @@ logger = logging.getLogger("taskmq.worker")
 PROVIDER = "taskmq_celery.native.drain"
 
 
-class ForeignJobs(Protocol):
+T_co = TypeVar("T_co", covariant=True)
+
+
+class ForeignJobs(Protocol[T_co]):
     """Jobs that another front end wrote, and that need its code to run."""
 
     def open_transport(self) -> Transport | None:
         """The app's store together with the front end's queues; ``None`` if it has none there."""
 
-    def task_for(self, envelope: Envelope) -> Task[..., Any] | None:
+    def task_for(self, envelope: Envelope) -> T_co | None:
         """The task that runs a foreign job; ``None`` for a native job."""
 
 
-def celery_jobs(app: App) -> ForeignJobs | None:
+def celery_jobs(app: object) -> ForeignJobs[Any] | None:
     """Celery's jobs for ``app``; ``None``, with a warning, if the package is not installed."""
     try:
-        jobs: ForeignJobs = import_module(PROVIDER).CeleryJobs(app)
+        jobs: ForeignJobs[Any] = import_module(PROVIDER).CeleryJobs(app)
     except ImportError as error:
         logger.warning(
             "drain_celery is set, but taskmq's celery package cannot be imported (%s). Celery "

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from taskmq.call import Call, Extension, Replacement
-from taskmq.client.capability_checks import refuse_growth, refuse_jobs
+from taskmq.client.capability_checks import check_dynamic_workflows, check_jobs
 from taskmq.codec import Payload
 from taskmq.envelope import Envelope, Sealed
 from taskmq.errors import (
@@ -46,13 +46,13 @@ if TYPE_CHECKING:
     from taskmq.middleware import Run
     from taskmq.tasks import Task
 
-__all__ = ["PUT_OFF", "Killed", "Verdicts", "call_hook", "state_after"]
+__all__ = ["OUTAGE_DELAY", "Killed", "OutcomeResolver", "call_hook", "state_after"]
 
 logger = logging.getLogger("taskmq.executor")
 
 NULL = Payload("json", b"null")
 
-PUT_OFF = 5.0
+OUTAGE_DELAY = 5.0
 """Seconds until a job is offered again that could not be started for want of a server."""
 
 
@@ -64,7 +64,7 @@ class Killed(BaseException):
         self.cause = cause
 
 
-class Verdicts:
+class OutcomeResolver:
     """Decides for the jobs of one app. Safe to use from several threads."""
 
     def __init__(self, app: App) -> None:
@@ -95,7 +95,7 @@ class Verdicts:
                 payload = self._payload(envelope, result)
         except PayloadUnavailable as error:  # what it adds cannot be stored now, but later
             logger.warning("job %s is put off: %s", delivery.job_id, error)
-            return Defer(delivery, PUT_OFF)
+            return Defer(delivery, OUTAGE_DELAY)
         except EncodeError as error:  # running again would not help
             call_hook(task, "on_failure", context, error)
             return DeadLetter(delivery, "unencodable_result", describe(error))
@@ -244,10 +244,10 @@ class Verdicts:
         try:
             has = app.capabilities
             if has is not None:
-                refuse_growth(app.store_name, has)
+                check_dynamic_workflows(app.store_name, has)
             sealed = [app.seal(call, now) for call in calls]
             if has is not None:
-                refuse_jobs(sealed, app.store_name, has)
+                check_jobs(sealed, app.store_name, has)
             return [Sealed(each.envelope, each.data) for each in sealed]
         except PayloadUnavailable:
             raise

@@ -31,7 +31,7 @@ __all__ = ["DjangoApp", "manage_connections"]
 
 CONFIGURED = (
     *("config", "clock", "codecs", "new_id", "offload", "routing", "schedules", "spool"),
-    *("_eager", "_sealer", "_wants_foreign"),
+    *("_eager", "_envelope_builder", "_wants_foreign"),
 )
 """The attributes of an app that depend on the settings."""
 

@@ -8,7 +8,8 @@ from typing import Any
 from taskmq.codec import Payload
 from taskmq.envelope import Envelope
 from taskmq.records import LostJob
-from taskmq.transport import Delivery
+
+from .deliveries import Delivery
 
 __all__ = ["inject"]
 

@@ -16,11 +16,11 @@ from collections.abc import Iterator
 
 __all__ = [
     "ULID_LENGTH",
+    "child_id",
     "new_id",
     "new_ids",
     "new_uuid",
     "new_uuids",
-    "offspring_id",
     "origin_of",
     "random_bits",
     "timestamp_of",
@@ -32,7 +32,7 @@ ALPHABET = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 # Two characters at a time: 13 look-ups instead of 26 for each id.
 _PAIRS = tuple(high + low for high in ALPHABET for low in ALPHABET)
 _VALUES = {character: value for value, character in enumerate(ALPHABET)}
-FEW = 4
+MIN_BATCH = 4
 """Fewer ids than that are not worth the spelling of what they have in common."""
 
 _random = random.Random()
@@ -42,15 +42,15 @@ for secrets."""
 _count: Iterator[int] = itertools.count()
 
 
-def _begin() -> None:
+def _reseed() -> None:
     global _count
     _random.seed(os.urandom(32))
     _count = itertools.count(_random.getrandbits(47))
 
 
-_begin()
+_reseed()
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_begin)
+    os.register_at_fork(after_in_child=_reseed)
 
 
 def new_id(at: float | None = None) -> str:
@@ -71,17 +71,17 @@ def new_ids(at: float, count: int) -> list[str]:
     """
     milliseconds = int(at * 1000)
     numbers = list(itertools.islice(_count, count))
-    chance = memoryview(_random.randbytes(4 * count)).cast("I")
-    if count < FEW or numbers[0] >> 18 != numbers[-1] >> 18:
+    entropy = memoryview(_random.randbytes(4 * count)).cast("I")
+    if count < MIN_BATCH or numbers[0] >> 18 != numbers[-1] >> 18:
         return [
             _text(milliseconds << 80 | number << 32 | bits)
-            for number, bits in zip(numbers, chance, strict=True)
+            for number, bits in zip(numbers, entropy, strict=True)
         ]
     head, p = _text(milliseconds << 80 | numbers[0] << 32)[:16], _PAIRS
     return [
         f"{head}{p[n >> 40]}{p[n >> 30 & 1023]}{p[n >> 20 & 1023]}{p[n >> 10 & 1023]}{p[n & 1023]}"
         for n in [
-            (number & 0x3FFFF) << 32 | bits for number, bits in zip(numbers, chance, strict=True)
+            (number & 0x3FFFF) << 32 | bits for number, bits in zip(numbers, entropy, strict=True)
         ]
     ]
 
@@ -114,13 +114,13 @@ def _text(n: int) -> str:
     )
 
 
-def offspring_id(origin: str, own: str) -> str:
+def child_id(origin: str, own: str) -> str:
     """The id of a job that another one adds to its workflow: that of the node that all of them go
     back to, a dot, and a ULID of its own. It does not grow from one generation to the next.
 
-    >>> offspring_id("report", "01HF7YAT00P1RHENHKJCXP1W2M")
+    >>> child_id("report", "01HF7YAT00P1RHENHKJCXP1W2M")
     'report.01HF7YAT00P1RHENHKJCXP1W2M'
-    >>> offspring_id("report.01HF7YAT00P1RHENHKJCXP1W2M", "01HF7YAT01DQN4TMYDXQKHCPX7")
+    >>> child_id("report.01HF7YAT00P1RHENHKJCXP1W2M", "01HF7YAT01DQN4TMYDXQKHCPX7")
     'report.01HF7YAT01DQN4TMYDXQKHCPX7'
     """
     return f"{origin_of(origin)}.{own}"

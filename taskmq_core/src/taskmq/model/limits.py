@@ -38,9 +38,9 @@ __all__ = [
 
 UNITS = {"s": 1.0, "m": 60.0, "h": 3600.0, "d": 86_400.0}
 RATE = re.compile(r"\s*(\d+)\s*/\s*([smhd])\s*")
-SLACK = 0.1
+DEFAULT_BURST_SECONDS = 0.1
 """Seconds' worth of jobs that may come at once unless a burst is given: enough for batches."""
-LONGEST_KEY = 500
+MAX_KEY_LENGTH = 500
 
 RateScope = Literal["fleet", "worker"]
 """Who keeps a rate: the store, over all workers, or each worker for itself."""
@@ -143,7 +143,7 @@ class Rate:
 
     def limit(self, key: str) -> Limit:
         """The limit that a job with this key brings along."""
-        burst = self.burst or max(1, int(self.amount / self.per * SLACK))
+        burst = self.burst or max(1, int(self.amount / self.per * DEFAULT_BURST_SECONDS))
         return Limit("rate", key, self.amount, self.per, burst)
 
 
@@ -190,8 +190,8 @@ def render(name: str, template: str, arguments: Mapping[str, object]) -> str:
     except Exception as error:
         wrong = f"{type(error).__name__}: {error}"
         raise ConfigError(f"{name}={template!r} does not fit the arguments: {wrong}") from None
-    if not 0 < len(key) <= LONGEST_KEY:
+    if not 0 < len(key) <= MAX_KEY_LENGTH:
         raise ConfigError(
-            f"{name}={template!r} gives a key of {len(key)} characters; 1 to {LONGEST_KEY} can be"
+            f"{name}={template!r} gives a key of {len(key)} characters; 1 to {MAX_KEY_LENGTH} can be"
         )
     return key

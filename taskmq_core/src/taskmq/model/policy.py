@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import get_args
 
-from taskmq.client.routing import Router, check_router
 from taskmq.envelope import AckPolicy
 from taskmq.errors import ConfigError
 from taskmq.retry import Retry
@@ -23,6 +22,7 @@ from taskmq.support.validation import (
 )
 
 from .limits import Rate, RateScope, check_rate, check_template
+from .routes import Router, check_router
 
 __all__ = ["TaskPolicy"]
 

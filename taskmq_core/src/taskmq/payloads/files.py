@@ -16,7 +16,7 @@ from .stored import StoredPayload
 __all__ = ["FilePayloadStore"]
 
 TEMPORARY = ".part-"
-FORGOTTEN = 86_400.0
+TEMPORARY_FILE_TTL = 86_400.0
 """Seconds after which a file that was never finished is nobody's any more."""
 
 
@@ -78,7 +78,9 @@ class FilePayloadStore:
                     continue  # another sweep was faster
                 if is_name(entry.name):
                     yield StoredPayload(entry.name, status.st_size, status.st_mtime)
-                elif entry.name.startswith(TEMPORARY) and status.st_mtime < _long_ago():
+                elif (
+                    entry.name.startswith(TEMPORARY) and status.st_mtime < _temporary_file_cutoff()
+                ):
                     Path(entry.path).unlink(missing_ok=True)
 
     def _path(self, name: str) -> Path:
@@ -90,8 +92,8 @@ class FilePayloadStore:
         return f"file://{self._folder}"
 
 
-def _long_ago() -> float:
-    return time.time() - FORGOTTEN
+def _temporary_file_cutoff() -> float:
+    return time.time() - TEMPORARY_FILE_TTL
 
 
 def _write(path: Path, data: bytes) -> None:

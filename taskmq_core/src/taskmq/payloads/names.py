@@ -15,8 +15,8 @@ from taskmq.errors import EncodeError
 
 __all__ = ["Kind", "is_name", "job_of", "kind_of", "name_of", "shard_of", "workflow_of"]
 
-LONGEST = 100
-ID = rf"[A-Za-z0-9_%~-]{{1,{LONGEST}}}"
+MAX_ID_LENGTH = 100
+ID = rf"[A-Za-z0-9_%~-]{{1,{MAX_ID_LENGTH}}}"
 NAME = re.compile(rf"{ID}\.[ar]\.[0-9a-f]{{32}}(\.{ID})?")
 
 
@@ -33,7 +33,7 @@ def name_of(job_id: str, kind: Kind, digest: str, workflow: str | None = None) -
     if not is_name(name):
         raise EncodeError(
             f"job id {job_id!r} or its workflow's is too long for a payload store "
-            f"({LONGEST} characters)"
+            f"({MAX_ID_LENGTH} characters)"
         )
     return name
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from taskmq.errors import ConfigError
 
@@ -11,9 +11,6 @@ from .files import FilePayloadStore
 from .names import job_of
 from .remote import FsspecPayloadStore
 from .stored import StoredPayload
-
-if TYPE_CHECKING:
-    from taskmq.plugins import Plugins
 
 __all__ = ["PayloadStore", "StoredPayload", "job_of", "open_payload_store"]
 
@@ -38,7 +35,13 @@ class PayloadStore(Protocol):
         """Everything that is there, in any order."""
 
 
-def open_payload_store(url: str, plugins: Plugins | None = None) -> PayloadStore:
+class PayloadPlugins(Protocol):
+    """The part of `taskmq.plugins.Plugins` that opens payload stores."""
+
+    def make_payload_store(self, scheme: str, url: str) -> PayloadStore | None: ...
+
+
+def open_payload_store(url: str, plugins: PayloadPlugins | None = None) -> PayloadStore:
     """The store behind ``url``: ``file:///path``, a plugin's scheme, or one that fsspec knows, such
     as ``s3://bucket/folder``. Raises `ConfigError`."""
     scheme, separator, path = url.partition("://")

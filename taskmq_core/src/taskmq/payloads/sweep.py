@@ -26,9 +26,9 @@ from .store import PayloadStore, StoredPayload
 __all__ = ["SweepReport", "sweep"]
 
 PAGE = 500
-RUN_NO_MORE = frozenset({JobState.SUCCEEDED, JobState.EXPIRED, JobState.REVOKED})
+NEVER_RUNS_AGAIN = frozenset({JobState.SUCCEEDED, JobState.EXPIRED, JobState.REVOKED})
 """All others may run, dead letters and skipped jobs after a replay."""
-LEAST_AGE = 60.0
+MIN_AGE = 60.0
 
 
 class SweepReport(msgspec.Struct, frozen=True, kw_only=True):
@@ -60,8 +60,8 @@ def sweep(
     payload store must be that of this job store alone. Any process may call it, several at once.
     Raises `ConfigError` and `taskmq.errors.TransportError`.
     """
-    if older_than < LEAST_AGE:
-        raise ConfigError(f"older_than must be at least {LEAST_AGE:g} seconds, got {older_than!r}")
+    if older_than < MIN_AGE:
+        raise ConfigError(f"older_than must be at least {MIN_AGE:g} seconds, got {older_than!r}")
     young = kept = looked_at = 0
     garbage: list[StoredPayload] = []
     left = iter(store.stored())
@@ -127,7 +127,7 @@ def _still_used(transport: Transport, results: Sequence[StoredPayload]) -> set[s
 
 def _dependencies(record: JobRecord) -> Iterator[str]:
     """The jobs whose results one that may run has, or will have."""
-    if record.state in RUN_NO_MORE:
+    if record.state in NEVER_RUNS_AGAIN:
         return
     if record.delegated_to is not None:
         yield record.delegated_to

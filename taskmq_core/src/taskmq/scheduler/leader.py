@@ -59,7 +59,7 @@ class Leadership:
         self._since = asked
         return self.is_trusted
 
-    def give_up(self) -> None:
+    def release(self) -> None:
         """Let another one lead at once, if the store answers."""
         if self._since is None:
             return

@@ -13,17 +13,17 @@ from taskmq.errors import ConfigError, UnknownSchedule
 from taskmq.schedule import Schedule
 from taskmq.support.validation import nearest
 
-from .storage import Book, Entry, Journal, Page, Run
+from .storage import Entry, Journal, Run, ScheduleRecord, ScheduleStore
 from .template import extra_job_of, template_of
-from .tick import KEPT, enqueue, seen_of
+from .tick import JOURNAL_RUNS, enqueue, processed_until
 
 __all__ = ["ScheduleInfo", "Schedules"]
 
 UTC = timezone.utc
-PATIENCE = 15.0
+OVERDUE_AFTER = 15.0
 """Seconds after which a run is overdue that nobody has enqueued: longer than it takes until
 another scheduler leads after one was killed."""
-TRIES = 10
+MAX_ATTEMPTS = 10
 """How often a change is tried that others come in between of."""
 
 
@@ -53,15 +53,15 @@ class Schedules:
 
     def __init__(self, app: App) -> None:
         self._app = app
-        self._book = Book(app.transport)
+        self._schedules = ScheduleStore(app.transport)
 
     def all(self, names: Sequence[str] | None = None) -> list[ScheduleInfo]:
         """Every schedule, by name."""
-        journals = self._book.journals(names)
+        journals = self._schedules.journals(names)
         now = self._app.clock.now()
         return [
-            _info(page, journals.get(page.name, (None, ""))[0], now)
-            for page in self._book.pages(names)
+            _info(record, journals.get(record.name, (None, ""))[0], now)
+            for record in self._schedules.records(names)
         ]
 
     def get(self, name: str) -> ScheduleInfo:
@@ -73,7 +73,7 @@ class Schedules:
 
     def upcoming(self, name: str, count: int = 10) -> list[datetime]:
         """Its next instants, whether it is paused or not; fewer if there are no more."""
-        entry = self._readable(self._page(name))
+        entry = self._readable(self._record(name))
         instant: datetime | None = datetime.fromtimestamp(self._app.clock.now(), UTC)
         found: list[datetime] = []
         while len(found) < count and instant is not None:
@@ -89,12 +89,12 @@ class Schedules:
         self._app.load()
         template, now = template_of(self._app, schedule), self._app.clock.now()
         who = author(by)
-        for _ in range(TRIES):
-            pages = self._book.pages([schedule.name])
-            old = pages[0].entry if pages else None
+        for _ in range(MAX_ATTEMPTS):
+            records = self._schedules.records([schedule.name])
+            old = records[0].entry if records else None
             if old is not None and old.origin == "code":
                 raise _defined(old)
-            if pages and not replace:
+            if records and not replace:
                 raise ConfigError(
                     f"there is a schedule {schedule.name!r} already: choose another name, or "
                     "replace it"
@@ -109,19 +109,21 @@ class Schedules:
                 paused_by=old.paused_by if old is not None else "",
                 paused_at=old.paused_at if old is not None else None,
             )
-            if self._book.write(schedule.name, entry, pages[0].revision if pages else None):
+            if self._schedules.write(
+                schedule.name, entry, records[0].revision if records else None
+            ):
                 return
         raise _contended(schedule.name)
 
     def remove(self, name: str) -> None:
         """Take one out. Raises `ConfigError` for one that a program defines, which would be back
         when that starts again: pause it instead."""
-        for _ in range(TRIES):
-            page = self._page(name)
-            if page.entry is not None and page.entry.origin == "code" and page.entry.program:
-                raise _defined(page.entry)
-            if self._book.write(name, None, page.revision):
-                self._book.forget(name)
+        for _ in range(MAX_ATTEMPTS):
+            record = self._record(name)
+            if record.entry is not None and record.entry.origin == "code" and record.entry.program:
+                raise _defined(record.entry)
+            if self._schedules.write(name, None, record.revision):
+                self._schedules.forget(name)
                 return
         raise _contended(name)
 
@@ -152,66 +154,66 @@ class Schedules:
     def run(self, name: str) -> str:
         """Enqueue a run now, beside those that are due, paused or not; the job's id. Those that
         must not overlap take it into account."""
-        entry = self._readable(self._page(name))
+        entry = self._readable(self._record(name))
         if entry.template is None:
             raise ConfigError(f"schedule {name!r} is disabled: {entry.disabled}")
         now = self._app.clock.now()
         (job_id,) = enqueue(
             self._app, [extra_job_of(self._app, entry.schedule, entry.template, now)]
         )
-        self._note(name, entry, Run(now, job_id))
+        self._save_progress(name, entry, Run(now, job_id))
         return job_id
 
-    def _note(self, name: str, entry: Entry, run: Run) -> None:
-        for _ in range(TRIES):
-            journal, revision = self._book.journals([name]).get(name, (None, None))
+    def _save_progress(self, name: str, entry: Entry, run: Run) -> None:
+        for _ in range(MAX_ATTEMPTS):
+            journal, revision = self._schedules.journals([name]).get(name, (None, None))
             if journal is None:
                 return  # nobody leads yet; a single instant may still be due
-            runs = (*journal.runs, run)[-KEPT:]
+            runs = (*journal.runs, run)[-JOURNAL_RUNS:]
             journal = msgspec.structs.replace(journal, runs=runs)
-            if self._book.note([(name, journal, revision)])[0]:
+            if self._schedules.note([(name, journal, revision)])[0]:
                 return
 
     def _change(self, name: str, change: Callable[[Entry], Entry | None]) -> bool:
-        for _ in range(TRIES):
-            page = self._page(name)
-            entry = change(self._readable(page))
+        for _ in range(MAX_ATTEMPTS):
+            record = self._record(name)
+            entry = change(self._readable(record))
             if entry is None:
                 return False
-            if self._book.write(name, entry, page.revision):
+            if self._schedules.write(name, entry, record.revision):
                 return True
         raise _contended(name)
 
-    def _page(self, name: str) -> Page:
-        pages = self._book.pages([name])
-        if not pages:
+    def _record(self, name: str) -> ScheduleRecord:
+        records = self._schedules.records([name])
+        if not records:
             raise self._unknown(name)
-        return pages[0]
+        return records[0]
 
-    def _readable(self, page: Page) -> Entry:
-        if page.entry is None:
-            raise ConfigError(f"schedule {page.name!r}: {page.broken}")
-        return page.entry
+    def _readable(self, record: ScheduleRecord) -> Entry:
+        if record.entry is None:
+            raise ConfigError(f"schedule {record.name!r}: {record.broken}")
+        return record.entry
 
     def _unknown(self, name: str) -> UnknownSchedule:
-        names = [page.name for page in self._book.pages()]
+        names = [record.name for record in self._schedules.records()]
         return UnknownSchedule(f"there is no schedule {name!r}{nearest(name, names)}")
 
 
-def _info(page: Page, journal: Journal | None, now: float) -> ScheduleInfo:
+def _info(record: ScheduleRecord, journal: Journal | None, now: float) -> ScheduleInfo:
     following = overdue = None
-    broken, entry = page.broken, page.entry
+    broken, entry = record.broken, record.entry
     if entry is not None and entry.is_active:
         try:
             following = entry.schedule.next_after(datetime.fromtimestamp(now, UTC))
-            seen = min(seen_of(entry, journal, now), now)
+            seen = min(processed_until(entry, journal, now), now)
             overdue = entry.schedule.next_after(datetime.fromtimestamp(seen, UTC))
         except Exception as error:  # of one schedule: the others are to be seen
             broken = f"its next run cannot be computed: {error}"
-    if overdue is not None and overdue.timestamp() > now - PATIENCE:
+    if overdue is not None and overdue.timestamp() > now - OVERDUE_AFTER:
         overdue = None
     return ScheduleInfo(
-        name=page.name,
+        name=record.name,
         entry=entry,
         journal=journal,
         next_run=following,

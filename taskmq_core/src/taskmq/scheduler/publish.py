@@ -11,7 +11,7 @@ from taskmq.app import App
 from taskmq.errors import TaskmqError, TransportError
 from taskmq.schedule import Schedule
 
-from .storage import Book, Entry, Page
+from .storage import Entry, ScheduleRecord, ScheduleStore
 from .template import Template, template_of
 
 __all__ = ["publish", "restore"]
@@ -19,7 +19,7 @@ __all__ = ["publish", "restore"]
 logger = logging.getLogger("taskmq.scheduler")
 
 
-def publish(app: App, book: Book, program: str) -> None:
+def publish(app: App, store: ScheduleStore, program: str) -> None:
     """Write what the app defines, as ``program``, and take out what that had defined before.
 
     Every process of a program does so when it starts, whoever leads: the one that started last
@@ -28,40 +28,42 @@ def publish(app: App, book: Book, program: str) -> None:
     defined = {schedule.name: schedule for schedule in app.schedules}
     if not defined and not program:
         return
-    known = {page.name: page for page in book.pages()}
+    known = {record.name: record for record in store.records()}
     for name, schedule in defined.items():
-        page = known.get(name)
-        if page is not None and page.entry is not None and page.entry.origin != "code":
+        record = known.get(name)
+        if record is not None and record.entry is not None and record.entry.origin != "code":
             logger.error(
                 "schedule %r was added by %s; the program's own is left out: rename one of them",
                 name,
-                page.entry.by or "somebody",
+                record.entry.by or "somebody",
             )
             continue
-        _write(app, book, program, schedule, page)
+        _write(app, store, program, schedule, record)
     if program:
-        _take_out(book, program, defined, known)
+        _remove_undefined(store, program, defined, known)
 
 
-def restore(app: App, book: Book, program: str) -> None:
+def restore(app: App, store: ScheduleStore, program: str) -> None:
     """Write what the app defines and the store does not have: it may have lost all. What it has
     stays as it is: another version of the program may have written it."""
     if not app.schedules:
         return
-    known = {page.name for page in book.pages()}
+    known = {record.name for record in store.records()}
     for schedule in app.schedules:
         if schedule.name not in known:
             logger.warning("schedule %r is not in the store any more: written again", schedule.name)
-            _write(app, book, program, schedule, None)
+            _write(app, store, program, schedule, None)
 
 
-def _write(app: App, book: Book, program: str, schedule: Schedule, page: Page | None) -> None:
+def _write(
+    app: App, store: ScheduleStore, program: str, schedule: Schedule, record: ScheduleRecord | None
+) -> None:
     now = app.clock.now()
     template, disabled = _template(app, schedule)
     if disabled:
         logger.error("schedule %r is disabled: %s", schedule.name, disabled)
-    old = page.entry if page is not None else None
-    if old is None or page is None:
+    old = record.entry if record is not None else None
+    if old is None or record is None:
         entry = Entry(schedule=schedule, at=now, since=now)
     elif _same(old, schedule, template, program):
         return
@@ -77,7 +79,7 @@ def _write(app: App, book: Book, program: str, schedule: Schedule, page: Page | 
         entry = msgspec.structs.replace(old, schedule=schedule, at=now, since=since)
     entry = msgspec.structs.replace(entry, template=template, program=program, disabled=disabled)
     # Refused where another process of the program writes at the same time: the same, or newer.
-    book.write(schedule.name, entry, page.revision if page is not None else None)
+    store.write(schedule.name, entry, record.revision if record is not None else None)
 
 
 def _template(app: App, schedule: Schedule) -> tuple[Template | None, str]:
@@ -100,13 +102,16 @@ def _as_read(entry: Entry) -> bytes:
     return msgspec.json.encode(msgspec.json.decode(msgspec.json.encode(entry), type=Entry))
 
 
-def _take_out(
-    book: Book, program: str, defined: Mapping[str, Schedule], known: Mapping[str, Page]
+def _remove_undefined(
+    store: ScheduleStore,
+    program: str,
+    defined: Mapping[str, Schedule],
+    known: Mapping[str, ScheduleRecord],
 ) -> None:
-    for name, page in known.items():
-        entry = page.entry
+    for name, record in known.items():
+        entry = record.entry
         if name in defined or entry is None or entry.origin != "code" or entry.program != program:
             continue
         logger.warning("schedule %r is not defined by %s any more: taken out", name, program)
-        if book.write(name, None, page.revision):
-            book.forget(name)
+        if store.write(name, None, record.revision):
+            store.forget(name)

@@ -12,22 +12,22 @@ from taskmq.transport import Listener
 
 from .leader import RENEW, Leadership
 from .publish import publish, restore
-from .storage import SCHEDULES, Book, Page
+from .storage import SCHEDULES, ScheduleRecord, ScheduleStore
 from .tick import Tick
 
 __all__ = ["Scheduler"]
 
 logger = logging.getLogger("taskmq.scheduler")
 
-HOPELESS = (StoreCorrupt, SchemaMismatch)
+FATAL_ERRORS = (StoreCorrupt, SchemaMismatch)
 """Waiting does not mend these: they end the scheduler."""
-AFTER_FAILURE = 2.0
+RETRY_DELAY = 2.0
 """Seconds after which a store that did not answer is asked again."""
-PAUSE, LONGEST_PAUSE = 0.25, 0.75
+MIN_POLL_GAP, MAX_POLL_GAP = 0.25, 0.75
 """Seconds between two looks at the schedules: a listener may wake up for what others do, often."""
-SHARE = 0.02
+POLL_TIME_SHARE = 0.02
 """What such looks may take of the time, as long as the pause is not the longest."""
-IDLE = 300.0
+IDLE_POLL_INTERVAL = 300.0
 """Seconds after which a store without schedules is looked at, though it told of nothing new."""
 
 
@@ -49,17 +49,17 @@ class Scheduler:
         self.app = app
         self.program = program
         self._lead = Leadership(app.transport, app.clock)
-        self._book = Book(app.transport)
+        self._schedules = ScheduleStore(app.transport)
         self._tick = Tick(app)
         self._listener: Listener | None = None
         self._thread: threading.Thread | None = None
         self._stopping = False
         self._published: int | None = None
-        self._pages: list[Page] = []
+        self._records: list[ScheduleRecord] = []
         self._stale = True
         self._next: float | None = None
-        self._looked_at = 0.0
-        self._look_took = 0.0
+        self._ticked_at = 0.0
+        self._reload_seconds = 0.0
         self._failing = False
 
     @property
@@ -70,7 +70,7 @@ class Scheduler:
     @property
     def schedules(self) -> int:
         """How many there were when it last looked."""
-        return len(self._pages)
+        return len(self._records)
 
     def start(self) -> None:
         """Run in a thread of its own; again, if it was stopped."""
@@ -103,7 +103,7 @@ class Scheduler:
                 wait = self.step()
                 self._wait(wait)
         finally:
-            self._lead.give_up()
+            self._lead.release()
             listener, self._listener = self._listener, None
             if listener is not None:
                 listener.close()
@@ -113,11 +113,11 @@ class Scheduler:
         `TransportError`."""
         try:
             self._step()
-            if self._pages and not self._lead.is_trusted:
+            if self._records and not self._lead.is_trusted:
                 logger.info("another scheduler leads: there is nothing to do here")
             return self._lead.is_trusted
         finally:
-            self._lead.give_up()
+            self._lead.release()
 
     def _wait(self, seconds: float) -> None:
         if self._stopping:
@@ -125,35 +125,40 @@ class Scheduler:
         try:
             listener = self._listen()
         except TransportError as error:
-            self._tell_failure(error)
-            time.sleep(min(seconds, PAUSE))
+            self._log_failure(error)
+            time.sleep(min(seconds, MIN_POLL_GAP))
             return
         if listener.wait(seconds) and not self._stopping:
             self._stale = True  # something was changed, perhaps
-            time.sleep(min(seconds, max(PAUSE, min(LONGEST_PAUSE, self._look_took / SHARE))))
+            time.sleep(
+                min(
+                    seconds,
+                    max(MIN_POLL_GAP, min(MAX_POLL_GAP, self._reload_seconds / POLL_TIME_SHARE)),
+                )
+            )
 
     def _run_in_thread(self) -> None:
         while not self._stopping:
             try:
                 self.run()
-            except HOPELESS as error:
+            except FATAL_ERRORS as error:
                 logger.error("this scheduler ends: %s", error)
                 return
             except Exception:  # the worker beside it goes on, and so must the schedules
                 logger.exception("the scheduler failed, and starts again")
                 self._stale = True
-                time.sleep(AFTER_FAILURE)
+                time.sleep(RETRY_DELAY)
 
     def step(self) -> float:
         """Do what is due now; seconds until there may be something to do again."""
         try:
             wait = self._step()
-        except HOPELESS:
+        except FATAL_ERRORS:
             raise
         except TransportError as error:
-            self._tell_failure(error)
+            self._log_failure(error)
             self._stale = True
-            return AFTER_FAILURE
+            return RETRY_DELAY
         if self._failing:
             logger.info("schedules go on")
         self._failing = False
@@ -162,33 +167,33 @@ class Scheduler:
     def _step(self) -> float:
         self._publish()
         led = self._lead.is_trusted
-        if self._stale and (led or not self._pages):
-            self._look()
-        if not self._pages:
-            self._lead.give_up()
-            return IDLE
+        if self._stale and (led or not self._records):
+            self._reload()
+        if not self._records:
+            self._lead.release()
+            return IDLE_POLL_INTERVAL
         if not self._lead.hold():
             return RENEW
         if not led:
-            self._look()
+            self._reload()
             self._next = None
         now = self.app.clock.now()
         # A clock that was put back must not leave us waiting for what was next before.
-        if self._next is None or self._next <= now or now < self._looked_at:
+        if self._next is None or self._next <= now or now < self._ticked_at:
             if not self._lead.is_trusted:
                 return 0.0  # it took long to come here
-            self._looked_at = now
-            self._next = self._tick.take(self._pages, now) or float("inf")
+            self._ticked_at = now
+            self._next = self._tick.take(self._records, now) or float("inf")
         return min(RENEW, max(0.0, self._next - self.app.clock.now()))
 
     def _publish(self) -> None:
         if self._published != len(self.app.schedules):
             self.app.load()
-            publish(self.app, self._book, self.program)
+            publish(self.app, self._schedules, self.program)
             self._published = len(self.app.schedules)
             self._stale = True
         elif self._failing:
-            restore(self.app, self._book, self.program)
+            restore(self.app, self._schedules, self.program)
 
     def _listen(self) -> Listener:
         if self._listener is None:
@@ -196,20 +201,20 @@ class Scheduler:
             self._listener.wake()  # for what came before
         return self._listener
 
-    def _look(self) -> None:
+    def _reload(self) -> None:
         self._stale = False
         began = time.monotonic()
-        pages = self._book.changed(self._pages)
-        self._look_took = time.monotonic() - began
-        if pages is None:
+        records = self._schedules.changed(self._records)
+        self._reload_seconds = time.monotonic() - began
+        if records is None:
             return
         self._next = None
-        for page in pages:
-            if page.broken and page not in self._pages:
-                logger.error("schedule %r is left out: %s", page.name, page.broken)
-        self._pages = pages
+        for record in records:
+            if record.broken and record not in self._records:
+                logger.error("schedule %r is left out: %s", record.name, record.broken)
+        self._records = records
 
-    def _tell_failure(self, error: TransportError) -> None:
+    def _log_failure(self, error: TransportError) -> None:
         if not self._failing:
             logger.warning("cannot look at schedules, trying until that works: %s", error)
         self._failing = True

@@ -16,7 +16,7 @@ from taskmq.transport import Documents
 
 from .template import Template
 
-__all__ = ["Book", "Entry", "Journal", "Page", "Run"]
+__all__ = ["Entry", "Journal", "Run", "ScheduleRecord", "ScheduleStore"]
 
 SCHEDULES = "schedule"
 JOURNALS = "schedule-journal"
@@ -71,7 +71,7 @@ class Journal(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     skipped: int = 0
 
 
-class Page(msgspec.Struct, kw_only=True):
+class ScheduleRecord(msgspec.Struct, kw_only=True):
     """One document: an entry that cannot be read says why in ``broken``."""
 
     name: str
@@ -84,26 +84,26 @@ class _Header(msgspec.Struct):
     format: int = 1
 
 
-class Book:
+class ScheduleStore:
     """Reads and writes schedules and their journals. All methods raise `TransportError`, and
     `SchemaMismatch` for a document that a newer taskmq wrote."""
 
     def __init__(self, store: Documents) -> None:
         self._store = store
 
-    def pages(self, names: Sequence[str] | None = None) -> list[Page]:
+    def records(self, names: Sequence[str] | None = None) -> list[ScheduleRecord]:
         """The schedules of a store, by name."""
-        return [_page(document) for document in self._store.documents(SCHEDULES, names)]
+        return [_record(document) for document in self._store.documents(SCHEDULES, names)]
 
-    def changed(self, known: Sequence[Page]) -> list[Page] | None:
+    def changed(self, known: Sequence[ScheduleRecord]) -> list[ScheduleRecord] | None:
         """The schedules of a store, if they are not those that are known; only what is new is
         decoded."""
-        before = {(page.name, page.revision): page for page in known}
+        before = {(record.name, record.revision): record for record in known}
         documents = self._store.documents(SCHEDULES)
         keys = [(each.name, each.revision) for each in documents]
         if keys == list(before):
             return None
-        return [before.get(key) or _page(each) for key, each in zip(keys, documents, strict=True)]
+        return [before.get(key) or _record(each) for key, each in zip(keys, documents, strict=True)]
 
     def journals(self, names: Sequence[str] | None = None) -> dict[str, tuple[Journal | None, str]]:
         """How far each has come, with the revision; ``None`` for one that cannot be read."""
@@ -142,14 +142,16 @@ def _check_format(document: Document) -> None:
         )
 
 
-def _page(document: Document) -> Page:
+def _record(document: Document) -> ScheduleRecord:
     _check_format(document)
     try:
         entry = msgspec.json.decode(document.data, type=Entry)
     except (msgspec.DecodeError, UnicodeDecodeError, TaskmqError) as error:
         broken = f"it cannot be read: {error}"
-        return Page(name=document.name, revision=document.revision, entry=None, broken=broken)
-    return Page(name=document.name, revision=document.revision, entry=entry)
+        return ScheduleRecord(
+            name=document.name, revision=document.revision, entry=None, broken=broken
+        )
+    return ScheduleRecord(name=document.name, revision=document.revision, entry=entry)
 
 
 def _change(

@@ -9,7 +9,7 @@ import msgspec
 
 from taskmq.app import App
 from taskmq.call import Call
-from taskmq.client.capability_checks import refuse_jobs
+from taskmq.client.capability_checks import check_jobs
 from taskmq.envelope import Envelope, Sealed
 from taskmq.errors import ConfigError, TaskmqError, TransportError
 from taskmq.model.limits import Capacity
@@ -67,7 +67,7 @@ def template_of(app: App, schedule: Schedule) -> Template:
     except Exception as error:
         raise ConfigError(f"its router raised {error!r}") from error
     sealed = app.seal(call, 0.0)
-    refuse_jobs([sealed], app.store_name, app.transport.capabilities)
+    check_jobs([sealed], app.store_name, app.transport.capabilities)
     envelope = app.fetch(sealed.envelope)
     if app.offload is not None and sealed.envelope.codec == OFFLOADED:
         app.offload.discard(sealed.envelope)  # each run has a payload of its own

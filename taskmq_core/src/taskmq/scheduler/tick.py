@@ -10,7 +10,7 @@ from datetime import datetime, timezone
 import msgspec
 
 from taskmq.app import App
-from taskmq.envelope import Sealed
+from taskmq.client.enqueue import submitted_event
 from taskmq.errors import (
     IdempotencyConflict,
     QueueFull,
@@ -18,24 +18,22 @@ from taskmq.errors import (
     TransportError,
     UnknownDependency,
 )
-from taskmq.events import JobSubmitted
 from taskmq.schedule import At, Schedule, runs_due
 from taskmq.states import TERMINAL
-from taskmq.transport import Enqueued
 
-from .storage import Book, Entry, Journal, Page, Run
+from .storage import Entry, Journal, Run, ScheduleRecord, ScheduleStore
 from .template import RunRefused, ScheduledJob, Template, job_of
 
-__all__ = ["KEPT", "Tick", "enqueue", "seen_of"]
+__all__ = ["JOURNAL_RUNS", "Tick", "enqueue", "processed_until"]
 
 logger = logging.getLogger("taskmq.scheduler")
 
 UTC = timezone.utc
-REFUSALS = (QueueFull, IdempotencyConflict, UnknownDependency)
+REJECTIONS = (QueueFull, IdempotencyConflict, UnknownDependency)
 """Of one job, not of the store."""
-AGAIN = 5.0
+REJECTED_RETRY_DELAY = 5.0
 """Seconds after which a run that was refused is tried again."""
-KEPT = 2
+JOURNAL_RUNS = 2
 """Runs that a journal remembers."""
 OVER_FOR = 7 * 86_400.0
 """Seconds for which a schedule that somebody added is kept after its last run."""
@@ -44,7 +42,7 @@ OVER_FOR = 7 * 86_400.0
 class _Due(msgspec.Struct):
     """A schedule with runs to be enqueued."""
 
-    page: Page
+    record: ScheduleRecord
     entry: Entry
     template: Template
     journal: Journal
@@ -66,46 +64,46 @@ class Tick:
 
     def __init__(self, app: App) -> None:
         self._app = app
-        self._book = Book(app.transport)
+        self._schedules = ScheduleStore(app.transport)
 
-    def take(self, pages: Sequence[Page], now: float) -> float | None:
+    def take(self, records: Sequence[ScheduleRecord], now: float) -> float | None:
         """Enqueue what is due at ``now``; when the next run is due, if any is. Raises
         `TransportError`, after which it may be called again."""
         instant = datetime.fromtimestamp(now, UTC)
-        journals = self._book.journals()
+        journals = self._schedules.journals()
         due: list[_Due] = []
         upcoming: list[datetime] = []
-        for page in pages:
-            entry = page.entry
+        for record in records:
+            entry = record.entry
             if entry is None or not entry.is_active:
                 continue
             if entry.template is None:
-                self._disable(page, "no program that has its task has made it ready")
+                self._disable(record, "no program that has its task has made it ready")
                 continue
-            journal, revision = journals.get(page.name, (None, None))
+            journal, revision = journals.get(record.name, (None, None))
             try:
-                seen = seen_of(entry, journal, now)
+                seen = processed_until(entry, journal, now)
                 after = datetime.fromtimestamp(min(seen, now), UTC)
                 instants = runs_due(entry.schedule, after, instant)
                 following = entry.schedule.next_after(instant)
             except Exception as error:  # a rule that cannot be computed must not stop the others
-                self._disable(page, f"its next run cannot be computed: {error}")
+                self._disable(record, f"its next run cannot be computed: {error}")
                 continue
             if following is not None:
                 upcoming.append(following)
-            elif _is_over(entry, journal, now) and not instants:
-                self._remove(page)
+            elif _is_finished(entry, journal, now) and not instants:
+                self._remove(record)
                 continue
             if instants or journal is None or seen > now:
                 journal = journal or Journal(seen=now)
-                due.append(_Due(page, entry, entry.template, journal, revision, instants))
-        self._forget_orphans(pages, journals)
+                due.append(_Due(record, entry, entry.template, journal, revision, instants))
+        self._forget_orphans(records, journals)
         if due:
             self._enqueue(due, now)
-            done = [one for one in due if not one.refused and one.page.entry is not None]
-            self._note(done, now)
+            done = [one for one in due if not one.refused and one.record.entry is not None]
+            self._save_progress(done, now)
             if any(one.refused for one in due):
-                upcoming.append(datetime.fromtimestamp(now + AGAIN, UTC))
+                upcoming.append(datetime.fromtimestamp(now + REJECTED_RETRY_DELAY, UTC))
         return min(upcoming).timestamp() if upcoming else None
 
     # -- enqueueing --------------------------------------------------------------------------
@@ -116,7 +114,7 @@ class Tick:
         for one in due:
             ahead = sum(run.job_id in unfinished for run in one.journal.runs)
             for instant in one.instants:
-                if _is_in_the_way(one.schedule, ahead):
+                if _would_overlap(one.schedule, ahead):
                     logger.info(
                         "schedule %r: the run of %s is left out, an earlier one has not ended",
                         one.schedule.name,
@@ -135,7 +133,7 @@ class Tick:
                     one.journal = msgspec.structs.replace(one.journal, skipped=skipped)
                     continue
                 except TaskmqError as error:
-                    self._disable(one.page, str(error))
+                    self._disable(one.record, str(error))
                     break
                 batch.append((one, instant, job))
                 ahead += 1
@@ -151,12 +149,14 @@ class Tick:
                 )
                 run = Run(instant.timestamp(), job_id)
                 runs = tuple(each for each in one.journal.runs if each != run)
-                one.journal = msgspec.structs.replace(one.journal, runs=(*runs, run)[-KEPT:])
+                one.journal = msgspec.structs.replace(
+                    one.journal, runs=(*runs, run)[-JOURNAL_RUNS:]
+                )
 
     def _store(self, batch: Sequence[tuple[_Due, datetime, ScheduledJob]]) -> list[str | None]:
         try:
-            return list(enqueue(self._app, [job for *_, job in batch], retried=REFUSALS))
-        except REFUSALS:
+            return list(enqueue(self._app, [job for *_, job in batch], retried=REJECTIONS))
+        except REJECTIONS:
             return [self._store_one(one, job) for one, _, job in batch]
 
     def _store_one(self, one: _Due, job: ScheduledJob) -> str | None:
@@ -165,7 +165,7 @@ class Tick:
             return enqueue(self._app, [job])[0]
         except IdempotencyConflict as error:  # it had other arguments when it was enqueued first
             return error.job_id
-        except REFUSALS as error:
+        except REJECTIONS as error:
             logger.error("schedule %r: a run is put off: %s", one.schedule.name, error)
             one.refused = True
             return None
@@ -183,34 +183,36 @@ class Tick:
 
     # -- noting ------------------------------------------------------------------------------
 
-    def _note(self, due: Sequence[_Due], now: float) -> None:
+    def _save_progress(self, due: Sequence[_Due], now: float) -> None:
         notes = [
-            (one.page.name, msgspec.structs.replace(one.journal, seen=now), one.revision)
+            (one.record.name, msgspec.structs.replace(one.journal, seen=now), one.revision)
             for one in due
         ]
-        for one, noted in zip(due, self._book.note(notes), strict=True):
+        for one, noted in zip(due, self._schedules.note(notes), strict=True):
             if not noted:  # whatever is enqueued again for it is known by its key
                 logger.info("schedule %r was noted by somebody else", one.schedule.name)
 
-    def _disable(self, page: Page, reason: str) -> None:
-        logger.error("schedule %r is disabled: %s", page.name, reason)
-        if page.entry is not None:
-            entry = msgspec.structs.replace(page.entry, disabled=reason)
-            if self._book.write(page.name, entry, page.revision):
-                page.entry = None
+    def _disable(self, record: ScheduleRecord, reason: str) -> None:
+        logger.error("schedule %r is disabled: %s", record.name, reason)
+        if record.entry is not None:
+            entry = msgspec.structs.replace(record.entry, disabled=reason)
+            if self._schedules.write(record.name, entry, record.revision):
+                record.entry = None
 
-    def _remove(self, page: Page) -> None:
-        logger.info("schedule %r is over: taken out", page.name)
-        if self._book.write(page.name, None, page.revision):
-            self._book.forget(page.name)
-        page.entry = None
+    def _remove(self, record: ScheduleRecord) -> None:
+        logger.info("schedule %r is over: taken out", record.name)
+        if self._schedules.write(record.name, None, record.revision):
+            self._schedules.forget(record.name)
+        record.entry = None
 
-    def _forget_orphans(self, pages: Sequence[Page], journals: Mapping[str, object]) -> None:
+    def _forget_orphans(
+        self, records: Sequence[ScheduleRecord], journals: Mapping[str, object]
+    ) -> None:
         """Somebody may have ended between taking a schedule out and forgetting its runs."""
-        known = {page.name for page in pages}
+        known = {record.name for record in records}
         for name in journals.keys() - known:
-            if not self._book.pages([name]):  # it may have been added a moment ago
-                self._book.forget(name)
+            if not self._schedules.records([name]):  # it may have been added a moment ago
+                self._schedules.forget(name)
 
 
 def enqueue(
@@ -230,26 +232,15 @@ def enqueue(
         if job.calls:
             app.middleware.after_submit(job.calls, [known.job_id])
     if app.emitter.active:
-        app.emitter.emit(*map(_submitted, sealed, stored))
+        pairs = zip(sealed, stored, strict=True)
+        app.emitter.emit(*(submitted_event(s, known, s.envelope.enqueued_at) for s, known in pairs))
     lost = Counter(known.created for known in stored)[False]
     if lost:
         logger.debug("%d runs were enqueued before", lost)
     return [known.job_id for known in stored]
 
 
-def _submitted(one: Sealed, known: Enqueued) -> JobSubmitted:
-    return JobSubmitted(
-        at=one.envelope.enqueued_at,
-        job_id=known.job_id,
-        task=one.envelope.task,
-        queue=one.envelope.queue,
-        trace=one.envelope.trace,
-        key=one.envelope.key,
-        created=known.created,
-    )
-
-
-def seen_of(entry: Entry, journal: Journal | None, now: float) -> float:
+def processed_until(entry: Entry, journal: Journal | None, now: float) -> float:
     """Up to when the runs of a schedule are dealt with; later than ``now`` only where a clock was
     put back."""
     rule = entry.schedule.rule
@@ -260,12 +251,12 @@ def seen_of(entry: Entry, journal: Journal | None, now: float) -> float:
     return max(journal.seen, entry.since) if entry.since <= now else journal.seen
 
 
-def _is_over(entry: Entry, journal: Journal | None, now: float) -> bool:
+def _is_finished(entry: Entry, journal: Journal | None, now: float) -> bool:
     """Whether it may be taken out: nothing will ever come, and nobody would define it again."""
     return entry.origin == "added" and journal is not None and now - journal.seen > OVER_FOR
 
 
-def _is_in_the_way(schedule: Schedule, ahead: int) -> bool:
+def _would_overlap(schedule: Schedule, ahead: int) -> bool:
     """Whether a run must be left out because of earlier ones that have not ended."""
     if schedule.overlap == "allow":
         return False

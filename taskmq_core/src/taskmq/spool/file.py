@@ -28,8 +28,8 @@ from taskmq.model.limits import Capacity
 
 __all__ = ["Batch", "Refused", "SpoolFile"]
 
-MARK, VERSION = 0x746D7173, 1  # "tmqs"
-PATIENCE = 5.0
+APPLICATION_ID, VERSION = 0x746D7173, 1  # "tmqs"
+BUSY_TIMEOUT = 5.0
 """Seconds to wait for another process that writes."""
 TABLES = """
 CREATE TABLE jobs (
@@ -199,7 +199,7 @@ class SpoolFile:
     def _connect(self) -> sqlite3.Connection:
         if not self.exists:  # it has arguments of jobs in it
             os.close(os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600))
-        connection = sqlite3.connect(self.path, timeout=PATIENCE, isolation_level=None)
+        connection = sqlite3.connect(self.path, timeout=BUSY_TIMEOUT, isolation_level=None)
         try:
             connection.execute("PRAGMA synchronous = EXTRA")
             self._prepare(connection)
@@ -209,20 +209,20 @@ class SpoolFile:
         return connection
 
     def _prepare(self, connection: sqlite3.Connection) -> None:
-        if self._version(connection) == (MARK, VERSION):
+        if self._version(connection) == (APPLICATION_ID, VERSION):
             return
         connection.execute("BEGIN IMMEDIATE")
         found = self._version(connection)
         if found == (0, 0) and not connection.execute("SELECT 1 FROM sqlite_master").fetchone():
             connection.execute(TABLES)
-            connection.execute(f"PRAGMA application_id = {MARK}")
+            connection.execute(f"PRAGMA application_id = {APPLICATION_ID}")
             connection.execute(f"PRAGMA user_version = {VERSION}")
-        elif found[0] == MARK and found[1] > VERSION:
+        elif found[0] == APPLICATION_ID and found[1] > VERSION:
             raise SchemaMismatch(
                 f"spool {self.path} has format version {found[1]}, this taskmq knows {VERSION}: "
                 "upgrade taskmq here"
             )
-        elif found != (MARK, VERSION):
+        elif found != (APPLICATION_ID, VERSION):
             raise StoreCorrupt(
                 f"spool {self.path} is no spool of this taskmq: give it a file of its own"
             )

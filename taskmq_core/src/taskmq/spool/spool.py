@@ -25,12 +25,12 @@ __all__ = ["Forwarded", "Spool"]
 
 logger = logging.getLogger("taskmq.spool")
 
-RETRY = 1.0
+RETRY_INTERVAL = 1.0
 """Seconds between two attempts to forward."""
 CHUNK = 500
 """About how many jobs are forwarded at once."""
-JOIN = 5.0
-OWN_FAULT = (IdempotencyConflict, UnknownDependency)
+JOIN_TIMEOUT = 5.0
+JOB_ERRORS = (IdempotencyConflict, UnknownDependency)
 """The store is well: it will not have these jobs."""
 
 
@@ -60,7 +60,7 @@ class Spool:
     def _begin(self) -> None:
         self._pid = os.getpid()
         self._lock = threading.Lock()
-        self._diverting = False
+        self._spooling = False
         self._looked = False
         self._closing = threading.Event()
         self._thread: threading.Thread | None = None
@@ -79,7 +79,7 @@ class Spool:
             self.look()
         while True:
             why: TransportError | None = None
-            if not self._diverting:
+            if not self._spooling:
                 try:
                     return store()
                 except (TransportUnavailable, StoreFull) as error:
@@ -89,7 +89,7 @@ class Spool:
                         raise
                     why = error
             with self._lock:
-                if why is not None or self._diverting:
+                if why is not None or self._spooling:
                     self._keep(jobs, why)
                     return [Enqueued(each.envelope.id, True) for each in jobs]
 
@@ -117,7 +117,7 @@ class Spool:
         thread = self._thread if self._pid == os.getpid() else None
         self._closing.set()
         if thread is not None:
-            thread.join(JOIN)
+            thread.join(JOIN_TIMEOUT)
         self._begin()
 
     # -- keeping -----------------------------------------------------------------------------
@@ -129,9 +129,9 @@ class Spool:
             if why is None:
                 raise
             raise type(error)(f"{why}; nor can the jobs be kept: {error}") from error
-        if not self._diverting:
+        if not self._spooling:
             logger.warning("jobs are kept in %s until they can be stored: %s", self.file.path, why)
-        self._diverting = True
+        self._spooling = True
         self._run()
 
     def _has_dependency_of(self, jobs: Sequence[Sealed]) -> bool:
@@ -152,13 +152,13 @@ class Spool:
                 self.flush()
                 with self._lock:
                     if not self.file.waiting():
-                        self._diverting, self._thread = False, None
+                        self._spooling, self._thread = False, None
                         return
             except TransportError as error:
                 logger.debug("cannot forward yet: %s", error)
             except Exception:
                 logger.exception("forwarding failed")
-            closing.wait(RETRY)
+            closing.wait(RETRY_INTERVAL)
 
     def _forward_all(self) -> Forwarded:
         stored = refused = last = 0
@@ -181,7 +181,7 @@ class Spool:
         """Store them all at once; false if one of them is in the way."""
         try:
             self._send([job for batch in batches for job in batch.jobs])
-        except (QueueFull, *OWN_FAULT):
+        except (QueueFull, *JOB_ERRORS):
             return False
         self.file.remove(batches)
         return True
@@ -195,7 +195,7 @@ class Spool:
         except QueueFull as error:
             full |= {error.queue, *batch.queues}
             return Forwarded()
-        except OWN_FAULT as error:
+        except JOB_ERRORS as error:
             return self._refuse(batch, error)
         self.file.remove([batch])
         return Forwarded(stored=len(batch.jobs))

@@ -23,7 +23,7 @@ from typing import Any, Literal
 from taskmq.app import App
 from taskmq.config import Config
 from taskmq.errors import ConfigError
-from taskmq.execution.eager import EagerRunner, LeapingClock
+from taskmq.execution.eager import EagerRunner, SkippingClock
 from taskmq.records import JobFilter, JobRecord
 from taskmq.support.validation import nearest
 from taskmq.tasks import Task
@@ -217,7 +217,7 @@ def eager(app: App) -> Iterator[App]:
     not touched, and what ran is forgotten at the end.
     """
     clock, runner = app.clock, app._eager
-    app.clock = leaping = LeapingClock(clock)
+    app.clock = leaping = SkippingClock(clock)
     app._eager = EagerRunner(app, leaping)
     try:
         with _transport_of(app, None):

@@ -10,17 +10,19 @@ from msgspec.structs import replace
 from taskmq.call import Call
 from taskmq.envelope import RunIf
 from taskmq.errors import ConfigError
+from taskmq.model import workflow_plans
 from taskmq.model.ids import new_id
+from taskmq.model.workflow_plans import Plan, PlannedNode
 from taskmq.support.validation import name_of, one_of
 from taskmq.tasks import Task
 
 from .mapping import collect_call, map_call
 from .node import Node, Slot, take_nodes
+from .run import WorkflowRun
 
 if TYPE_CHECKING:
     from taskmq.app import App
 
-    from .run import WorkflowRun
 
 __all__ = ["OnFailure", "Workflow"]
 
@@ -122,7 +124,7 @@ class Workflow:
         """
         call = task.call([], *args, **kwargs)
         call = replace(call, args=call.args[1:])
-        return self._see_to(call, of, "failed", losses=True)
+        return self._add_handler(call, of, "failed", losses=True)
 
     def finally_(
         self,
@@ -136,7 +138,7 @@ class Workflow:
 
         >>> flow.finally_(delete_folder, folder)
         """
-        return self._see_to(_call(work, args, kwargs), of, "finished", losses=False)
+        return self._add_handler(_call(work, args, kwargs), of, "finished", losses=False)
 
     def returns(self, node: Node) -> None:
         """Let the workflow's result be that of a node, which others may wait for."""
@@ -149,9 +151,7 @@ class Workflow:
     def submit(self, app: App | None = None) -> WorkflowRun:
         """Store all of its jobs, all or none, in one round trip. ``app`` is that of its tasks by
         default. Raises as `Task.submit` does."""
-        from .run import store
-
-        return store(self, app or self._app())
+        return _store(self, app or self._app())
 
     async def asubmit(self, app: App | None = None) -> WorkflowRun:
         """`submit` for asyncio callers, through a thread."""
@@ -227,7 +227,7 @@ class Workflow:
         self._result = None
         return node
 
-    def _see_to(
+    def _add_handler(
         self, call: Call[Any], of: Node | Iterable[Node], run_if: RunIf, *, losses: bool
     ) -> Node:
         watched = [of] if isinstance(of, Node) else list(of)
@@ -277,6 +277,37 @@ class Workflow:
         if not self.nodes:
             raise ConfigError(f"workflow {self.name!r} has no nodes")
         return self.nodes[0].call.task.app
+
+
+def _store(workflow: Workflow, app: App) -> WorkflowRun:
+    """See `Workflow.submit`. The plan first: should the jobs not be stored, it is of no use, and
+    does no harm."""
+    id = app.new_id()
+    calls, result = workflow.expand(id, app.new_id)
+    places = {node: place for place, node in enumerate(workflow.nodes)}
+    plan = Plan(
+        id=id,
+        name=workflow.name,
+        created_at=app.clock.now(),
+        result=result,
+        size=len(calls),
+        nodes=tuple(
+            PlannedNode(
+                str(call.id),
+                node.name,
+                call.task.name,
+                tuple(places[source] for source in node.sources()),
+            )
+            for node, call in zip(workflow.nodes, calls, strict=True)
+        ),
+    )
+    workflow_plans.save(app.transport, plan)
+    try:
+        app.submit_many(calls)
+    except BaseException:
+        workflow_plans.drop(app.transport, [id])
+        raise
+    return WorkflowRun(app, plan)
 
 
 def _call(work: object, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Call[Any]:

@@ -208,8 +208,8 @@ class _Reader:
         try:
             return list(TopologicalSorter(sources).static_order())
         except CycleError as error:
-            circle = " -> ".join(error.args[1])
-            self.mistakes.append(f"nodes wait for each other in a circle: {circle}")
+            cycle = " -> ".join(error.args[1])
+            self.mistakes.append(f"nodes wait for each other in a cycle: {cycle}")
             return []
 
 

@@ -22,7 +22,7 @@ COLORS = {
     JobState.RETRYING: "#fbd59b",
     JobState.REVOKED: "#d9c7e8",
 }
-OTHERWISE = "#ececec"
+DEFAULT_COLOR = "#ececec"
 MERMAID_ESCAPES = str.maketrans(
     {"&": "&amp;", "<": "&lt;", '"': "#quot;", "#": "#35;", "`": "#96;", "%": "#37;"}
 )
@@ -37,7 +37,7 @@ def to_mermaid(status: WorkflowStatus) -> str:
         lines.append(f'    n{number}["{text}"]:::{node.state.value.lower()}')
     lines += [f"    n{source} --> n{target}" for source, target in _edges(status.nodes)]
     for state in dict.fromkeys(node.state for node in status.nodes):
-        color = COLORS.get(state, OTHERWISE)
+        color = COLORS.get(state, DEFAULT_COLOR)
         lines.append(f"    classDef {state.value.lower()} fill:{color},stroke:#555,color:#000")
     return "\n".join(lines) + "\n"
 
@@ -49,7 +49,7 @@ def to_dot(status: WorkflowStatus) -> str:
         "    node [shape=box, style=filled];",
     ]
     for number, node in enumerate(status.nodes):
-        color = COLORS.get(node.state, OTHERWISE)
+        color = COLORS.get(node.state, DEFAULT_COLOR)
         label = _dot_text(*_label(node))
         lines.append(f'    n{number} [label={label}, fillcolor="{color}"];')
     lines += [f"    n{source} -> n{target};" for source, target in _edges(status.nodes)]

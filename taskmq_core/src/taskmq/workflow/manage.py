@@ -11,7 +11,7 @@ from .status import WorkflowState, state_of
 
 __all__ = ["Workflows"]
 
-GIVEN = 20
+DEFAULT_LIMIT = 20
 
 
 class Workflows:
@@ -30,7 +30,7 @@ class Workflows:
         self._app = app
 
     def all(
-        self, limit: int = GIVEN, *, name: str | None = None
+        self, limit: int = DEFAULT_LIMIT, *, name: str | None = None
     ) -> list[tuple[Head, WorkflowState]]:
         """The newest ones (with this name), newest first, and how they go."""
         store = self._app.transport

@@ -7,7 +7,7 @@ from typing import Any
 
 from taskmq.admin.control import author, note
 from taskmq.app import App
-from taskmq.client.capability_checks import refuse_pause
+from taskmq.client.capability_checks import check_workflow_pauses
 from taskmq.errors import ConfigError, UnknownWorkflow
 from taskmq.model import workflow_plans
 from taskmq.model.ids import origin_of
@@ -17,41 +17,9 @@ from taskmq.result import Result
 from taskmq.states import JobState
 from taskmq.support.validation import nearest
 
-from .builder import Workflow
 from .status import UNFINISHED, WorkflowStatus, jobs_of, status_of
 
-__all__ = ["Plan", "PlannedNode", "WorkflowRun", "store"]
-
-
-def store(workflow: Workflow, app: App) -> WorkflowRun:
-    """See `Workflow.submit`. The plan first: should the jobs not be stored, it is of no use, and
-    does no harm."""
-    id = app.new_id()
-    calls, result = workflow.expand(id, app.new_id)
-    places = {node: place for place, node in enumerate(workflow.nodes)}
-    plan = Plan(
-        id=id,
-        name=workflow.name,
-        created_at=app.clock.now(),
-        result=result,
-        size=len(calls),
-        nodes=tuple(
-            PlannedNode(
-                str(call.id),
-                node.name,
-                call.task.name,
-                tuple(places[source] for source in node.sources()),
-            )
-            for node, call in zip(workflow.nodes, calls, strict=True)
-        ),
-    )
-    workflow_plans.save(app.transport, plan)
-    try:
-        app.submit_many(calls)
-    except BaseException:
-        workflow_plans.drop(app.transport, [id])
-        raise
-    return WorkflowRun(app, plan)
+__all__ = ["Plan", "PlannedNode", "WorkflowRun"]
 
 
 class WorkflowRun:
@@ -125,14 +93,14 @@ class WorkflowRun:
         >>> run.pause(reason="wrong prices")
         True
         """
-        refuse_pause(self.app.store_name, self.app.transport.capabilities)
+        check_workflow_pauses(self.app.store_name, self.app.transport.capabilities)
         reason = note("reason", reason)
         return self.app.transport.pause_workflow(self.id, by=author(by), reason=reason)
 
     def resume(self) -> bool:
         """End a pause: all of it has its place back, and waiting workers take it at once. False if
         it is not paused."""
-        refuse_pause(self.app.store_name, self.app.transport.capabilities)
+        check_workflow_pauses(self.app.store_name, self.app.transport.capabilities)
         return self.app.transport.resume_workflow(self.id)
 
     def cancel(self, *, terminate: bool = False, by: str | None = None) -> int:

@@ -154,7 +154,7 @@ def status_of(store: Transport, plan: Plan, now: float) -> WorkflowStatus:
     return WorkflowStatus(
         id=plan.id,
         name=plan.name,
-        state=state if done < total else _judge(records.get(plan.result), failed),
+        state=state if done < total else _final_state(records.get(plan.result), failed),
         created_at=plan.created_at,
         finished_at=max(ended, default=None) if done == total else None,
         done=done,
@@ -172,14 +172,14 @@ def _state(
     if _has(store, workflow, UNFINISHED):
         return WorkflowState.PAUSED if is_paused else WorkflowState.RUNNING
     decided = result is not None and result.state is not JobState.SKIPPED
-    return _judge(result, not decided and _has(store, workflow, BROKEN))
+    return _final_state(result, not decided and _has(store, workflow, BROKEN))
 
 
 def _has(store: Transport, workflow: str, states: tuple[JobState, ...]) -> bool:
     return bool(store.find(JobFilter(workflow=workflow, states=states, limit=1)))
 
 
-def _judge(result: JobRecord | None, failed: bool) -> WorkflowState:
+def _final_state(result: JobRecord | None, failed: bool) -> WorkflowState:
     """What has become of one that has ended."""
     if result is None:
         return WorkflowState.FAILED if failed else WorkflowState.UNKNOWN

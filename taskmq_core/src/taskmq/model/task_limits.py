@@ -1,0 +1,68 @@
+"""Derive a task's rate, concurrency and fairness rules from its policy."""
+
+from __future__ import annotations
+
+import inspect
+from dataclasses import dataclass
+
+from taskmq.errors import ConfigError
+from taskmq.support.validation import nearest
+
+from .limits import Rate, rate_of, template_names
+from .policy import TaskPolicy
+
+__all__ = ["Rules", "depends_on_arguments", "rules_of"]
+
+TEMPLATES = ("rate_key", "concurrency_key", "fair_key", "dedup")
+
+
+@dataclass(frozen=True, slots=True)
+class Rules:
+    """What a task's policy says of limits and turns."""
+
+    rate: Rate | None
+    rate_key: str | None
+    concurrency: int | None
+    concurrency_key: str | None
+    fair_key: str | None
+
+
+def rules_of(name: str, policy: TaskPolicy, signature: inspect.Signature) -> Rules | None:
+    """The rules of a task, if it has any. Raises `ConfigError` for a template that names what is
+    no parameter."""
+    _check_templates(name, policy, signature)
+    limited = policy.concurrency_key is not None or policy.concurrency_limit is not None
+    rate = policy.rate_limit if policy.rate_scope == "fleet" else None
+    if rate is None and not limited and policy.fair_key is None:
+        return None
+    return Rules(
+        None if rate is None else rate_of(rate),
+        policy.rate_key,
+        (policy.concurrency_limit or 1) if limited else None,
+        policy.concurrency_key,
+        policy.fair_key,
+    )
+
+
+def _check_templates(name: str, policy: TaskPolicy, signature: inspect.Signature) -> None:
+    if not any(getattr(policy, option) for option in TEMPLATES):
+        return
+    known = signature.parameters
+    if not any(parameter.kind is parameter.VAR_KEYWORD for parameter in known.values()):
+        for option in TEMPLATES:
+            for argument in template_names(getattr(policy, option) or ""):
+                if argument not in known:
+                    raise ConfigError(
+                        f"task {name!r}: {option} names {argument!r}, which is no parameter of "
+                        f"it{nearest(argument, known)}"
+                    )
+
+
+def depends_on_arguments(policy: TaskPolicy) -> bool:
+    """Whether limits, turns or the dedup key of a task's jobs depend on their arguments."""
+    return (
+        policy.rate_key is not None
+        or policy.concurrency_key is not None
+        or policy.fair_key is not None
+        or policy.dedup is not None
+    )

@@ -1,0 +1,22 @@
+"""Import the modules that an app includes."""
+
+from __future__ import annotations
+
+import importlib
+from types import ModuleType
+
+from taskmq.errors import ConfigError
+
+__all__ = ["import_task_module"]
+
+
+def import_task_module(name: str) -> ModuleType:
+    """Import a module. Raises `ConfigError` if it does not exist; its own errors propagate."""
+    try:
+        return importlib.import_module(name)
+    except ModuleNotFoundError as error:
+        if error.name and f"{name}.".startswith(f"{error.name}."):
+            raise ConfigError(
+                f"cannot include {name!r}: there is no module {error.name!r}"
+            ) from None
+        raise
