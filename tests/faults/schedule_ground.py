@@ -19,8 +19,8 @@ from taskmq.scheduler import DUE_AT, SCHEDULE
 
 APP = Path(__file__).with_name("schedule_app.py")
 TASKMQ = [sys.executable, "-m", "taskmq"]
-LEADS = "this scheduler leads"
-FOLLOWS = "another scheduler leads now"
+LEADS = "this scheduler is the leader"
+FOLLOWS = "lost leadership to another scheduler"
 
 
 class Beat:

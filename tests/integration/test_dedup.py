@@ -439,7 +439,7 @@ def test_the_end_of_a_child_closes_what_it_claimed(clock: FakeClock) -> None:
 
 def test_options_are_checked() -> None:
     app = App(Config())
-    with pytest.raises(ConfigError, match="dedup names 'ordr', which is no parameter"):
+    with pytest.raises(ConfigError, match="dedup names 'ordr', which is not a parameter"):
         counting(app, dedup="{ordr}")
     with pytest.raises(ConfigError, match="dedup_ttl must be > 0"):
         app.task(dedup="k", dedup_ttl=0)(lambda: None)

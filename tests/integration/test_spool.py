@@ -257,7 +257,7 @@ def test_from_the_command_line(
 def test_nothing_is_pretended_if_the_spool_cannot_be_written(place: Place) -> None:
     app = place.app(spool=str(place.path.parent / "missing" / "spool.db"))
     place.cut()
-    with pytest.raises(TransportUnavailable, match="nor can the jobs be kept"):
+    with pytest.raises(TransportUnavailable, match="spooling the jobs failed too"):
         echo(app, 1)
 
 

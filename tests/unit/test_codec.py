@@ -139,7 +139,7 @@ class Reading(msgspec.Struct):
     "value", [Box(1, weight=math.nan), Reading(math.inf), [Box(Reading(-math.inf))]]
 )
 def test_numbers_that_json_lacks_are_found_inside_of_objects(value: Any) -> None:
-    with pytest.raises(EncodeError, match="JSON has no such number"):
+    with pytest.raises(EncodeError, match="JSON does not support NaN or infinity"):
         CodecRegistry().encode(value)
     assert CodecRegistry().encode(Box(None)).data == b'{"content":null,"weight":1.0}'
 

@@ -134,7 +134,9 @@ def test_a_wrong_text_is_refused_by_the_name_of_its_variable(variable: str, text
 
 
 def test_an_unknown_variable_names_the_nearest() -> None:
-    with pytest.raises(ConfigError, match="TASKMQ_CONCURENCY sets nothing; did you mean"):
+    with pytest.raises(
+        ConfigError, match="TASKMQ_CONCURENCY is not a taskmq setting; did you mean"
+    ):
         Config.from_env({"TASKMQ_CONCURENCY": "8"})
 
 

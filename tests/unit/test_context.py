@@ -106,7 +106,9 @@ def test_a_cancelled_task_stops_at_its_next_check() -> None:
 def test_a_task_that_lost_its_lease_is_told_so() -> None:
     made = context(FakeClock())
     made.cancelled = made.lease_lost = True
-    with pytest.raises(JobCancelled, match="the lease of job J1 was lost: it runs elsewhere"):
+    with pytest.raises(
+        JobCancelled, match="the lease of job J1 was lost: another worker may run it"
+    ):
         made.check_cancelled()
 
 

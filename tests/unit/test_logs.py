@@ -127,14 +127,14 @@ def test_color_only_where_it_is_wanted() -> None:
         (
             JobFailed(**FAILED, will_retry=False),
             "ERROR",
-            "failed for good: builtins.OSError: no route",
+            "failed permanently: builtins.OSError: no route",
         ),
         (
             JobDeferred(**BY, reason="unknown_task", parked=True),
             "WARNING",
             "parked, this worker cannot run it: unknown_task",
         ),
-        (JobDeferred(**BY, reason="deferred", parked=False), "INFO", "given back for later"),
+        (JobDeferred(**BY, reason="deferred", parked=False), "INFO", "deferred"),
         (
             JobDelegated(**BY, attempt=1, to="J2"),
             "INFO",

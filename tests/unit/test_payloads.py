@@ -81,7 +81,7 @@ def test_nothing_but_names_of_payloads_is_touched(store: PayloadStore, bad: str)
         lambda: store.delete([bad]),
     ]
     for call in calls:
-        with pytest.raises(PayloadUnavailable, match="is no name of a payload"):
+        with pytest.raises(PayloadUnavailable, match="is not a valid payload name"):
             call()
 
 
@@ -115,7 +115,7 @@ def test_a_disk_that_is_full_is_told_and_leaves_nothing(
 
     store = FilePayloadStore(tmp_path)
     monkeypatch.setattr(os, "fsync", full)
-    with pytest.raises(PayloadUnavailable, match=r"does not work: .*No space left"):
+    with pytest.raises(PayloadUnavailable, match=r"is unavailable: .*No space left"):
         store.put(name(), b"abc")
     assert [path for path in tmp_path.rglob("*") if path.is_file()] == []
 
@@ -130,7 +130,7 @@ def test_a_folder_that_cannot_be_used_is_told(tmp_path: Path) -> None:
         lambda: list(store.stored()),
     ]
     for call in calls:
-        with pytest.raises(PayloadUnavailable, match=r"file:///.* does not work"):
+        with pytest.raises(PayloadUnavailable, match=r"file:///.* is unavailable"):
             call()
 
 
@@ -165,7 +165,7 @@ def test_writers_of_the_same_name_do_not_disturb_readers(tmp_path: Path) -> None
 
 
 def test_urls_of_payload_stores() -> None:
-    with pytest.raises(ConfigError, match="is no URL of a payload store"):
+    with pytest.raises(ConfigError, match="is not a payload store URL"):
         open_payload_store("file://")
     with pytest.raises(ConfigError, match=r"payload store nosuch://: .*nosuch"):
         open_payload_store("nosuch://bucket")
@@ -184,7 +184,7 @@ def test_without_fsspec_it_is_told_what_to_install(monkeypatch: pytest.MonkeyPat
 def test_errors_of_a_driver_are_ours(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     store = open_payload_store(f"local://{tmp_path}/file")
-    with pytest.raises(PayloadUnavailable, match="payload store local:// does not work"):
+    with pytest.raises(PayloadUnavailable, match="payload store local:// is unavailable"):
         store.put(name(), b"")
 
 
@@ -307,7 +307,7 @@ def test_what_is_no_reference(store: PayloadStore) -> None:
         forged = msgspec.structs.replace(envelope, args=msgspec.Raw(args))
         with pytest.raises(DecodeError, match=r"no reference|no name of a payload"):
             app.arguments_of(forged)
-    with pytest.raises(DecodeError, match="no reference"):
+    with pytest.raises(DecodeError, match="invalid payload reference"):
         app.codecs.decode(Payload(OFFLOADED, b"\xff"))
 
 

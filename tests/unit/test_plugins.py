@@ -61,7 +61,7 @@ def test_an_unknown_scheme_names_the_nearest_and_all(installed: types.ModuleType
     with pytest.raises(ConfigError) as caught:
         open_transport("sqlit:///jobs.db")
     text = str(caught.value)
-    assert text.startswith("no transport for sqlit://; did you mean 'sqlite'? (there are: ")
+    assert text.startswith("no transport for sqlit://; did you mean 'sqlite'? (available: ")
     for scheme in ("broken", "memory", "shelf", "sqlite"):
         assert f"{scheme}://" in text
 
@@ -75,7 +75,7 @@ def test_a_transport_that_cannot_be_imported_is_a_setting_to_mend(
 
 @pytest.mark.parametrize("url", ["jobs.db", "", "sqlite:jobs.db"])
 def test_what_is_no_url_is_refused(url: str) -> None:
-    with pytest.raises(ConfigError, match="is no transport URL; write e"):
+    with pytest.raises(ConfigError, match="is not a transport URL; write e"):
         open_transport(url)
 
 
@@ -168,7 +168,7 @@ def _fails(plugins: Plugins) -> None:
 @pytest.mark.parametrize(
     ("attributes", "said"),
     [
-        ({}, "'mine' is no taskmq plugin: it has no register(plugins)"),
+        ({}, "'mine' is not a taskmq plugin: it has no register(plugins)"),
         ({"register": _fails}, "plugin 'mine' cannot be loaded: ValueError: no licence"),
         (
             {"register": _fails, "TASKMQ_PLUGIN_API": 2},
@@ -273,7 +273,7 @@ def test_what_is_installed_may_be_broken(
     ]
     with pytest.raises(ConfigError, match=r"the transport for mq:// \(mine\) is not a module with"):
         open_transport("mq://x")
-    with pytest.raises(ConfigError, match="the sink 's' cannot be made: TypeError"):
+    with pytest.raises(ConfigError, match="the sink 's' cannot be created: TypeError"):
         App(Config(events="plugin:s"))
     with pytest.raises(ConfigError, match="the sink for 'gone' cannot be loaded: No module"):
         App(Config(events="plugin:gone"))
@@ -281,7 +281,7 @@ def test_what_is_installed_may_be_broken(
         App(Config(events="plugin:gon"))
     with pytest.raises(ConfigError, match="the codec for 'c' cannot be loaded: AttributeError"):
         Plugins().make_codec("c")
-    with pytest.raises(ConfigError, match="pool 'plugin:p' cannot be made: TypeError"):
+    with pytest.raises(ConfigError, match="pool 'plugin:p' cannot be created: TypeError"):
         Worker(App(Config(pool="plugin:p"))).run_until_idle(5)
     with pytest.raises(ConfigError, match="no plugin offers the pool 'x'"):
         Worker(App(Config(pool="plugin:x"))).run_until_idle(5)

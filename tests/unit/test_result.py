@@ -149,7 +149,7 @@ def test_forget_deletes_what_is_finished(desk: Desk) -> None:
 def test_a_value_that_was_not_kept_is_no_silent_none(desk: Desk) -> None:
     result = desk.add.call(1).options(store_result=False).submit()
     desk.run_one()
-    with pytest.raises(ResultError, match="succeeded; its value was not kept"):
+    with pytest.raises(ResultError, match="succeeded; its result was not stored"):
         result.get()
 
 

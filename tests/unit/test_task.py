@@ -66,13 +66,13 @@ def test_an_unknown_option_of_the_decorator_names_the_nearest(app: App) -> None:
 
 @pytest.mark.parametrize("given", ["email", 5, Retry()])
 def test_what_is_no_function_is_refused(app: App, given: Any) -> None:
-    with pytest.raises(ConfigError, match="@task wants a function, got"):
+    with pytest.raises(ConfigError, match="@task needs a function, got"):
         app.task(given)
 
 
 def test_a_task_is_not_made_a_task_again(app: App) -> None:
     made = app.task(name="a")(print)
-    with pytest.raises(ConfigError, match="@task wants a function, got <task a>"):
+    with pytest.raises(ConfigError, match="@task needs a function, got <task a>"):
         app.task(made)
 
 
@@ -81,7 +81,7 @@ def test_a_callable_without_a_name_needs_one(app: App) -> None:
         def __call__(self, x: int) -> int:
             return x + 1
 
-    with pytest.raises(ConfigError, match="has no name of its own: pass name="):
+    with pytest.raises(ConfigError, match="has no __qualname__ to name the task after: pass name="):
         app.task(Adder())
     assert app.task(name="adder")(Adder())(1) == 2
 
@@ -101,7 +101,7 @@ def test_bind_gives_the_task_itself_as_first_argument(app: App) -> None:
 
 
 def test_bind_wants_a_parameter(app: App) -> None:
-    with pytest.raises(ConfigError, match=r"bind=True wants a first parameter \(self\)"):
+    with pytest.raises(ConfigError, match=r"bind=True needs a first parameter \(self\)"):
 
         @app.task(bind=True)  # type: ignore[arg-type]  # the mistake under test
         def pay() -> None: ...
@@ -245,7 +245,7 @@ def test_a_task_whose_name_is_taken_stays_free(app: App) -> None:
 
 
 def test_only_tasks_are_registered(app: App) -> None:
-    with pytest.raises(ConfigError, match=r"is no task: use @app\.task or subclass"):
+    with pytest.raises(ConfigError, match=r"is not a task: use @app\.task or subclass"):
         app.register(print)  # type: ignore[call-overload]  # the mistake under test
 
 

@@ -130,9 +130,9 @@ class Own(Task[..., Any]):
 @pytest.mark.parametrize(
     ("base", "why"),
     [
-        (object, "derived from taskmq.Task"),
-        ("Telling", "derived from taskmq.Task"),
-        (Own, "has no __init__ of its own"),
+        (object, "subclass of taskmq.Task"),
+        ("Telling", "subclass of taskmq.Task"),
+        (Own, "must not define __init__"),
     ],
 )
 def test_what_is_no_base_is_refused(app: App, base: Any, why: str) -> None:

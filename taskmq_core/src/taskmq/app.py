@@ -51,8 +51,9 @@ from .tasks import CoroutineTask, FunctionTask, Task
 from .transport import Capabilities, Delivery, Transport
 
 if TYPE_CHECKING:
-    from .payloads import PayloadStore
+    from .payloads import Offload, PayloadStore
     from .schedule import Schedule
+    from .spool import Spool
 
 __all__ = ["App", "task"]
 
@@ -154,21 +155,21 @@ class App(QueueOperations):
     def _configure(self, config: Config, payloads: PayloadStore | None = None) -> None:
         """Build everything that depends on the config."""
         if config.eager and self._given:
-            raise ConfigError("eager=True runs jobs in a store of its own: pass no transport=")
-        self.config = config
+            raise ConfigError("eager=True uses its own in-memory store: remove transport=")
+        self.config: Config = config
         self.clock: Clock = self._real_clock
         if "codecs" not in vars(self):  # Registered types outlive a change of config.
-            self.codecs = CodecRegistry(config.serializer, self.plugins.make_codec)
+            self.codecs: CodecRegistry = CodecRegistry(config.serializer, self.plugins.make_codec)
         self._wants_foreign = config.drain_celery and not config.eager
         self.load_plugins(*config.plugins)
-        self.offload = make_offload(config, self.plugins, payloads)
+        self.offload: Offload | None = make_offload(config, self.plugins, payloads)
         """What puts large arguments and results into a payload store, if there is one."""
         if self.offload is not None:
             self.codecs.fetch = self.offload.fetch_result
         self._envelope_builder = EnvelopeBuilder(config, self.codecs, self.offload)
         self.new_id = self._envelope_builder.new_id
         """Makes a job id in the format of ``config.id_format``."""
-        self.spool = make_spool(config, lambda: self.transport)
+        self.spool: Spool | None = make_spool(config, lambda: self.transport)
         """What keeps jobs on this host while the store cannot be reached, if there is one."""
         eager = None
         if config.eager:
@@ -239,7 +240,7 @@ class App(QueueOperations):
         """Add a task, or a `Task` subclass (which is instantiated); gives the task back."""
         made: Any = task() if isinstance(task, type) else task
         if not isinstance(made, Task):
-            raise ConfigError(f"{task!r} is no task: use @app.task or subclass taskmq.Task")
+            raise ConfigError(f"{task!r} is not a task: use @app.task or subclass taskmq.Task")
         if not hasattr(made, "policy"):
             raise ConfigError(f"{type(made).__name__}.__init__ must call super().__init__()")
         if made.is_free_for(self):
@@ -361,7 +362,7 @@ class App(QueueOperations):
         for schedule in schedules:
             if schedule.name in names:
                 raise ConfigError(
-                    f"there are two schedules {schedule.name!r}: give one of them another name="
+                    f"two schedules are named {schedule.name!r}: give one a different name="
                 )
             names.add(schedule.name)
             self.schedules.append(schedule.with_default_tz(default_tz))

@@ -37,7 +37,7 @@ __all__ = [
 
 JSON, TAGGED = "json", "json+types"
 BUILT_IN = frozenset({JSON, TAGGED})
-NO_PAYLOAD_STORE = "its bytes are in a payload store, and this app has none: set payload_store"
+NO_PAYLOAD_STORE = "the data is in a payload store, but this app has none: set payload_store"
 SKIPPED = "skipped"
 """The wire name, in place of a codec's, of the result of a job that did not have to run."""
 FINITE = frozenset({str, int, bool, type(None)})
@@ -117,7 +117,7 @@ class CodecRegistry:
         if found is None:
             raise ConfigError(f"codec {name!r} is not registered in this app")
         if found.name != name:
-            raise ConfigError(f"the codec for {name!r} calls itself {found.name!r}")
+            raise ConfigError(f"the codec for {name!r} has a different name, {found.name!r}")
         self.register(found)
         return found
 
@@ -317,7 +317,7 @@ def _dump(value: Any, default: Callable[[Any], Any]) -> bytes:
 def refuse_non_finite(value: Any) -> None:
     """Raises `EncodeError` if there is a NaN or an infinity anywhere in ``value``."""
     if isinstance(value, float) and not math.isfinite(value):
-        raise EncodeError(f"cannot encode {value!r}: JSON has no such number")
+        raise EncodeError(f"cannot encode {value!r}: JSON does not support NaN or infinity")
     for item in _parts(value):
         if type(item) not in FINITE:
             refuse_non_finite(item)

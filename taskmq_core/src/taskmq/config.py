@@ -239,7 +239,7 @@ class Config:
         if self.offload_above is not None and self.offload_above > self.max_message_bytes:
             raise ConfigError(
                 f"offload_above ({self.offload_above:,} bytes) must not exceed max_message_bytes "
-                f"({self.max_message_bytes:,}): what is between the two would be refused"
+                f"({self.max_message_bytes:,}): jobs between the two sizes would be rejected"
             )
 
     def __repr__(self) -> str:
@@ -292,7 +292,9 @@ def _check_variable_names(environ: Mapping[str, str], known: Mapping[str, str]) 
         if not name.startswith(PREFIX) or name in known:
             continue
         if not NOT_SETTINGS.fullmatch(name.removeprefix(PREFIX)):
-            raise ConfigError(f"environment variable {name} sets nothing{nearest(name, known)}")
+            raise ConfigError(
+                f"environment variable {name} is not a taskmq setting{nearest(name, known)}"
+            )
 
 
 def _convert_and_check(config: object, checks: Mapping[str, Check], owner: str = "") -> None:
@@ -354,12 +356,12 @@ def _weights(name: str, value: object) -> None:
 
 def _autoscale(name: str, value: object) -> None:
     if not isinstance(value, tuple) or len(value) != 2:
-        raise ConfigError(f"{name} must be (least, most) slots, got {value!r}")
+        raise ConfigError(f"{name} must be (minimum, maximum) slots, got {value!r}")
     least, most = value
-    count(f"{name}: least", least)
-    count(f"{name}: most", most)
+    count(f"{name}: minimum", least)
+    count(f"{name}: maximum", most)
     if least > most:
-        raise ConfigError(f"{name}: least ({least}) must not exceed most ({most})")
+        raise ConfigError(f"{name}: minimum ({least}) must not exceed maximum ({most})")
 
 
 def _built_in_or_plugin(*choices: str) -> Check:

@@ -268,7 +268,7 @@ class TaskContext:
     def check_cancelled(self) -> None:
         """Cancellation point: raises `JobCancelled` once the job was revoked or the lease lost."""
         if self.lease_lost:
-            raise JobCancelled(f"the lease of job {self.id} was lost: it runs elsewhere")
+            raise JobCancelled(f"the lease of job {self.id} was lost: another worker may run it")
         if self.cancelled:
             raise JobCancelled(f"job {self.id} was cancelled")
 

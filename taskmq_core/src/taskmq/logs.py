@@ -142,13 +142,13 @@ def describe_event(event: Event) -> tuple[int, str]:
         error = f"{event.error_type}: {event.error}" if event.error else event.error_type
         if event.will_retry:
             return logging.WARNING, f"failed, will run again: {error}"
-        return logging.ERROR, f"failed for good: {error}"
+        return logging.ERROR, f"failed permanently: {error}"
     if isinstance(event, JobDeferred):
         if event.parked:
             return logging.WARNING, f"parked, this worker cannot run it: {event.reason}"
-        return logging.INFO, "given back for later"
+        return logging.INFO, "deferred"
     if isinstance(event, JobDelegated):
-        return logging.INFO, f"waits for job {event.to}, whose result is to be its own"
+        return logging.INFO, f"delegated its result to job {event.to}"
     if isinstance(event, JobDropped) and event.reason in STOPPED:
         return logging.WARNING, f"dropped: {event.reason}"
     if isinstance(event, (JobStarted, JobSubmitted)):

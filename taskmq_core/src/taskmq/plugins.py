@@ -130,7 +130,7 @@ class Plugins:
             _check_api(name, module)
             register = getattr(module, "register", None)
             if not callable(register):
-                raise ConfigError(f"{name!r} is no taskmq plugin: it has no register(plugins)")
+                raise ConfigError(f"{name!r} is not a taskmq plugin: it has no register(plugins)")
             try:
                 register(self)
             except Exception as error:
@@ -144,7 +144,7 @@ class Plugins:
         scheme, separator, _ = url.partition("://")
         if not separator:
             shown = without_passwords(url)
-            raise ConfigError(f"{shown!r} is no transport URL; write e.g. sqlite:///jobs.db")
+            raise ConfigError(f"{shown!r} is not a transport URL; write e.g. sqlite:///jobs.db")
         from_url = self._known.get(("transport", scheme))  # first: one may replace a built-in
         if from_url is None and (usual := normalized(url)).partition("://")[0] in BUILT_IN:
             url, scheme = usual, usual.partition("://")[0]
@@ -157,7 +157,7 @@ class Plugins:
         if from_url is None:
             known = sorted({*BUILT_IN, *self._names("transport")})
             raise ConfigError(
-                f"no transport for {scheme}://{nearest(scheme, known)} (there are: "
+                f"no transport for {scheme}://{nearest(scheme, known)} (available: "
                 f"{', '.join(f'{name}://' for name in known)})"
             )
         return cast("Transport", from_url(url, clock=clock or SystemClock()))
@@ -190,14 +190,14 @@ class Plugins:
             raise
         except Exception as error:
             raise ConfigError(
-                f"the {kind} {name!r} cannot be made: {type(error).__name__}: {error}"
+                f"the {kind} {name!r} cannot be created: {type(error).__name__}: {error}"
             ) from error
 
     def _need(self, kind: str, name: str) -> Any:
         found = self._find(kind, name)
         if found is None:
             known = sorted(self._names(kind))
-            listed = f" (there are: {', '.join(known)})" if known else " (none is installed)"
+            listed = f" (available: {', '.join(known)})" if known else " (none is installed)"
             raise ConfigError(f"no plugin offers the {kind} {name!r}{nearest(name, known)}{listed}")
         return found
 

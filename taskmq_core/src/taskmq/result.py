@@ -179,7 +179,9 @@ class Result(Generic[R]):
         if record.state is not JobState.SUCCEEDED:
             raise _error_of(record)
         if record.result is None:
-            raise ResultError(f"job {self.id} succeeded; its value was not kept (store_result)")
+            raise ResultError(
+                f"job {self.id} succeeded; its result was not stored (see store_result)"
+            )
         if record.result.codec == SKIPPED:
             raise JobSkipped(
                 f"job {self.id} was skipped: another job with its dedup key has done the work "
@@ -215,7 +217,9 @@ class _Wait:
         record = self._read()
         if record.state not in TERMINAL and record.state is not JobState.RUNNING:
             why = f" ({record.parked_reason})" if record.parked_reason else ""
-            raise ResultTimeout(f"job {record.id} is {record.state}{why}, and nothing runs it")
+            raise ResultTimeout(
+                f"job {record.id} is {record.state}{why}, and eager mode cannot run it"
+            )
         return record if record.state in TERMINAL else self._listen()
 
     def _is_new(self) -> bool:
@@ -267,7 +271,9 @@ def _skipped(app: App, record: JobRecord) -> JobSkipped:
     """Which job is the reason, and why that did not succeed, as far as the store still knows."""
     culprit = _root_cause(app, record)
     if culprit is None and _run_if(record) == "failed":
-        return JobSkipped(f"job {record.id} was skipped: it runs if another one fails; none did")
+        return JobSkipped(
+            f"job {record.id} was skipped: it runs only if a dependency fails, and none did"
+        )
     if culprit is None:
         return JobSkipped(f"job {record.id} was skipped: a job it depends on did not succeed")
     known = _error_of(culprit)

@@ -84,7 +84,7 @@ def _exceptions(name: str, value: object) -> None:
         raise ConfigError(f"{name} must be a tuple of exception classes, got {value!r}")
     for kind in value:
         if not (isinstance(kind, type) and issubclass(kind, BaseException)):
-            raise ConfigError(f"{name} wants exception classes, got {kind!r}")
+            raise ConfigError(f"{name} must contain exception classes, got {kind!r}")
 
 
 def _jitter(name: str, value: object) -> None:

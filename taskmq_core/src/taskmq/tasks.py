@@ -398,7 +398,7 @@ class FunctionTask(Task[P, R]):
     ) -> None:
         given: object = function
         if not callable(given) or isinstance(given, Task):
-            raise ConfigError(f"@task wants a function, got {given!r}")
+            raise ConfigError(f"@task needs a function, got {given!r}")
         self.name = name or task_name(function)
         self.policy = policy or TaskPolicy()
         vars(self).update({name: getattr(self.policy, name) for name in POLICY})
@@ -411,7 +411,7 @@ class FunctionTask(Task[P, R]):
         if type(self).run not in (FunctionTask.run, CoroutineTask.run):
             self.body = self.run  # that of a base class, which is around the function
         if bind and not list(signature_of(function).parameters):
-            raise ConfigError(f"task {self.name!r}: bind=True wants a first parameter (self)")
+            raise ConfigError(f"task {self.name!r}: bind=True needs a first parameter (self)")
 
     def run(self, *args: P.args, **kwargs: P.kwargs) -> R:
         result: R = self.function(*args, **kwargs)
@@ -463,7 +463,7 @@ def task_name(target: Callable[..., Any]) -> str:
     """``module.qualified_name``; a script run as ``__main__`` counts as the module of its file,
     so that producer and worker agree. Raises `ConfigError` for a callable without a name."""
     if not hasattr(target, "__qualname__"):
-        raise ConfigError(f"{target!r} has no name of its own: pass name=")
+        raise ConfigError(f"{target!r} has no __qualname__ to name the task after: pass name=")
     module = target.__module__
     if module == "__main__":
         main = sys.modules["__main__"]

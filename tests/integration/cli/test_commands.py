@@ -354,7 +354,7 @@ def test_inspect_as_json_has_stable_codes(run: Run) -> None:
 def test_inspect_an_unknown_job(run: Run) -> None:
     ran = run("inspect", "NOBODY")
     assert (ran.code, ran.out) == (6, "")
-    assert ran.err.startswith("taskmq: error: no job NOBODY: the store knows no such job")
+    assert ran.err.startswith("taskmq: error: no job NOBODY: the job is not in the store")
 
 
 # -- dead letters --------------------------------------------------------------------------------
@@ -481,7 +481,9 @@ def test_a_misspelt_variable_is_told_before_anything_is_done(
     monkeypatch.setenv("TASKMQ_CONCURENCY", "8")
     ran = run("status")
     assert ran.code == 2
-    assert "TASKMQ_CONCURENCY sets nothing; did you mean 'TASKMQ_CONCURRENCY'?" in ran.err
+    assert (
+        "TASKMQ_CONCURENCY is not a taskmq setting; did you mean 'TASKMQ_CONCURRENCY'?" in ran.err
+    )
 
 
 @pytest.mark.parametrize("how", ["option", "variable"])

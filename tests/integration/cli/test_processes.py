@@ -111,7 +111,7 @@ def test_a_worker_until_idle(project: Project) -> None:
     assert (ran.returncode, ran.stdout) == (0, "")
     assert "w1 ready: queues default, email, pool threads, concurrency 4" in ran.stderr
     assert ran.stderr.count("succeeded in 0.") == 3
-    assert "failed for good: builtins.ValueError: to nobody" in ran.stderr
+    assert "failed permanently: builtins.ValueError: to nobody" in ran.stderr
     assert "raise ValueError" in ran.stderr
     assert ": 3 succeeded, 1 failed" in ran.stderr.splitlines()[-1]
 

@@ -152,13 +152,13 @@ def test_add_stores_all_that_was_said(run: Run) -> None:
         (("add", "x", "tasks.send", "--every", "0"), 2, "must be"),
         (("add", "x", "tasks.send", "--at", "noon"), 2, "--at wants seconds or an instant"),
         (("add", "x", "tasks.send", "--every", "9", "--tz", "UTC"), 2, "--tz goes with --cron"),
-        (("add", "x", "tasks.send", "--cron", "* * *"), 2, "wants 5 fields"),
+        (("add", "x", "tasks.send", "--cron", "* * *"), 2, "expected 5 fields"),
         (("add", "x", "tasks.send", "--cron", "@daily", "--tz", "Mars"), 2, "'Mars' is not known"),
         (("add", "x", "tasks.send", "--every", "9", "--args", "{}"), 2, "--args must look like"),
         (("add", "x", "tasks.send", "--every", "9", "--kwargs", '{"no": 1}'), 2, "do not fit"),
         (("next",), 2, "which schedule?"),
         (("next", "nightly", "--cron", "@daily"), 2, "not both"),
-        (("next", "--cron", "0 0 30 2 *"), 2, "there is no such date"),
+        (("next", "--cron", "0 0 30 2 *"), 2, "it matches no date"),
     ],
 )
 def test_errors_are_one_line(run: Run, arguments: tuple[str, ...], code: int, text: str) -> None:

@@ -240,7 +240,9 @@ def test_pause_and_resume(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
     assert "(wrong prices)" in shown
     assert "0 of 2 jobs (1 queued, 1 waiting)" in shown
     assert main(["inspect", flow.plan.nodes[0].id]) == 0
-    assert f"(wrong prices); to go on: taskmq workflow resume {flow.id}" in capsys.readouterr().out
+    assert (
+        f"(wrong prices); to continue: taskmq workflow resume {flow.id}" in capsys.readouterr().out
+    )
     assert main(["status"]) == 0
     status = capsys.readouterr().out
     assert "Paused workflows\n  WORKFLOW                    BY" in status
@@ -354,8 +356,8 @@ def test_every_mistake_has_its_line(run: Run, tmp_path: Path) -> None:
         ({"a": {"task": "tasks.add"}}, r"node 'a': tasks.add\(.*missing a required argument: 'x'"),
         ({"a": {"task": "tasks.add", "args": [1], "options": {"que": "x"}}}, "no option 'que'"),
         ({"a": {"task": "tasks.add", "args": [[{"result": "a"}]]}, "b": 3}, "'b' must be a table"),
-        ({}, "with a node or more"),
-        ({"a": {"task": "tasks.add", "map": [1, 2]}}, "map must name a node that gives a list"),
+        ({}, "with at least one node"),
+        ({"a": {"task": "tasks.add", "map": [1, 2]}}, "map must name a node that returns a list"),
     ],
 )
 def test_mistakes(run: Run, nodes: Any, message: str) -> None:
@@ -368,7 +370,7 @@ def test_files_that_cannot_be_read(run: Run, tmp_path: Path) -> None:
     (tmp_path / "bad.yaml").write_text("name: x")
     for name, message in {
         "bad.toml": "cannot be read as TOML",
-        "bad.yaml": "is in a .json or a .toml file",
+        "bad.yaml": "must end in .json or .toml",
         "none.json": "cannot read",
     }.items():
         with pytest.raises(ConfigError, match=message):

@@ -241,7 +241,7 @@ def test_a_handler_that_nothing_called_says_so(app: App) -> None:
     run = flow.submit()
     work(app)
     (job,) = [node.id for node in run.plan.nodes if node.name == handler.name]
-    with pytest.raises(JobSkipped, match="runs if another one fails; none did"):
+    with pytest.raises(JobSkipped, match="runs only if a dependency fails, and none did"):
         app.result(job).get(timeout=10)
 
 
@@ -276,7 +276,7 @@ def test_what_is_no_node(app: App) -> None:
     flow, say = Workflow(), app.tasks["say"]
     with pytest.raises(ConfigError, match="a node is a task with its arguments, a call or"):
         flow.add("say")  # type: ignore[arg-type]
-    with pytest.raises(ConfigError, match="arguments of 'say' stand twice"):
+    with pytest.raises(ConfigError, match="arguments of 'say' are given twice"):
         flow.add(say.call("a"), "b")
     with pytest.raises(ConfigError, match="nested workflow 'inner' takes no arguments"):
         flow.add(Workflow("inner"), "b")

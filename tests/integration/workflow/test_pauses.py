@@ -170,7 +170,7 @@ def test_a_store_that_cannot_says_so() -> None:
     flow.add(Log(app).note, "a")
     run = flow.submit(app)
     for what in (run.pause, run.resume):
-        with pytest.raises(ConfigError, match="a workflow is to be paused, which the store"):
+        with pytest.raises(ConfigError, match="you asked to pause a workflow, which the store"):
             what()
     assert run.status().state is WorkflowState.RUNNING
     assert state_in_list(app, run) is WorkflowState.RUNNING

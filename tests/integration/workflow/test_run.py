@@ -289,11 +289,11 @@ def test_an_error_of_a_task_that_is_the_result(app: App) -> None:
 def test_what_cannot_be_a_workflow(app: App) -> None:
     flow, other = Workflow(), Workflow()
     node = flow.add(tasks.add.call(1))
-    with pytest.raises(ConfigError, match="is of another workflow"):
+    with pytest.raises(ConfigError, match="belongs to another workflow"):
         other.add(tasks.add.call(node))
     with pytest.raises(ConfigError, match="mixes nodes with values"):
         flow.add(tasks.total.call([node, 1]))
-    with pytest.raises(ConfigError, match="has a node inside"):
+    with pytest.raises(ConfigError, match="has a nested node"):
         flow.add(tasks.note.call({"a": node}))
     with pytest.raises(ConfigError, match="has no nodes"):
         Workflow().submit(app)

@@ -41,7 +41,7 @@ def test_a_pause_names_its_author(app: App) -> None:
 
 
 def test_a_queue_without_a_name_is_refused(app: App) -> None:
-    with pytest.raises(ConfigError, match="which queue"):
+    with pytest.raises(ConfigError, match="the queue name is empty"):
         app.pause("")
 
 
@@ -80,7 +80,7 @@ def test_what_matches_is_revoked_and_nothing_else(
 
 
 def test_a_selection_of_everything_is_refused(app: App) -> None:
-    with pytest.raises(ConfigError, match="give one of task, queue, key, workflow"):
+    with pytest.raises(ConfigError, match="pass at least one of task, queue, key, workflow"):
         app.revoke()
 
 

@@ -54,7 +54,7 @@ def told(record: JobRecord | None, *workers: WorkerRecord, **around: Any) -> dic
 
 
 def test_an_unknown_job() -> None:
-    assert "the store knows no such job" in told(None)["unknown_job"]
+    assert "the job is not in the store" in told(None)["unknown_job"]
 
 
 def test_nothing_is_in_the_way() -> None:
@@ -68,7 +68,7 @@ def test_delayed() -> None:
 def test_its_queue_is_paused() -> None:
     pause = PausedQueue(queue="money", by="ann@desk", paused_at=NOW - 300, reason="audit\nof may")
     other = PausedQueue(queue="email", by="bob@desk", paused_at=NOW)
-    text = "its queue 'money' was paused by ann@desk 5 min ago (audit); to go on: "
+    text = "its queue 'money' was paused by ann@desk 5 min ago (audit); to continue: "
     text += "taskmq resume money"
     assert told(job(), worker(), paused=[other, pause]) == {"paused": text}
     assert list(told(job(visible_at=NOW + 45), paused=[pause])) == [
@@ -115,7 +115,7 @@ def parked(reason: str = "unknown_task", **fields: Any) -> JobRecord:
 def test_parked_because_nobody_knows_the_task() -> None:
     findings = told(parked(task="shop.payy"), worker())
     assert findings == {
-        "parked": "it is parked since 10 min: no worker that took it knows the task; "
+        "parked": "it is parked for 10 min: no worker that took it knows the task; "
         "it is offered again in 20 s",
         "task_unknown": "no live worker knows the task 'shop.payy'; did you mean 'shop.pay'?",
     }
@@ -183,7 +183,7 @@ def running(**fields: Any) -> JobRecord:
 
 def test_it_runs() -> None:
     assert told(running(), worker()) == {
-        "running": "it runs for 30 s: w1 holds its lease for another 60 s"
+        "running": "it is running for 30 s: w1 holds its lease for another 60 s"
     }
 
 
@@ -194,13 +194,13 @@ def test_it_runs_and_was_asked_to_stop() -> None:
 def test_its_worker_fell_silent() -> None:
     findings = told(running(lease_until=NOW - 3), worker(heartbeat_at=NOW - 63))
     assert findings == {
-        "lease_over": "w1 let its lease end 3.0 s ago; the next worker to look takes it over",
+        "lease_over": "the lease of w1 expired 3.0 s ago; the next worker to poll reclaims it",
         "worker_stale": "w1 has been silent for 63 s",
     }
 
 
 def test_its_worker_is_gone() -> None:
-    assert "ended without giving the job back" in told(running())["worker_gone"]
+    assert "exited without releasing the job" in told(running())["worker_gone"]
 
 
 def test_it_waits_for_others() -> None:

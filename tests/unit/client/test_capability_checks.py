@@ -130,7 +130,7 @@ def test_required_capabilities_of_a_url_are_checked_when_it_is_opened() -> None:
         task.delay()
     assert str(caught.value) == (
         "require names 'shared', which the store memory:// cannot do (only one process can use "
-        "it): take it off or use another store, e.g. sqlite:///jobs.db"
+        "it): remove the option or use another store, e.g. sqlite:///jobs.db"
     )
     with pytest.raises(ConfigError):  # and the next time
         Worker(app).run_until_idle(5)

@@ -113,7 +113,10 @@ def test_what_one_of_a_batch_cannot_be_is_said_as_for_it_alone() -> None:
         return alone.type, str(alone.value)
 
     assert error_of(object())[1].startswith("cannot encode a builtins.object")
-    assert error_of([1.0, float("nan")])[1] == "cannot encode nan: JSON has no such number"
+    assert (
+        error_of([1.0, float("nan")])[1]
+        == "cannot encode nan: JSON does not support NaN or infinity"
+    )
     assert error_of("x" * 300)[0] is MessageTooLarge
     bad = {"headers": {"x": float("inf")}}
     with pytest.raises(EncodeError, match="cannot encode inf"):

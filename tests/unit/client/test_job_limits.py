@@ -28,7 +28,7 @@ def body(user_id: int, *, plan: str = "free") -> None: ...
 
 
 def test_a_plain_call_has_no_limits_and_its_envelope_does_not_mention_them(app: App) -> None:
-    data = app.seal(app.task(body).call(1), 0.0).data
+    data = app.seal(app.task(name="plain")(body).call(1), 0.0).data
     assert b"limits" not in data
     assert b"fair" not in data
 
@@ -70,7 +70,7 @@ def test_a_call_can_name_its_own_keys(app: App) -> None:
     assert envelope.limits == (Limit("concurrency", "c", 1), Limit("rate", "r", 1, 1.0))
     assert envelope.fair == Fair("f")
     plain = app.task(name="plain")(body)
-    with pytest.raises(ConfigError, match="task 'plain' has no rate_limit"):
+    with pytest.raises(ConfigError, match="task 'plain' has no fleet-wide rate_limit"):
         app.seal(plain.call(1).options(rate_key="r"), 0.0)
 
 

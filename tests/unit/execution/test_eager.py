@@ -141,7 +141,9 @@ def test_what_cannot_run_is_parked_and_waiting_for_it_ends(app: App) -> None:
     stranger = App(Config()).task(name="stranger")(print)
     result = app.submit(Call(stranger))
     assert (result.state, result.info["parked_reason"]) == ("QUEUED", "unknown_task")
-    with pytest.raises(ResultTimeout, match=r"is QUEUED \(unknown_task\), and nothing runs it"):
+    with pytest.raises(
+        ResultTimeout, match=r"is QUEUED \(unknown_task\), and eager mode cannot run it"
+    ):
         result.get()
 
 
@@ -206,7 +208,7 @@ def test_a_coroutine_submits_and_a_coroutine_task_runs(app: App) -> None:
 
 
 def test_it_brings_its_own_store() -> None:
-    with pytest.raises(ConfigError, match="eager=True runs jobs in a store of its own"):
+    with pytest.raises(ConfigError, match="eager=True uses its own in-memory store"):
         App(Config(eager=True), transport=open_transport("memory://"))
     assert not App(Config(eager=True, transport="sqlite:///x.db")).transport.capabilities.durable
 

@@ -97,7 +97,7 @@ def test_a_thread_outlives_an_error_that_nobody_expects(
     wait_for(lambda: runs(app) > 1)
     scheduler.stop()
     assert scheduler.join(PATIENCE)
-    assert "the scheduler failed, and starts again" in caplog.text
+    assert "the scheduler failed and is restarting" in caplog.text
 
 
 def test_a_damaged_store_ends_a_thread_with_one_line(
@@ -110,7 +110,7 @@ def test_a_damaged_store_ends_a_thread_with_one_line(
     scheduler = Scheduler(app)
     scheduler.start()
     assert scheduler.join(PATIENCE)
-    assert "this scheduler ends: it is damaged" in caplog.text
+    assert "the scheduler is stopping: it is damaged" in caplog.text
 
 
 def test_a_store_that_cannot_be_listened_to_is_looked_at(
@@ -129,7 +129,7 @@ def test_a_store_that_cannot_be_listened_to_is_looked_at(
     wait_for(lambda: runs(app) > 1)
     scheduler.stop()
     assert scheduler.join(PATIENCE)
-    assert "cannot look at schedules" in caplog.text
+    assert "cannot read the schedules" in caplog.text
 
 
 def test_it_may_run_again(app: App) -> None:

@@ -294,7 +294,7 @@ def test_a_document_that_cannot_be_read_stops_nothing_else(
     )
     pass_time(app, 11, Scheduler(app))
     assert [job.headers[SCHEDULE] for job in jobs(app)] == ["good"]
-    assert caplog.text.count("schedule 'no zone' is left out") == 1
+    assert caplog.text.count("schedule 'no zone' is ignored") == 1
     infos = {info.name: info for info in schedules.all()}
     assert "Mars/Tharsis" in infos["no zone"].broken
     with pytest.raises(ConfigError, match="cannot be read"):
@@ -388,7 +388,7 @@ def test_a_full_queue_puts_off_its_own_runs_alone(
     pass_time(app, 21, scheduler)
     by_name = [job.headers[SCHEDULE] for job in jobs(app)]
     assert (by_name.count("a"), by_name.count("b")) == (1, 2)
-    assert "schedule 'a': a run is put off" in caplog.text
+    assert "schedule 'a': a run was rejected and will be retried" in caplog.text
     app.transport.purge("small")
     pass_time(app, 6, scheduler)
     assert [job.headers[DUE_AT] - NOW for job in jobs(app) if job.queue == "small"] == [20]

@@ -269,9 +269,9 @@ def test_an_outage_is_waited_for(
     with monkeypatch.context() as patch:
         patch.setattr(store, "acquire", fail)
         run_all(app, 20, scheduler)
-    assert caplog.text.count("cannot look at schedules") == 1
+    assert caplog.text.count("cannot read the schedules") == 1
     run_all(app, 20, scheduler)
-    assert "schedules go on" in caplog.text
+    assert "the store is available again: scheduling resumed" in caplog.text
     assert due_of(app)[-1] == NOW + 40
 
 
@@ -300,7 +300,7 @@ def test_two_schedules_cannot_share_a_name(app: App) -> None:
     app.schedule(every("note", seconds=10))
     with pytest.raises(ConfigError, match="two schedules 'note'"):
         app.schedule(cron("note", "@daily"))
-    with pytest.raises(ConfigError, match="'eta' is the scheduler's own"):
+    with pytest.raises(ConfigError, match="'eta' is set by the scheduler; remove it"):
         every("note", seconds=1, options={"eta": 5})
 
 

@@ -103,10 +103,10 @@ def test_the_store_knows_nothing_of_it() -> None:
 
 def test_keys_are_kept_by_the_fleet_alone() -> None:
     app = App(Config(transport="memory://"))
-    with pytest.raises(ConfigError, match="only the fleet keeps rates of keys"):
+    with pytest.raises(ConfigError, match="rate_key needs rate_scope='fleet'"):
         app.task(name="x", rate_limit="1/s", rate_scope="worker", rate_key="k")(int)
     with pytest.raises(ConfigError, match="rate_scope"):
         app.task(name="x", rate_limit="1/s", rate_scope="host")(int)
     limited = app.task(name="x", rate_limit="1/s", rate_scope="worker")(int)
-    with pytest.raises(ConfigError, match="no rate_limit of the fleet"):
+    with pytest.raises(ConfigError, match="no fleet-wide rate_limit"):
         app.submit(limited.call().options(rate_key="k"))

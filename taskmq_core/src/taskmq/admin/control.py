@@ -59,7 +59,7 @@ def revoke_where(
     whole is not; jobs that are submitted meanwhile may or may not be among them.
     """
     if all(getattr(wanted, name) is None for name in SELECTION):
-        raise ConfigError(f"which jobs? give one of {', '.join(SELECTION)}")
+        raise ConfigError(f"no jobs selected: pass at least one of {', '.join(SELECTION)}")
     count = 0
     if terminate:  # also those that were asked before, but not to be ended by force
         running = msgspec.structs.replace(wanted, states=(JobState.RUNNING,), limit=MAX_RUNNING)

@@ -53,7 +53,7 @@ def diagnose(job: JobRecord | None, situation: Situation) -> list[Finding]:
     'unknown_job'
     """
     if job is None:
-        text = "the store knows no such job: it never existed there, or its result_ttl is over"
+        text = "the job is not in the store: it was never stored, or its result_ttl has passed"
         return [Finding("unknown_job", text)]
     return _BY_STATE[job.state](job, situation)
 
@@ -74,7 +74,7 @@ def _queued(job: JobRecord, situation: Situation) -> list[Finding]:
     now = situation.now
     if job.expires_at is not None and job.expires_at <= now:
         text = f"it expired {format_duration(now - job.expires_at)} ago and will never run; "
-        return [Finding("expired", f"{text}the next look at its queue takes it out")]
+        return [Finding("expired", f"{text}the next poll of its queue removes it")]
     findings = [_paused(pause, now) for pause in situation.paused if pause.queue == job.queue]
     stopped = (pause for pause in situation.paused_workflows if pause.workflow == job.workflow)
     findings += [_workflow_paused(pause, now) for pause in stopped]
@@ -92,8 +92,9 @@ def _queued(job: JobRecord, situation: Situation) -> list[Finding]:
 
 def _paused(pause: PausedQueue, now: float) -> Finding:
     why = f" ({_first_line(pause.reason)})" if pause.reason else ""
-    text = f"its queue {pause.queue!r} was paused by {pause.by} {format_duration(now - pause.paused_at)}"
-    return Finding("paused", f"{text} ago{why}; to go on: taskmq resume {pause.queue}")
+    age = format_duration(now - pause.paused_at)
+    text = f"its queue {pause.queue!r} was paused by {pause.by} {age}"
+    return Finding("paused", f"{text} ago{why}; to continue: taskmq resume {pause.queue}")
 
 
 def _workflow_paused(pause: PausedWorkflow, now: float) -> Finding:
@@ -101,7 +102,7 @@ def _workflow_paused(pause: PausedWorkflow, now: float) -> Finding:
     text = (
         f"its workflow was paused by {pause.by} {format_duration(now - pause.paused_at)} ago{why}"
     )
-    go_on = f"to go on: taskmq workflow resume {pause.workflow}"
+    go_on = f"to continue: taskmq workflow resume {pause.workflow}"
     return Finding("workflow_paused", f"{text}; {go_on}")
 
 
@@ -111,7 +112,7 @@ def _held(held: Held) -> Finding:
         text = f"held: {held.running} of {limit.amount} running for key {limit.key}"
     else:
         every = format_duration(limit.interval)
-        text = f"held: one job starts every {every} for key {limit.key}, and others are before it"
+        text = f"held: one job starts every {every} for key {limit.key}, and others are ahead of it"
     return Finding("held", text)
 
 
@@ -127,7 +128,7 @@ def _delayed(job: JobRecord, now: float) -> Finding:
 
 def _parked(job: JobRecord, situation: Situation) -> list[Finding]:
     now, reason = situation.now, job.parked_reason or ""
-    since = "" if job.parked_at is None else f" since {format_duration(now - job.parked_at)}"
+    since = "" if job.parked_at is None else f" for {format_duration(now - job.parked_at)}"
     again = max(0.0, job.visible_at - now)
     text = f"it is parked{since}: {PARKED.get(reason, reason)}"
     findings = [Finding("parked", f"{text}; it is offered again in {format_duration(again)}")]
@@ -196,16 +197,17 @@ def _running(job: JobRecord, situation: Situation) -> list[Finding]:
     holder = next((w for w in situation.workers if w.id == job.worker), None)
     started = "" if job.started_at is None else f" for {format_duration(now - job.started_at)}"
     if until > now:
-        text = f"it runs{started}: {job.worker} holds its lease for another {format_duration(until - now)}"
+        left = format_duration(until - now)
+        text = f"it is running{started}: {job.worker} holds its lease for another {left}"
         findings.append(Finding("running", text))
     else:
-        text = f"{job.worker} let its lease end {format_duration(now - until)} ago"
-        findings.append(Finding("lease_over", f"{text}; the next worker to look takes it over"))
+        text = f"the lease of {job.worker} expired {format_duration(now - until)} ago"
+        findings.append(Finding("lease_over", f"{text}; the next worker to poll reclaims it"))
     if job.cancel_requested:
         text = f"it was revoked{_by(job)} and has been asked to stop"
         findings.append(Finding("cancel_requested", text))
     if holder is None:
-        text = f"{job.worker} is not registered any more: it ended without giving the job back"
+        text = f"{job.worker} is not registered any more: it exited without releasing the job"
         findings.append(Finding("worker_gone", text))
     elif holder.is_stale(now):
         text = f"{job.worker} has been silent for {format_duration(now - holder.heartbeat_at)}"

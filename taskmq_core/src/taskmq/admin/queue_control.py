@@ -29,7 +29,7 @@ class QueueOperations:
         True
         """
         if not queue:
-            raise ConfigError("which queue? its name is empty")
+            raise ConfigError("the queue name is empty: pass the name of the queue to pause")
         return self.transport.pause(queue, by=whoami(), reason=note("reason", reason))
 
     def resume(self, queue: str) -> bool:

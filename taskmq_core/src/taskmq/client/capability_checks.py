@@ -24,19 +24,19 @@ __all__ = [
 ]
 
 CONSEQUENCES = {
-    "durable": "it forgets its jobs with its process",
+    "durable": "its jobs are lost when the process exits",
     "shared": "only one process can use it",
     "global_priority": "it keeps priorities within a queue, not across queues",
-    "fifo": "it keeps no order",
-    "weighted_turns": "it gives queues no turns by weight",
-    "dependencies": "jobs cannot wait for others there",
-    "workflows": "workflows have no conditions and cannot grow there",
-    "workflow_pauses": "a workflow cannot be paused there",
-    "wakeups": "it is polled",
-    "limits": "it keeps no rate or concurrency limits",
-    "capacity": "it keeps queues to no capacity",
-    "fair_turns": "the keys of a queue take no turns there",
-    "transactional": "it has no transactions that a job could be a part of",
+    "fifo": "it does not preserve order",
+    "weighted_turns": "it does not support queue weights",
+    "dependencies": "it does not support job dependencies",
+    "workflows": "it does not support conditional or dynamic workflows",
+    "workflow_pauses": "it cannot pause workflows",
+    "wakeups": "it has to be polled",
+    "limits": "it does not enforce rate or concurrency limits",
+    "capacity": "it does not enforce queue capacity",
+    "fair_turns": "it does not support fair queueing",
+    "transactional": "it cannot enqueue within a transaction",
 }
 """What the lack of a capability means, in words."""
 
@@ -83,7 +83,7 @@ def check_dynamic_workflows(store: str, has: Capabilities) -> None:
 
 def check_workflow_pauses(store: str, has: Capabilities) -> None:
     """Raises `ConfigError` where a workflow cannot be paused."""
-    _require([("a workflow is to be paused", "workflow_pauses")], store, has)
+    _require([("you asked to pause a workflow", "workflow_pauses")], store, has)
 
 
 def _of_tasks(tasks: Iterable[LimitedTask]) -> Iterator[Requirement]:
@@ -131,5 +131,5 @@ def _require(needs: Iterable[Requirement], store: str, has: Capabilities) -> Non
         if not getattr(has, capability):
             raise ConfigError(
                 f"{who}, which the store {store} cannot do ({CONSEQUENCES[capability]}): "
-                "take it off or use another store, e.g. sqlite:///jobs.db"
+                "remove the option or use another store, e.g. sqlite:///jobs.db"
             )

@@ -137,20 +137,22 @@ def _check(base: TaskBase, function: Callable[..., Any]) -> None:
     """That a class can be the base of a function's task."""
     given: object = base
     if not isinstance(given, type) or not issubclass(given, Task):
-        raise ConfigError(f"base= wants a class derived from taskmq.Task, got {given!r}")
+        raise ConfigError(f"base= must be a subclass of taskmq.Task, got {given!r}")
     if issubclass(given, FunctionTask):
-        raise ConfigError(f"base= wants a class derived from taskmq.Task alone, got {given!r}")
+        raise ConfigError(
+            f"base= must be a subclass of taskmq.Task, not of FunctionTask, got {given!r}"
+        )
     if given.__init__ is not Task.__init__:
         raise ConfigError(
-            f"base={given.__name__}: a base of tasks that are functions has no __init__ of its "
-            "own: make what it needs with functools.cached_property"
+            f"base={given.__name__}: a base class for function tasks must not define "
+            "__init__: create its state with functools.cached_property"
         )
     if given.run is Task.run:
         return
     if inspect.iscoroutinefunction(given.run) != inspect.iscoroutinefunction(function):
         raise ConfigError(
             f"base={given.__name__}: its run() and the task {getattr(function, '__name__', '')} "
-            "have to be both `async def`, or none of them"
+            "must both be `async def`, or both be plain functions"
         )
 
 

@@ -80,7 +80,7 @@ def _enqueue_within(
     if not store.capabilities.transactional or not isinstance(store, TransactionalProducer):
         raise ConfigError(
             f"connection= needs a store in a database (sqlite://, postgresql://): "
-            f"{store_name} cannot store jobs within a transaction of yours"
+            f"{store_name} cannot store jobs within your transaction"
         )
     return store.enqueue_within(sealed, connection)
 

@@ -239,7 +239,7 @@ class EnvelopeBuilder:
         except MalformedEnvelope as error:
             raise DecodeError(str(error)) from None
         if not isinstance(args, (list, tuple)) or not isinstance(kwargs, dict):
-            raise DecodeError("arguments are no list and dict")
+            raise DecodeError("the decoded arguments are not a list and a dict")
         return list(args), kwargs
 
 

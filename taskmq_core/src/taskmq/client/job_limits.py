@@ -45,7 +45,7 @@ def _own_limits(call: Call[Any]) -> Iterator[Limit]:
         yield rules.rate.limit(_key("rate_key", call) or f"task:{task.name}")
     elif options.rate_key is not None:
         raise ConfigError(
-            f"rate_key={options.rate_key!r}: task {task.name!r} has no rate_limit of the fleet"
+            f"rate_key={options.rate_key!r}: task {task.name!r} has no fleet-wide rate_limit"
         )
 
 

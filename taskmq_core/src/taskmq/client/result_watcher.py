@@ -23,14 +23,14 @@ __all__ = ["ResultWatcher", "timed_out", "unknown"]
 PAGE = 500
 THROTTLE_ABOVE = 16
 THROTTLE_FACTOR = 5
-"""With more than `THROTTLE_ABOVE` waiters the thread rests this many times as long as its last look took,
+"""With more than `THROTTLE_ABOVE` waiters the thread sleeps this many times its last poll's time,
 which leaves the interpreter and the store to the rest of the program."""
 MAX_WAIT = 3600.0
 
 
 def unknown(job_id: str) -> UnknownJob:
     """The error of a wait for a job that the store does not have."""
-    return UnknownJob(f"the store knows no job {job_id} (never stored, or past its TTL)")
+    return UnknownJob(f"job {job_id} is not in the store (never stored, or past its TTL)")
 
 
 def timed_out(record: JobRecord, timeout: float | None) -> ResultTimeout:

@@ -50,7 +50,9 @@ def map_items(
     app, workflow = context.app, context.envelope.workflow or context.id
     mapped = app.tasks[task]
     if not isinstance(items, (list, tuple)):
-        raise TypeError(f"cannot map {task} over {type(items).__name__}: the node gives no list")
+        raise TypeError(
+            f"cannot map {task} over {type(items).__name__}: the node must return a list"
+        )
     calls: list[Call[Any]] = []
     ids = sorted(new_id() for _ in items)
     for item, own in zip(items, ids, strict=True):

@@ -104,7 +104,7 @@ class Dedup:
         try:
             self._owner.transport.surrender(_name(envelope), delivery.job_id)
         except TransportError as error:
-            logger.debug("dedup key not given up: %s", error)
+            logger.debug("dedup key not released: %s", error)
 
     def closing(self, done: Callable[[Any], None]) -> Callable[[Any], None]:
         """``done`` for what runs in child processes, with its claims closed first."""
@@ -133,7 +133,7 @@ class Dedup:
                     continue
             if not held:
                 logger.warning(
-                    "job %s runs, and another one has taken its dedup key %r",
+                    "job %s is still running, but another job has taken its dedup key %r",
                     job.delivery.job_id,
                     envelope.dedup,
                 )
@@ -151,7 +151,7 @@ class Dedup:
                     self._acquire(delivery, envelope, delay + self.hold)
             except TransportError as error:
                 logger.warning(
-                    "dedup key %r of job %s ends by itself in %g s: %s",
+                    "cannot update dedup key %r of job %s; it expires in %g s: %s",
                     envelope.dedup,
                     delivery.job_id,
                     self.hold,

@@ -345,8 +345,8 @@ class Executor:
         return context
 
     async def run_async(self, attempt: Attempt, interrupter: Interrupter) -> Outcome:
-        """`run`, with the task awaited and ``interrupter`` to interrupt it. With context variables of its
-        own: what the context is for `current_task` is never taken back there."""
+        """Like `run`, but await the task; ``interrupter`` can cancel it. Call it in its own
+        `contextvars` context, because the value of `current_task` is not reset."""
         delivery, envelope, task = attempt.delivery, attempt.envelope, attempt.task
         if envelope.dedup is not None:
             refused = await in_thread(self._claim, delivery, envelope)
@@ -426,7 +426,7 @@ class Executor:
         self, delivery: Delivery, envelope: Envelope, error: TransportError
     ) -> Outcome:
         """Until what is needed before the task can start answers again; that costs nothing."""
-        logger.warning("job %s is put off: %s", delivery.job_id, error)
+        logger.warning("job %s is deferred: %s", delivery.job_id, error)
         if self._emitter.active:
             self._emit(JobDeferred, delivery, envelope, reason="unavailable", parked=False)
         return Outcome(Defer(delivery, OUTAGE_DELAY))

@@ -94,7 +94,7 @@ class OutcomeResolver:
             if envelope.store_result or envelope.feeds:
                 payload = self._payload(envelope, result)
         except PayloadUnavailable as error:  # what it adds cannot be stored now, but later
-            logger.warning("job %s is put off: %s", delivery.job_id, error)
+            logger.warning("job %s is deferred: %s", delivery.job_id, error)
             return Defer(delivery, OUTAGE_DELAY)
         except EncodeError as error:  # running again would not help
             call_hook(task, "on_failure", context, error)

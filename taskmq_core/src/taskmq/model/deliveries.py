@@ -55,7 +55,9 @@ def _check_delay(settlement: RetryLater | Nack | Defer) -> None:
 
 def _check_failure(failure: object) -> None:
     if not isinstance(failure, Failure):
-        raise TypeError(f"failure must be a Failure (see failures.describe), got {failure!r}")
+        raise TypeError(
+            f"failure must be a Failure (see taskmq.model.failures.describe), got {failure!r}"
+        )
 
 
 def _clean_text(settlement: msgspec.Struct, field: str) -> None:

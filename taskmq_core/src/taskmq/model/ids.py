@@ -135,7 +135,7 @@ def origin_of(job_id: str) -> str:
 def timestamp_of(job_id: str) -> float:
     """Epoch seconds at which a ULID was made. Raises ``ValueError`` if it is none."""
     if len(job_id) != ULID_LENGTH:
-        raise ValueError(f"not a ULID: {job_id!r} (wants {ULID_LENGTH} characters)")
+        raise ValueError(f"not a ULID: {job_id!r} (expected {ULID_LENGTH} characters)")
     value = 0
     for character in job_id[:10]:
         if character not in _VALUES:

@@ -58,7 +58,7 @@ class Limit(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def __post_init__(self) -> None:
         if self.amount < 1 or self.burst < 1 or (self.kind == "rate" and not self.per > 0):
-            raise ValueError(f"no such limit: {self.amount} per {self.per} s, burst {self.burst}")
+            raise ValueError(f"invalid limit: {self.amount} per {self.per} s, burst {self.burst}")
 
     @property
     def gate(self) -> str:
@@ -192,6 +192,7 @@ def render(name: str, template: str, arguments: Mapping[str, object]) -> str:
         raise ConfigError(f"{name}={template!r} does not fit the arguments: {wrong}") from None
     if not 0 < len(key) <= MAX_KEY_LENGTH:
         raise ConfigError(
-            f"{name}={template!r} gives a key of {len(key)} characters; 1 to {MAX_KEY_LENGTH} can be"
+            f"{name}={template!r} gives a key of {len(key)} characters; "
+            f"the length must be 1 to {MAX_KEY_LENGTH}"
         )
     return key

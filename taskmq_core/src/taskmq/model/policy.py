@@ -78,7 +78,7 @@ class TaskPolicy:
         if self.rate_key is not None and self.rate_limit is None:
             raise ConfigError("rate_key needs a rate_limit, such as rate_limit='100/m'")
         if self.rate_key is not None and self.rate_scope == "worker":
-            raise ConfigError("rate_key: only the fleet keeps rates of keys; a worker of tasks")
+            raise ConfigError("rate_key needs rate_scope='fleet': a worker limits only whole tasks")
 
 
 def _retry(name: str, value: object) -> None:

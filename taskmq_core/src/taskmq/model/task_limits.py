@@ -53,8 +53,8 @@ def _check_templates(name: str, policy: TaskPolicy, signature: inspect.Signature
             for argument in template_names(getattr(policy, option) or ""):
                 if argument not in known:
                     raise ConfigError(
-                        f"task {name!r}: {option} names {argument!r}, which is no parameter of "
-                        f"it{nearest(argument, known)}"
+                        f"task {name!r}: {option} names {argument!r}, which is not a parameter of "
+                        f"the task{nearest(argument, known)}"
                     )
 
 

@@ -85,7 +85,7 @@ class FilePayloadStore:
 
     def _path(self, name: str) -> Path:
         if not is_name(name):
-            raise PayloadUnavailable(f"{name!r} is no name of a payload")
+            raise PayloadUnavailable(f"{name!r} is not a valid payload name")
         return self._folder / shard_of(name) / name
 
     def __repr__(self) -> str:
@@ -114,4 +114,4 @@ def _sync(folder: Path) -> None:
 
 
 def _unavailable(folder: Path, error: OSError) -> PayloadUnavailable:
-    return PayloadUnavailable(f"the payload store file://{folder} does not work: {error}")
+    return PayloadUnavailable(f"the payload store file://{folder} is unavailable: {error}")

@@ -32,7 +32,7 @@ def name_of(job_id: str, kind: Kind, digest: str, workflow: str | None = None) -
         name += f".{_plain(workflow)}"
     if not is_name(name):
         raise EncodeError(
-            f"job id {job_id!r} or its workflow's is too long for a payload store "
+            f"job id {job_id!r} or its workflow id is too long for a payload store "
             f"({MAX_ID_LENGTH} characters)"
         )
     return name

@@ -97,7 +97,7 @@ class Offload:
         try:
             self.store.delete([reference_of(envelope).name])
         except PayloadUnavailable as error:
-            logger.debug("left to a sweep: %s", error)
+            logger.debug("cannot delete an unused payload; the next sweep will: %s", error)
 
     # -- results -------------------------------------------------------------------------------
 
@@ -123,7 +123,7 @@ class Offload:
         try:
             reference = load_reference(payload.data)
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise DecodeError(f"no reference to a payload: {error}") from None
+            raise DecodeError(f"invalid payload reference: {error}") from None
         return Payload(reference.codec, self._get(reference))
 
     # -- both ----------------------------------------------------------------------------------
@@ -134,7 +134,7 @@ class Offload:
 
     def _get(self, reference: Reference) -> bytes:
         if not is_name(reference.name):
-            raise DecodeError(f"{reference.name!r} is no name of a payload")
+            raise DecodeError(f"{reference.name!r} is not a valid payload name")
         data = self.store.get(reference.name)
         if data is None:
             raise PayloadLost(
@@ -143,8 +143,8 @@ class Offload:
             )
         if len(data) != reference.size or hashlib.sha256(data).hexdigest() != reference.sha256:
             raise PayloadLost(
-                f"payload {reference.name} is damaged: {len(data):,} bytes instead of "
-                f"{reference.size:,}, or other ones (its SHA-256 differs)"
+                f"payload {reference.name} is damaged: its size or SHA-256 differs "
+                f"({len(data):,} bytes found, {reference.size:,} expected)"
             )
         return data
 
@@ -154,5 +154,5 @@ def reference_of(envelope: Envelope) -> Reference:
     try:
         (reference,) = _decode_references(envelope.args)
     except (msgspec.DecodeError, UnicodeDecodeError, ValueError) as error:
-        raise DecodeError(f"no reference to a payload: {error}") from None
+        raise DecodeError(f"invalid payload reference: {error}") from None
     return reference

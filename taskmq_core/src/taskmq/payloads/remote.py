@@ -90,7 +90,7 @@ class FsspecPayloadStore:
 
     def _path(self, root: str, name: str) -> str:
         if not is_name(name):
-            raise PayloadUnavailable(f"{name!r} is no name of a payload")
+            raise PayloadUnavailable(f"{name!r} is not a valid payload name")
         return f"{root}/{shard_of(name)}/{name}"
 
     def _do(self, call: Callable[[], R]) -> R:
@@ -101,7 +101,7 @@ class FsspecPayloadStore:
         except Exception as error:  # each driver has its own
             text = f"{type(error).__name__}: {error}"
             raise PayloadUnavailable(
-                f"the payload store {self._name} does not work: {text}"
+                f"the payload store {self._name} is unavailable: {text}"
             ) from error
 
     def __repr__(self) -> str:

@@ -47,7 +47,7 @@ def open_payload_store(url: str, plugins: PayloadPlugins | None = None) -> Paylo
     scheme, separator, path = url.partition("://")
     if not separator or not path:
         raise ConfigError(
-            f"{url!r} is no URL of a payload store; write e.g. file:///var/lib/payloads"
+            f"{url!r} is not a payload store URL; write e.g. file:///var/lib/payloads"
         )
     if scheme == "file":
         return FilePayloadStore(path)

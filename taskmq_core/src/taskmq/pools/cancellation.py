@@ -19,7 +19,7 @@ __all__ = ["CoroutineLeash", "soon"]
 
 
 class CoroutineLeash:
-    """Cancels the coroutine of one job, and knows why. See `taskmq.execution.executor.Interrupter`."""
+    """Cancels one job's coroutine and records why. See `taskmq.execution.executor.Interrupter`."""
 
     __slots__ = (
         "_cause",

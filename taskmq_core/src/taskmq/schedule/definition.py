@@ -64,7 +64,9 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             if value is not None and value.utcoffset() is None:
                 raise ConfigError(f"schedule {self.name!r}: {field} needs a time zone")
         for option in OWN_OPTIONS & self.options.keys():
-            raise ConfigError(f"schedule {self.name!r}: option {option!r} is the scheduler's own")
+            raise ConfigError(
+                f"schedule {self.name!r}: option {option!r} is set by the scheduler; remove it"
+            )
         if self.start is not None and self.end is not None and self.end < self.start:
             raise ConfigError(f"schedule {self.name!r}: end is before start")
 

@@ -126,7 +126,7 @@ def parse(expression: str) -> Fields:
     parts = text.split()
     if len(parts) != 5:
         raise ConfigError(
-            f"cron expression {expression!r}: wants 5 fields (minute hour day-of-month month "
+            f"cron expression {expression!r}: expected 5 fields (minute hour day-of-month month "
             f"day-of-week), got {len(parts)}"
         )
     try:
@@ -135,18 +135,18 @@ def parse(expression: str) -> Fields:
         raise ConfigError(f"cron expression {expression!r}: {error}") from None
     # From a leap year that begins a cycle of them; what is not found from there never comes.
     if fields.next_wall(datetime(2000, 1, 1)) is None:
-        raise ConfigError(f"cron expression {expression!r}: there is no such date")
+        raise ConfigError(f"cron expression {expression!r}: it matches no date")
     return fields
 
 
 def _alias(expression: str, text: str) -> str:
     if text == "@reboot":
         raise ConfigError(
-            "cron expression '@reboot': a schedule does not know when machines start; submit the "
-            "task where that is known"
+            "cron expression '@reboot': not supported; submit the task from your startup "
+            "code instead"
         )
     if text not in ALIASES:
-        raise ConfigError(f"cron expression {expression!r}: no alias{nearest(text, ALIASES)}")
+        raise ConfigError(f"cron expression {expression!r}: unknown alias{nearest(text, ALIASES)}")
     return ALIASES[text]
 
 
@@ -213,7 +213,7 @@ def _span(field: _Field, part: str, span: str) -> tuple[int, int]:
         last = 7  # a week may end with Sunday
     if last < first:
         raise ValueError(
-            f"{part!r} in {field.name}: the range ends before it begins; write it as two"
+            f"{part!r} in {field.name}: the range ends before it begins; split it into two ranges"
         )
     return first, last
 
@@ -224,10 +224,13 @@ def _value(field: _Field, part: str, text: str) -> int:
     if not text.isdecimal():
         hint = nearest(text, field.names) if text else ""
         where = "" if text == part else f" of {part!r}"
-        raise ValueError(f"{text!r}{where} in {field.name} is nothing that is known there{hint}")
+        raise ValueError(
+            f"{text!r}{where} in {field.name} is not valid; "
+            f"use *, a number from {field.first} to {field.last}, a range or a list{hint}"
+        )
     if not field.first <= int(text) <= field.last:
         raise ValueError(
-            f"{text} in {field.name} is out of range, which is {field.first} to {field.last}"
+            f"{text} in {field.name} is out of range; use {field.first} to {field.last}"
         )
     return int(text)
 
@@ -237,7 +240,7 @@ def _nth(part: str) -> tuple[int, int] | None:
     name, hash, week = part.partition("#")
     if hash:
         if not week.isdecimal() or not 1 <= int(week) <= 5:
-            raise ValueError(f"{part!r} in day of week: '#' wants a week of the month, 1 to 5")
+            raise ValueError(f"{part!r} in day of week: '#' needs a week of the month, 1 to 5")
         return _value(WEEKDAY, part, name) % 7, int(week)
     if part.endswith("l") and len(part) > 1:
         return _value(WEEKDAY, part, part[:-1]) % 7, LAST

@@ -71,7 +71,7 @@ class Every(msgspec.Struct, frozen=True, tag="every"):
     def __post_init__(self) -> None:
         positive("Every.seconds", self.seconds)
         if self.seconds < MICROSECOND.total_seconds():
-            raise ConfigError(f"Every.seconds must be a microsecond at least, got {self.seconds!r}")
+            raise ConfigError(f"Every.seconds must be at least 1e-06, got {self.seconds!r}")
         _aware("Every.anchor", self.anchor)
 
     def next_after(self, instant: datetime) -> datetime | None:

@@ -51,11 +51,11 @@ class Leadership:
         led = self.is_trusted
         if not self._leases.acquire(NAME, self.owner, TTL):
             if self._since is not None:
-                logger.warning("another scheduler leads now")
+                logger.warning("lost leadership to another scheduler")
             self._since = None
             return False
         if not led:
-            logger.info("this scheduler leads")
+            logger.info("this scheduler is the leader")
         self._since = asked
         return self.is_trusted
 
@@ -67,7 +67,7 @@ class Leadership:
         try:
             self._leases.surrender(NAME, self.owner)
         except TransportError as error:
-            logger.warning("cannot give up the lead, it ends by itself: %s", error)
+            logger.warning("cannot release the leader lease; it will expire: %s", error)
 
     def _age(self) -> float:
         if self._since is None:

@@ -230,4 +230,4 @@ def _defined(entry: Entry) -> ConfigError:
 
 
 def _contended(name: str) -> ConfigError:
-    return ConfigError(f"schedule {name!r} is changed by others all the time; try again")
+    return ConfigError(f"schedule {name!r} keeps being changed concurrently; try again")

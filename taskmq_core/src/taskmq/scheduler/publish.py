@@ -33,7 +33,7 @@ def publish(app: App, store: ScheduleStore, program: str) -> None:
         record = known.get(name)
         if record is not None and record.entry is not None and record.entry.origin != "code":
             logger.error(
-                "schedule %r was added by %s; the program's own is left out: rename one of them",
+                "schedule %r was added by %s; ignoring the one in code: rename one of them",
                 name,
                 record.entry.by or "somebody",
             )
@@ -51,7 +51,7 @@ def restore(app: App, store: ScheduleStore, program: str) -> None:
     known = {record.name for record in store.records()}
     for schedule in app.schedules:
         if schedule.name not in known:
-            logger.warning("schedule %r is not in the store any more: written again", schedule.name)
+            logger.warning("schedule %r was missing from the store: restored", schedule.name)
             _write(app, store, program, schedule, None)
 
 
@@ -70,7 +70,7 @@ def _write(
     else:
         if old.program != program:
             logger.warning(
-                "schedule %r was defined by %s, and is by %s now",
+                "schedule %r was defined by %s and is now defined by %s",
                 schedule.name,
                 old.program or "a program without a name",
                 program or "a program without a name",
@@ -112,6 +112,6 @@ def _remove_undefined(
         entry = record.entry
         if name in defined or entry is None or entry.origin != "code" or entry.program != program:
             continue
-        logger.warning("schedule %r is not defined by %s any more: taken out", name, program)
+        logger.warning("schedule %r is no longer defined by %s: removed", name, program)
         if store.write(name, None, record.revision):
             store.forget(name)

@@ -114,7 +114,7 @@ class Scheduler:
         try:
             self._step()
             if self._records and not self._lead.is_trusted:
-                logger.info("another scheduler leads: there is nothing to do here")
+                logger.info("another scheduler is the leader: nothing to do")
             return self._lead.is_trusted
         finally:
             self._lead.release()
@@ -142,10 +142,10 @@ class Scheduler:
             try:
                 self.run()
             except FATAL_ERRORS as error:
-                logger.error("this scheduler ends: %s", error)
+                logger.error("the scheduler is stopping: %s", error)
                 return
             except Exception:  # the worker beside it goes on, and so must the schedules
-                logger.exception("the scheduler failed, and starts again")
+                logger.exception("the scheduler failed and is restarting")
                 self._stale = True
                 time.sleep(RETRY_DELAY)
 
@@ -160,7 +160,7 @@ class Scheduler:
             self._stale = True
             return RETRY_DELAY
         if self._failing:
-            logger.info("schedules go on")
+            logger.info("the store is available again: scheduling resumed")
         self._failing = False
         return wait
 
@@ -211,10 +211,10 @@ class Scheduler:
         self._next = None
         for record in records:
             if record.broken and record not in self._records:
-                logger.error("schedule %r is left out: %s", record.name, record.broken)
+                logger.error("schedule %r is ignored: %s", record.name, record.broken)
         self._records = records
 
     def _log_failure(self, error: TransportError) -> None:
         if not self._failing:
-            logger.warning("cannot look at schedules, trying until that works: %s", error)
+            logger.warning("cannot read the schedules, retrying: %s", error)
         self._failing = True

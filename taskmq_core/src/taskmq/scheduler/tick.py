@@ -116,7 +116,7 @@ class Tick:
             for instant in one.instants:
                 if _would_overlap(one.schedule, ahead):
                     logger.info(
-                        "schedule %r: the run of %s is left out, an earlier one has not ended",
+                        "schedule %r: skipped the run of %s; an earlier run has not finished",
                         one.schedule.name,
                         instant.isoformat(),
                     )
@@ -166,7 +166,9 @@ class Tick:
         except IdempotencyConflict as error:  # it had other arguments when it was enqueued first
             return error.job_id
         except REJECTIONS as error:
-            logger.error("schedule %r: a run is put off: %s", one.schedule.name, error)
+            logger.error(
+                "schedule %r: a run was rejected and will be retried: %s", one.schedule.name, error
+            )
             one.refused = True
             return None
 
@@ -190,7 +192,7 @@ class Tick:
         ]
         for one, noted in zip(due, self._schedules.note(notes), strict=True):
             if not noted:  # whatever is enqueued again for it is known by its key
-                logger.info("schedule %r was noted by somebody else", one.schedule.name)
+                logger.info("schedule %r was updated by another process", one.schedule.name)
 
     def _disable(self, record: ScheduleRecord, reason: str) -> None:
         logger.error("schedule %r is disabled: %s", record.name, reason)
@@ -200,7 +202,7 @@ class Tick:
                 record.entry = None
 
     def _remove(self, record: ScheduleRecord) -> None:
-        logger.info("schedule %r is over: taken out", record.name)
+        logger.info("schedule %r has no more runs: removed", record.name)
         if self._schedules.write(record.name, None, record.revision):
             self._schedules.forget(record.name)
         record.entry = None
@@ -236,7 +238,7 @@ def enqueue(
         app.emitter.emit(*(submitted_event(s, known, s.envelope.enqueued_at) for s, known in pairs))
     lost = Counter(known.created for known in stored)[False]
     if lost:
-        logger.debug("%d runs were enqueued before", lost)
+        logger.debug("%d runs were already enqueued", lost)
     return [known.job_id for known in stored]
 
 

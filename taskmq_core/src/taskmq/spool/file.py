@@ -224,7 +224,7 @@ class SpoolFile:
             )
         elif found != (APPLICATION_ID, VERSION):
             raise StoreCorrupt(
-                f"spool {self.path} is no spool of this taskmq: give it a file of its own"
+                f"spool {self.path} is not a taskmq spool file: set spool to a different path"
             )
         connection.execute("COMMIT")
 
@@ -238,7 +238,9 @@ class SpoolFile:
         if "full" in text:
             return StoreFull(f"spool {self.path}: {text}")
         if "not a database" in text or "malformed" in text:
-            return StoreCorrupt(f"spool {self.path}: {text}; move it away")
+            return StoreCorrupt(
+                f"spool {self.path}: {text}; move the file aside to start a new spool"
+            )
         return TransportUnavailable(f"spool {self.path}: {text}")
 
 

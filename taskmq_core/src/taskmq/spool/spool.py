@@ -128,7 +128,7 @@ class Spool:
         except TransportError as error:
             if why is None:
                 raise
-            raise type(error)(f"{why}; nor can the jobs be kept: {error}") from error
+            raise type(error)(f"{why}; spooling the jobs failed too: {error}") from error
         if not self._spooling:
             logger.warning("jobs are kept in %s until they can be stored: %s", self.file.path, why)
         self._spooling = True
@@ -174,7 +174,7 @@ class Spool:
                 refused += outcome.refused
         waiting = self.file.waiting()
         if stored or refused:
-            logger.info("spool: %d jobs stored, %d refused, %d wait", stored, refused, waiting)
+            logger.info("spool: %d jobs stored, %d refused, %d waiting", stored, refused, waiting)
         return Forwarded(stored, refused, waiting)
 
     def _store(self, batches: Sequence[Batch]) -> bool:
@@ -208,5 +208,7 @@ class Spool:
         ):
             return Forwarded()  # it comes after what it waits for
         self.file.refuse(batch, str(error))
-        logger.error("spool: %d jobs are refused and stay there: %s", len(batch.jobs), error)
+        logger.error(
+            "spool: %d jobs were refused and remain in the spool: %s", len(batch.jobs), error
+        )
         return Forwarded(refused=len(batch.jobs))

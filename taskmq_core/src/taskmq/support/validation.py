@@ -75,7 +75,7 @@ def limits_in_order(timeout: float | None, hard_timeout: float | None) -> None:
     if timeout is not None and hard_timeout is not None and timeout >= hard_timeout:
         raise ConfigError(
             f"timeout ({timeout:g} s) must be less than hard_timeout ({hard_timeout:g} s): the "
-            "task is asked to end before it is killed"
+            "task is asked to stop before it is killed"
         )
 
 
@@ -108,7 +108,9 @@ def boolean(name: str, value: object) -> None:
 def name_of(name: str, value: object) -> None:
     """Text that can name something: not empty, no blanks around it."""
     if not isinstance(value, str) or not value or value != value.strip():
-        raise ConfigError(f"{name} must be a name without blanks around it, got {value!r}")
+        raise ConfigError(
+            f"{name} must be a non-empty name without surrounding whitespace, got {value!r}"
+        )
     identifier(name, value)
 
 

@@ -143,7 +143,7 @@ class Workflow:
     def returns(self, node: Node) -> None:
         """Let the workflow's result be that of a node, which others may wait for."""
         if node not in self._members:
-            raise ConfigError(f"{node!r} is no node of workflow {self.name!r}")
+            raise ConfigError(f"{node!r} is not a node of workflow {self.name!r}")
         self._result = node
 
     # -- submitting --------------------------------------------------------------------------
@@ -174,7 +174,7 @@ class Workflow:
             call = node.call
             if call.with_.key is not None:
                 raise ConfigError(
-                    f"{node!r} has an idempotency key: jobs of a workflow cannot stand for others"
+                    f"{node!r} has an idempotency key, which workflow jobs do not support"
                 )
             part: Call[Any] = Call(
                 call.task,
@@ -221,7 +221,7 @@ class Workflow:
     def _add(self, node: Node) -> Node:
         if node.slots and not self._members.issuperset(node.sources()):
             other = next(source for source in node.sources() if source not in self._members)
-            raise ConfigError(f"{node!r} waits for {other!r}, which is of another workflow")
+            raise ConfigError(f"{node!r} waits for {other!r}, which belongs to another workflow")
         self.nodes.append(node)
         self._members.add(node)
         self._result = None
@@ -233,7 +233,7 @@ class Workflow:
         watched = [of] if isinstance(of, Node) else list(of)
         watched = watched or [node for node in self.nodes if not node.sees_to]
         if not watched:
-            raise ConfigError(f"workflow {self.name!r} has no nodes to see to yet")
+            raise ConfigError(f"workflow {self.name!r} has no nodes yet: add them first")
         own, slots = take_nodes(call)
         if losses:
             slots = [Slot(each, 0, collect=True) for each in watched] + slots
@@ -270,7 +270,7 @@ class Workflow:
         seen: set[Node] = set()
         for node in self.nodes:
             if node.slots and not seen.issuperset(node.sources()):
-                raise ConfigError(f"{node!r} waits for what comes behind it")
+                raise ConfigError(f"{node!r} depends on a node that was added after it")
             seen.add(node)
 
     def _app(self) -> App:
@@ -320,7 +320,7 @@ def _call(work: object, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Call[A
         )
     if args or kwargs:
         raise ConfigError(
-            f"arguments of {work.task.name!r} stand twice: put them into the call, or pass the "
+            f"arguments of {work.task.name!r} are given twice: put them into the call, or pass the "
             "task instead of a call"
         )
     return work

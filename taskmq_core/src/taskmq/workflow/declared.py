@@ -64,7 +64,7 @@ def from_file(app: App, path: str | Path) -> Workflow:
     elif path.suffix == ".toml":
         load = _toml().loads
     else:
-        raise ConfigError(f"{path}: a workflow is in a .json or a .toml file")
+        raise ConfigError(f"{path}: a workflow file must end in .json or .toml")
     try:
         data = load(text)
     except ValueError as error:
@@ -88,13 +88,13 @@ class _Reader:
         self._known("the workflow", data, TOP)
         name, on_failure = data.get("name", "workflow"), data.get("on_failure", "finish")
         if not isinstance(name, str) or not name:
-            self.mistakes.append(f"name must be a text, got {name!r}")
+            self.mistakes.append(f"name must be a non-empty string, got {name!r}")
         if on_failure not in get_args(OnFailure):
             choices = ", ".join(get_args(OnFailure))
             self.mistakes.append(f"on_failure must be one of {choices}, got {on_failure!r}")
         nodes = data.get("nodes")
         if not isinstance(nodes, Mapping) or not nodes:
-            self.mistakes.append("nodes must be a table with a node or more")
+            self.mistakes.append("nodes must be a table with at least one node")
             nodes = {}
         sources = {each: self._check(each, nodes[each], nodes) for each in nodes}
         result = data.get("result")
@@ -184,7 +184,7 @@ class _Reader:
         if isinstance(node.get("map"), str):
             return flow.add(map_call(task, made[node["map"]], options), name=name)
         if "map" in node:
-            raise ConfigError(f"map must name a node that gives a list, got {node['map']!r}")
+            raise ConfigError(f"map must name a node that returns a list, got {node['map']!r}")
         args = [value(each) for each in node.get("args", ())]
         if "collects" in node:
             args.append([made[each] for each in node["collects"]])
@@ -209,7 +209,7 @@ class _Reader:
             return list(TopologicalSorter(sources).static_order())
         except CycleError as error:
             cycle = " -> ".join(error.args[1])
-            self.mistakes.append(f"nodes wait for each other in a cycle: {cycle}")
+            self.mistakes.append(f"nodes depend on each other in a cycle: {cycle}")
             return []
 
 

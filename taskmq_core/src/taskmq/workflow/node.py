@@ -78,15 +78,14 @@ def _take(value: Any, into: int | str, slots: list[Slot]) -> bool:
     if isinstance(value, (list, tuple)) and any(isinstance(each, Node) for each in value):
         if not all(isinstance(each, Node) for each in value):
             raise ConfigError(
-                f"argument {into!r} mixes nodes with values: a list that results are collected "
-                "in has nodes only"
+                f"argument {into!r} mixes nodes with values: a list that collects results "
+                "must contain only nodes"
             )
         slots.extend(Slot(each, into, collect=True) for each in value)
         return True
     if _has_node(value):
         raise ConfigError(
-            f"argument {into!r} has a node inside: a result can be an argument, or one of a list "
-            "that is an argument"
+            f"argument {into!r} has a nested node: pass a node directly, or in a flat list of nodes"
         )
     return False
 

@@ -40,7 +40,7 @@ class WorkflowRun:
         plan = workflow_plans.load(app.transport, workflow_id)
         if plan is None:
             raise UnknownWorkflow(
-                f"the store knows no workflow {workflow_id} (never stored, or none of its jobs is "
+                f"workflow {workflow_id} is not in the store (never stored, or none of its jobs is "
                 "left)"
             )
         return cls(app, plan)
