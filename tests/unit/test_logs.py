@@ -138,7 +138,7 @@ def test_color_only_where_it_is_wanted() -> None:
         (
             JobDelegated(**BY, attempt=1, to="J2"),
             "INFO",
-            "waits for job J2, whose result is to be its own",
+            "delegated its result to job J2",
         ),
         (JobDropped(**ABOUT, reason="revoked"), "WARNING", "dropped: revoked"),
     ],

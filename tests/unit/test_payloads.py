@@ -305,7 +305,9 @@ def test_what_is_no_reference(store: PayloadStore) -> None:
     bad = {"name": "../../etc/passwd", "size": 1, "sha256": "0", "codec": "json"}
     for args in (b"[]", b"{}", b'["x"]', msgspec.json.encode([bad])):
         forged = msgspec.structs.replace(envelope, args=msgspec.Raw(args))
-        with pytest.raises(DecodeError, match=r"no reference|no name of a payload"):
+        with pytest.raises(
+            DecodeError, match=r"invalid payload reference|not a valid payload name"
+        ):
             app.arguments_of(forged)
     with pytest.raises(DecodeError, match="invalid payload reference"):
         app.codecs.decode(Payload(OFFLOADED, b"\xff"))

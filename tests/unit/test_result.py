@@ -134,7 +134,7 @@ def test_an_unknown_id_is_told_at_once(desk: Desk) -> None:
     assert not nobody.revoke()
     assert not nobody.forget()
     for read in (nobody.get, nobody.wait):
-        with pytest.raises(UnknownJob, match="the store knows no job NOBODY"):
+        with pytest.raises(UnknownJob, match="job NOBODY is not in the store"):
             read()
 
 

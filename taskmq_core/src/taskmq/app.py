@@ -1,4 +1,4 @@
-"""The composition root: configuration, tasks, codecs, events and the transport of one program."""
+"""The `App` class, which ties together a program's configuration, tasks, codecs and transport."""
 
 from __future__ import annotations
 
@@ -66,28 +66,29 @@ AnyTask = TypeVar("AnyTask", bound=Task[..., Any])
 
 
 class App(QueueOperations):
-    """One program's tasks and the store that they go through. There may be several.
+    """A program's tasks and the store that holds their jobs. A process can have several apps.
+
+    No connection is opened until the first job is submitted or read. Without ``config``, settings
+    come from the environment (`Config.from_env`). Raises `ConfigError`.
+
+    ``include`` names modules with app-less ``@task`` functions. `load` imports them when a worker
+    starts, and their tasks find this app when they are submitted. With ``adopt=True`` the app also
+    takes every app-less task that no other app includes. ``setup`` is called once before the
+    imports, for example ``django.setup``. ``base`` is the default base class of declared and
+    adopted tasks.
+
+    ``transport`` and ``payloads`` are open stores that replace ``config.transport`` and
+    ``config.payload_store``. ``middleware`` wraps submits and runs (`Middleware`). ``router``
+    chooses queues (`taskmq.client.routing.Router`).
 
     >>> app = App(Config(transport="sqlite:///jobs.db"))
     >>> @app.task(queue="email")
     ... def send(to: str) -> str: ...
-
-    Nothing is opened before the first job is submitted or looked at. ``include`` names modules
-    with tasks made by the app-less ``@task``; `load` imports them, which a worker does when it
-    starts, and such a task finds this app when it is submitted. With ``adopt=True`` the app also
-    takes every app-less task of the process that no other app includes. ``setup`` is called
-    once, before the modules are imported: for what they need, such as ``django.setup``. ``base``
-    is the default base class of the tasks that `task` makes, and of adopted ones.
-    ``transport`` is an open store to use
-    instead of ``config.transport``, ``payloads`` one instead of ``config.payload_store``.
-    ``middleware`` runs around submits and runs (`Middleware`); ``router`` chooses queues
-    (`taskmq.client.routing.Router`).
-    Without ``config``, the environment is read (`Config.from_env`). Raises `ConfigError`.
     """
 
     soft_limit_error: Callable[[str], Exception] = SoftTimeLimit
-    """Makes what is raised in a task whose ``timeout`` is over, from a text. For a subclass whose
-    tasks expect another exception."""
+    """Builds the exception raised in a task that exceeds its ``timeout``. Subclasses can replace
+    it."""
 
     child_index: int | None = None
     """In a child of the processes pool: its slot, counted from 0."""
@@ -122,17 +123,17 @@ class App(QueueOperations):
         self.routing = Routing(router)
         self.tasks: Registry[Task[..., Any]] = Registry(builtin_tasks(self))
         self.plugins = Plugins()
-        """What it has from outside: see `load_plugins`."""
+        """The app's plugins; see `load_plugins`."""
         self.emitter = Emitter()
         self.schedules: list[Schedule] = []
-        """What is to run at which instants; see `schedule`."""
+        """The schedules defined in code; see `schedule`."""
         self.hooks: list[WorkerHook] = []
-        """Told of every worker of this app, before the worker's own hook."""
+        """Hooks for every worker of this app. They are called before the worker's own hook."""
         self.dead_letters = DeadLetterBox(self)
         self.result_watcher = ResultWatcher(lambda: self.transport)
-        """Waits for the coroutines that await results."""
+        """Waits for results on behalf of coroutines."""
         self.foreign: ForeignJobs[Task[..., Any]] | None = None
-        """Runs what Celery left behind; `load` sets it if ``config.drain_celery`` is on."""
+        """Runs leftover Celery jobs; `load` sets it if ``config.drain_celery`` is on."""
         self._adopts = adopt
         self._base = base
         self._setup = setup
@@ -163,14 +164,14 @@ class App(QueueOperations):
         self._wants_foreign = config.drain_celery and not config.eager
         self.load_plugins(*config.plugins)
         self.offload: Offload | None = make_offload(config, self.plugins, payloads)
-        """What puts large arguments and results into a payload store, if there is one."""
+        """Moves large arguments and results to the payload store, if one is configured."""
         if self.offload is not None:
             self.codecs.fetch = self.offload.fetch_result
         self._envelope_builder = EnvelopeBuilder(config, self.codecs, self.offload)
         self.new_id = self._envelope_builder.new_id
         """Makes a job id in the format of ``config.id_format``."""
         self.spool: Spool | None = make_spool(config, lambda: self.transport)
-        """What keeps jobs on this host while the store cannot be reached, if there is one."""
+        """Holds jobs on this host during a store outage, if configured."""
         eager = None
         if config.eager:
             self.clock = leaping = SkippingClock(self.clock)
@@ -215,12 +216,12 @@ class App(QueueOperations):
         base: TaskBase | None = None,
         **policy: Any,
     ) -> Any:
-        """Make a function a task of this app: ``@app.task`` or ``@app.task(queue="email")``.
+        """Declare a task of this app: ``@app.task`` or ``@app.task(queue="email")``.
 
-        ``policy`` is what `TaskPolicy` takes. With ``bind=True`` the function gets the task
-        itself as first argument (``self.request`` is the `TaskContext`). ``base`` is a subclass
-        of `Task` whose hooks, policy and ``run`` hold for the function, too: see there. Raises
-        `ConfigError` for an unknown option or a name that is taken.
+        ``policy`` takes the fields of `TaskPolicy`. With ``bind=True`` the function receives the
+        task as its first argument (``self.request`` is the `TaskContext`). ``base`` is a `Task`
+        subclass whose hooks, policy and ``run`` apply to the function. Raises `ConfigError` for an
+        unknown option or a duplicate name.
         """
 
         def register(body: Callable[..., Any]) -> FunctionTask[..., Any]:
@@ -237,7 +238,7 @@ class App(QueueOperations):
     def register(self, task: AnyTask) -> AnyTask: ...
 
     def register(self, task: Any) -> Any:
-        """Add a task, or a `Task` subclass (which is instantiated); gives the task back."""
+        """Add a task, or instantiate and add a `Task` subclass. Return the task."""
         made: Any = task() if isinstance(task, type) else task
         if not isinstance(made, Task):
             raise ConfigError(f"{task!r} is not a task: use @app.task or subclass taskmq.Task")
@@ -251,10 +252,10 @@ class App(QueueOperations):
         return made
 
     def include(self, *modules: str | ModuleType) -> None:
-        """Import modules and register every app-less ``@task`` found in their namespace.
+        """Import modules and register every app-less ``@task`` in them.
 
-        A task belongs to the first app that includes it. Raises `ConfigError` for a module that
-        does not exist; an exception of the module itself is not touched.
+        A task belongs to the first app that includes it. Raises `ConfigError` if a module does not
+        exist; exceptions raised by the module propagate unchanged.
         """
         for named in modules:
             module = import_task_module(named) if isinstance(named, str) else named
@@ -270,8 +271,11 @@ class App(QueueOperations):
             self.include(found.name)
 
     def load(self) -> None:
-        """Import the modules given as ``include=``, once, after ``setup``, and find the codecs that
-        tasks name. A worker calls it when it starts. Raises `ConfigError`."""
+        """Call ``setup``, import the ``include=`` modules once, and load the codecs that tasks
+        name.
+
+        A worker calls this when it starts. Raises `ConfigError`.
+        """
         if self._setup is not None:
             self._setup()
             self._setup = None
@@ -289,8 +293,8 @@ class App(QueueOperations):
                 self.close()  # An open store does not read Celery's queues.
 
     def queues(self) -> tuple[str, ...]:
-        """Every queue that the app knows of: the default one, the declared, those of its tasks and
-        those in the mappings of routers."""
+        """Return the default queue, the declared queues, and those named by tasks and router
+        mappings."""
         self.load()
         named = [task.policy.queue for task in self.tasks if task.policy.queue]
         if self.routing.active:
@@ -305,18 +309,18 @@ class App(QueueOperations):
         decode: Callable[[Any], T],
         name: str | None = None,
     ) -> None:
-        """Let values of a type of your own travel in arguments and results.
+        """Allow a custom type in arguments and results.
 
         >>> app.register_codec(Money, encode=Money.to_dict, decode=Money.from_dict)
         """
         self.codecs.register_type(kind, encode=encode, decode=decode, name=name)
 
     def add_codec(self, codec: Codec) -> None:
-        """Add a whole serialization format, chosen per task or call by its name."""
+        """Add a serialization format, which a task or call selects by name."""
         self.codecs.register(codec)
 
     def add_sink(self, sink: EventSink) -> None:
-        """Send this app's events to ``sink``, beside the others."""
+        """Send this app's events to ``sink``, in addition to the existing sinks."""
         self.emitter.add(sink)
 
     def add_middleware(self, middleware: Middleware) -> None:
@@ -324,20 +328,21 @@ class App(QueueOperations):
         self.middleware.add(middleware)
 
     def add_hook(self, hook: WorkerHook) -> None:
-        """Tell ``hook`` of every worker that runs this app's jobs, and of its children."""
+        """Call ``hook`` for every worker that runs this app's jobs, and for its child processes."""
         self.hooks.append(hook)
 
     def load_plugins(self, *modules: str | ModuleType) -> None:
-        """Load plugins that are not installed as such, once for each: modules that have a
-        ``register(plugins)``, or their names. Raises `ConfigError`.
+        """Load plugin modules that have no entry point. Each must define ``register(plugins)``.
+
+        Takes modules or their names, and loads each once. Raises `ConfigError`.
 
         >>> app.load_plugins("mycompany.queues")
         """
         self.plugins.load(*modules)
 
     def write_events(self, where: str) -> None:
-        """Write events as JSON lines to ``stdout`` or ``stderr`` from now on, or tell the sink
-        ``plugin:NAME`` of them, instead of what ``config.events`` said; or ``none``."""
+        """Replace ``config.events``: ``stdout`` or ``stderr`` (JSON lines), ``plugin:NAME`` or
+        ``none``."""
         if self._configured_sink is not None:
             self.emitter.remove(self._configured_sink)
             self._configured_sink = None
@@ -352,9 +357,10 @@ class App(QueueOperations):
     # -- schedules ---------------------------------------------------------------------------
 
     def schedule(self, *schedules: Schedule, default_tz: str = "UTC") -> None:
-        """Run tasks when they are due, wherever a worker or ``taskmq beat`` runs. Raises
-        `ConfigError` for a name that is taken. ``default_tz`` replaces the default time zone,
-        ``UTC``, in cron schedules.
+        """Define schedules. Any running worker or ``taskmq beat`` enqueues them when they are due.
+
+        ``default_tz`` replaces the default time zone, ``UTC``, in cron schedules. Raises
+        `ConfigError` for a duplicate name.
 
         >>> app.schedule(cron("shop.report", "0 9 * * *"), every("shop.clean_up", seconds=300))
         """
@@ -370,7 +376,7 @@ class App(QueueOperations):
     # -- submitting --------------------------------------------------------------------------
 
     def call(self, name: str, /, *args: Any, **kwargs: Any) -> Call[Any]:
-        """A call of a task by its name. The task need not be known in this process.
+        """Build a call from a task name. The task need not be registered in this process.
 
         >>> app.call("shop.send", "a@b.com").options(queue="email").submit()
         """
@@ -394,8 +400,10 @@ class App(QueueOperations):
     def submit_many(
         self, calls: Sequence[Call[R]], *, connection: object | None = None
     ) -> list[Result[R]]:
-        """Store jobs of any tasks of this app, all or none, in order, in one round trip; with a
-        ``connection`` as part of the transaction that is open there."""
+        """Store jobs of any of this app's tasks atomically, in order, in one round trip.
+
+        With ``connection``, they are part of the transaction that is open on it.
+        """
         if self.routing.active or self.middleware.wraps_submits:
             return self._submit_through_middleware(calls, connection)
         now = self.clock.now()
@@ -438,33 +446,36 @@ class App(QueueOperations):
         return await in_thread(self.submit_many, calls)
 
     def result(self, job_id: str) -> Result[Any]:
-        """The handle of a job that was submitted elsewhere."""
+        """Return the handle of a job, given its id."""
         return Result(self, job_id)
 
     def prepared(self, call: Call[R]) -> Call[R]:
-        """The same call, from which many are made that differ in ``id``, ``args`` and ``kwargs``
-        alone (by ``msgspec.structs.replace``): what these have in common is worked out, if it
-        depends neither on the time nor on the arguments. Raises `ConfigError`."""
+        """Precompute the shared envelope fields of a call that serves as a template.
+
+        Copies made with ``msgspec.structs.replace`` may differ only in ``id``, ``args`` and
+        ``kwargs``. A call whose fields depend on the time or the arguments is returned unchanged.
+        Raises `ConfigError`.
+        """
         return self._envelope_builder.prepared(call, self.clock.now())
 
     def seal(self, call: Call[Any], now: float) -> Sealed:
-        """See `taskmq.client.envelope_builder.EnvelopeBuilder.seal`."""
+        """Encode a call as an envelope, check its size, and offload large arguments."""
         return self._envelope_builder.seal(call, now)
 
     def seal_many(self, calls: Sequence[Call[Any]], now: float) -> list[Sealed]:
-        """See `taskmq.client.envelope_builder.EnvelopeBuilder.seal_many`."""
+        """Like `seal`, for a batch."""
         return self._envelope_builder.seal_many(calls, now)
 
     def seal_envelope(self, envelope: Envelope) -> Sealed:
-        """See `taskmq.client.envelope_builder.EnvelopeBuilder.seal_envelope`."""
+        """Encode an envelope for storage, and offload large arguments."""
         return self._envelope_builder.seal_envelope(envelope)
 
     def fetch(self, envelope: Envelope) -> Envelope:
-        """See `taskmq.client.envelope_builder.EnvelopeBuilder.fetch`."""
+        """Return the envelope with any offloaded arguments loaded back into it."""
         return self._envelope_builder.fetch(envelope)
 
     def arguments_of(self, envelope: Envelope) -> tuple[list[Any], dict[str, Any]]:
-        """See `taskmq.client.envelope_builder.EnvelopeBuilder.arguments_of`."""
+        """Decode the arguments of an envelope. Raises `DecodeError` and `PayloadUnavailable`."""
         return self._envelope_builder.arguments_of(envelope)
 
     # -- the store ---------------------------------------------------------------------------
@@ -495,13 +506,13 @@ class App(QueueOperations):
 
     @property
     def capabilities(self) -> Capabilities | None:
-        """What its store can do; ``None`` in a child process that has no access to it."""
+        """The store's capabilities; ``None`` in a child process without access to the store."""
         return None if self._no_transport else self.transport.capabilities
 
     @cached_property
     def store_name(self) -> str:
-        """What to call its store in a message: the scheme of its URL, for a URL may have a
-        password, or the class of a transport that was given."""
+        """The store's name for messages: its URL scheme (a full URL may contain a password), or the
+        class name of a transport that was passed in."""
         if self._eager is not None:
             return "memory:// (eager)"
         if self._given:
@@ -509,10 +520,11 @@ class App(QueueOperations):
         return self.config.transport.partition("://")[0] + "://"
 
     def check_needs(self) -> None:
-        """See that the store can do what the app's tasks and queues need, and that there is a
-        payload store where one is configured. A worker calls it when it starts; jobs are checked
-        when they are submitted. Raises `ConfigError`, and `TransportError` if the store cannot be
-        opened."""
+        """Check that the store supports the app's tasks and queues, and open the payload store.
+
+        A worker calls this when it starts; jobs are checked on submission. Raises `ConfigError`, or
+        `TransportError` if the store cannot be opened.
+        """
         if self.offload is not None:
             _ = self.offload.store
         has = self.transport.capabilities
@@ -525,8 +537,8 @@ class App(QueueOperations):
             logger.warning("the progress of job %s was not stored: %s", report.job_id, error)
 
     def deny_transport(self, reason: str) -> None:
-        """Let every use of the store raise a `TransportError` with ``reason``: in a child process
-        that has no access to the store of its parent."""
+        """Make every use of the store raise `TransportError` with ``reason``. For child processes
+        that cannot reach their parent's store."""
         self._no_transport = reason
 
     @property
@@ -535,15 +547,15 @@ class App(QueueOperations):
         return self._eager is not None
 
     def run_eagerly(self, job_id: str) -> bool:
-        """In eager mode, run jobs until that one is finished or none is left; otherwise do
-        nothing. Whether this app is eager, so that nobody else would run it."""
+        """In eager mode, run jobs until ``job_id`` has finished or none is left. Return whether the
+        app is eager."""
         if self._eager is None:
             return False
         self._eager.finish(self.transport, job_id)
         return True
 
     def close(self) -> None:
-        """Close the store; the next use opens it again. What was in memory is gone."""
+        """Close the store. The next use reopens it; an in-memory store loses its jobs."""
         if self.spool is not None:
             self.spool.close()
         transport, self._transport = self._transport, None

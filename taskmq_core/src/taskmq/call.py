@@ -1,4 +1,4 @@
-"""A request to run a task, before it is stored: task, arguments and options, as one value."""
+"""`Call`: a task with its arguments and options, before it is submitted."""
 
 from __future__ import annotations
 
@@ -34,11 +34,10 @@ R = TypeVar("R")
 
 
 class Expandable(Protocol):
-    """Several calls that give one result: a workflow."""
+    """A set of calls with one result, such as a workflow."""
 
     def expand(self, workflow: str) -> tuple[Sequence[Call[Any]], str]:
-        """The calls, with ids, as part of a workflow; and the id of the one that gives the
-        result."""
+        """Return the calls, with ids, as members of ``workflow``, and the id of the result job."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,15 +50,15 @@ class Replacement:
 
 @dataclass(frozen=True, slots=True)
 class Extension:
-    """Returned by a task (`TaskContext.extend`): ``result`` is its result, and whoever waits for
-    it waits for these calls, too."""
+    """Returned by a task (`TaskContext.extend`): ``result`` is its result, and its dependents also
+    wait for ``calls``."""
 
     calls: tuple[Call[Any], ...]
     result: Any
 
 
 class Pattern(NamedTuple):
-    """What jobs of one task with the same options have in common."""
+    """The envelope fields shared by jobs of one task with the same options."""
 
     policy: TaskPolicy
     options: Options
@@ -84,9 +83,9 @@ class Call(msgspec.Struct, Generic[R], frozen=True):
     fail_fast: bool = False
     feeds: bool = False
     id: str | None = None
-    """The job's id, if something else has to know it beforehand."""
+    """The job's id, if it must be known before submission."""
     pattern: Pattern | None = None
-    """What it has in common with others that have the same options; see `taskmq.App.prepared`."""
+    """Precomputed envelope fields; see `taskmq.App.prepared`."""
 
     def options(self, **options: Any) -> Call[R]:
         """A copy with these options changed. Raises `ConfigError` for an unknown one."""

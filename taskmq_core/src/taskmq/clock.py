@@ -1,8 +1,7 @@
-"""Time as an interface.
+"""The `Clock` protocol, which lets tests control time.
 
-Everything that needs the time takes a `Clock`: ``now()`` at the boundaries (what is stored,
-compared between processes), ``monotonic()`` for durations. Tests pass
-`taskmq.testing.FakeClock`.
+Use ``now()`` for instants that are stored or compared between processes, and ``monotonic()`` for
+durations. Tests pass `taskmq.testing.FakeClock`.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ class Clock(Protocol):
 
 
 class SystemClock:
-    """The machine's own clock."""
+    """The system clock."""
 
     now = staticmethod(time.time)
     monotonic = staticmethod(time.monotonic)

@@ -1,11 +1,11 @@
-"""Values to bytes and back, without ever running what the bytes name.
+"""Encode and decode arguments and results. Decoding never runs code named in the data.
 
-The built-in serializers write JSON, so a producer on one and a worker on another
-understand each other: ``msgspec`` is fast and knows datetimes, UUIDs, decimals, bytes, sets,
-enums, dataclasses and structs; ``json`` is the standard library alone. A type that neither knows
-is registered with an encode and a decode function; such payloads carry the wire name
-``json+types`` and tag each value. The ``typed`` serializer also tags standard types
-(`taskmq.model.typed_values`). Other wire names belong to codecs that an application registers.
+The built-in serializers all write JSON, so producers and workers can use different ones.
+``msgspec`` is fast and supports datetimes, UUIDs, decimals, bytes, sets, enums, dataclasses and
+structs; ``json`` uses only the standard library. Other types are registered with an encode and a
+decode function; such payloads have the wire name ``json+types`` and tag each value. The ``typed``
+serializer also tags standard types (`taskmq.model.typed_values`). Other wire names belong to codecs
+that an application registers.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ NO_PAYLOAD_STORE = "the data is in a payload store, but this app has none: set p
 SKIPPED = "skipped"
 """The wire name, in place of a codec's, of the result of a job that did not have to run."""
 FINITE = frozenset({str, int, bool, type(None)})
-"""Types that have no value which JSON cannot write."""
+"""Types whose every value is valid JSON."""
 TAG, VALUE, PLAIN_DICT = "$type", "value", "$dict"
 QUOTED_TAG = b'"$type":'
 
@@ -69,16 +69,16 @@ class Codec(Protocol):
 
 
 class CodecRegistry:
-    """The codecs and own types that one app knows. Not global: each app has its own."""
+    """The codecs and custom types of one app."""
 
     def __init__(
         self,
         serializer: Literal["msgspec", "json", "typed"] = "msgspec",
         discover: Callable[[str], Codec | None] | None = None,
     ) -> None:
-        """``discover`` finds a codec that a task or a call names and nobody registered."""
+        """``discover`` looks up a codec that a task or call names but that is not registered."""
         self.fetch: Callable[[Payload], Payload] | None = None
-        """Gets what a reference stands for out of the payload store, where there is one."""
+        """Loads an offloaded payload, if the app has a payload store."""
         self._discover = discover
         self._types: dict[type, tuple[str, Callable[[Any], Any]]] = {}
         self._decoders: dict[str, Callable[[Any], Any]] = dict(typed_values.DECODERS)
@@ -102,10 +102,10 @@ class CodecRegistry:
         self._codecs[codec.name] = codec
 
     def want(self, name: str) -> None:
-        """See to it that a codec which the program itself names is there. Raises `ConfigError`.
+        """Load a codec that the program names. Raises `ConfigError`.
 
-        A name in a message never gets this far: whoever can write to the store must not choose
-        what is imported here.
+        Never call this with a name from a message: write access to the store must not allow
+        choosing what is imported.
         """
         if name not in BUILT_IN:
             self._find(name)
@@ -129,8 +129,8 @@ class CodecRegistry:
         decode: Callable[[Any], Any],
         name: str | None = None,
     ) -> None:
-        """Let values of ``kind`` travel. ``encode`` gives something JSON can hold, ``decode``
-        takes it back. ``name`` is the tag on the wire (default: the class's name)."""
+        """Allow values of ``kind``. ``encode`` returns a JSON value and ``decode`` reverses it.
+        ``name`` is the tag on the wire (default: the class name)."""
         name = name or kind.__name__
         if name in self._decoders or name == PLAIN_DICT:
             raise ConfigError(f"a type named {name!r} is registered already; pass another name=")
@@ -166,8 +166,8 @@ class CodecRegistry:
             raise EncodeError(f"cannot encode: {error}") from error
 
     def encode_plain(self, values: Sequence[Any]) -> list[bytes] | None:
-        """Many values as plain JSON, by one call of the encoder. ``None`` if one of them needs
-        more than that, or cannot be encoded: `encode_many` takes each, or says what is wrong."""
+        """Encode many values as plain JSON in one encoder call. Return ``None`` if any needs tags
+        or fails; `encode_many` then handles or reports it."""
         if self._lines is None or self._types or self._is_typed:
             return None
         try:
@@ -182,8 +182,8 @@ class CodecRegistry:
         return lines
 
     def decode(self, payload: Payload) -> Any:
-        """The value of a payload. Raises `DecodeError`, whatever the bytes are; for a reference
-        also what `taskmq.payloads.Offload.fetch_result` does."""
+        """Decode a payload. Raises `DecodeError` for any invalid bytes, and for an offloaded
+        payload also the errors of `taskmq.payloads.Offload.fetch_result`."""
         if payload.codec == SKIPPED:
             return None
         if payload.codec == OFFLOADED:
@@ -303,7 +303,7 @@ def _encode_custom(codec: Codec, value: Any) -> bytes:
 
 
 class _NeedsTag(Exception):
-    """A value cannot be written as plain JSON, but with tags."""
+    """A value needs tags and cannot be written as plain JSON."""
 
 
 def _dump(value: Any, default: Callable[[Any], Any]) -> bytes:
@@ -324,7 +324,7 @@ def refuse_non_finite(value: Any) -> None:
 
 
 def _parts(value: Any) -> Iterable[Any]:
-    """What a container that JSON can write holds."""
+    """The items of a JSON-encodable container."""
     if isinstance(value, dict):
         return value.values()
     if isinstance(value, (list, tuple, set, frozenset)):

@@ -68,10 +68,10 @@ CAPABILITIES = (
     "fair_turns",
     "transactional",
 )
-"""What ``require`` may name: the fields of `taskmq.transport.Capabilities` that are true or not."""
+"""Valid names for ``require``: the boolean fields of `taskmq.transport.Capabilities`."""
 NOT_SETTINGS = re.compile(r"APP|DEBUG|CELERY_.*|(SERVICE|PORT)(_.*)?")
-"""Other names behind the prefix: those of the command line, those of taskmq-celery, and what
-Kubernetes sets in every container beside a service that is called ``taskmq``."""
+"""``TASKMQ_`` variables that are not settings: the CLI's, taskmq-celery's, and those that
+Kubernetes injects for a service named ``taskmq``."""
 DURATIONS = (
     *("lease", "heartbeat_interval", "shutdown_timeout", "publish_timeout", "block_timeout"),
     *("result_ttl", "key_ttl", "dedup_ttl", "park_ttl", "dead_letter_ttl"),
@@ -100,31 +100,32 @@ def _only_known_fields(cls: type[T]) -> type[T]:
 @_only_known_fields
 @dataclass(frozen=True, slots=True, kw_only=True)
 class QueueConfig:
-    """What is declared about one queue. Raises `ConfigError` when built wrong."""
+    """The settings of one queue. Raises `ConfigError` for an invalid value."""
 
     weight: int = 1
-    """Its turns against queues of equal urgency."""
+    """The queue's share of reservations among queues whose next jobs have equal priority."""
     rate_limit: str | Rate | None = None
-    """How often jobs that are submitted with this configuration start, over all workers."""
+    """The maximum start rate, across all workers, of jobs submitted with this configuration."""
     rate_scope: RateScope = "fleet"
-    """``"worker"``: how often a worker with this configuration starts jobs of the queue."""
+    """With ``"worker"``, each worker enforces the rate separately."""
     capacity: int | None = None
-    """How many jobs may wait in it: ready, delayed or held by a limit."""
+    """The maximum number of waiting jobs: ready, delayed or held by a limit."""
     overflow: Literal["reject", "block", "drop_oldest"] = "reject"
-    """What happens to one more: `QueueFull`; the same after the producer waited ``block_timeout``
-    for room; or the oldest ready jobs of the lowest priority become dead letters (`queue_full`)."""
+    """When the queue is full: ``reject`` raises `QueueFull`; ``block`` waits up to
+    ``block_timeout`` first; ``drop_oldest`` dead-letters the oldest ready jobs of the lowest
+    priority (reason ``queue_full``)."""
     block_timeout: float = 30.0
     max_running: int | None = None
-    """How many of a worker's slots it may take. ``None``: all."""
+    """The maximum number of a worker's slots that the queue may use. ``None``: all."""
     fair_weights: Mapping[str, float] = field(default_factory=dict)
-    """Shares of those whose jobs take turns (``fair_key`` of a task); 1 for all others."""
+    """The weight of each ``fair_key`` value. Unlisted keys have weight 1."""
 
     def __post_init__(self) -> None:
         _convert_and_check(self, _QUEUE_CHECKS, "QueueConfig.")
 
     @property
     def room(self) -> Capacity | None:
-        """Its capacity, as a store is told of it: blocking is up to the producer."""
+        """The capacity as the store enforces it. Blocking is done by the producer."""
         if self.capacity is None:
             return None
         drops = self.overflow == "drop_oldest"
@@ -134,49 +135,52 @@ class QueueConfig:
 @_only_known_fields
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
-    """Everything that can be set. Raises `ConfigError` when built wrong.
+    """The settings of an app. Raises `ConfigError` for an invalid value.
 
     Durations are seconds and sizes are bytes. A ``timedelta``, or text such as ``"5m"`` and
     ``"300M"``, is converted.
     """
 
     transport: str = "memory://"
-    """URL of the store: ``memory://`` or ``sqlite:///path``."""
+    """URL of the store, such as ``memory://``, ``sqlite:///path``, ``redis://…``,
+    ``postgresql://…`` or ``amqp://…``."""
     default_queue: str = "default"
     queues: Mapping[str, QueueConfig] = field(default_factory=dict)
-    """Declared queues; a queue that is not declared exists all the same, with weight 1."""
+    """Settings by queue name. Queues need not be declared; the default weight is 1."""
     concurrency: int = 4
     """Slots of a worker: how many jobs it runs at once."""
     pool: str = "threads"
     """``solo``, ``threads``, ``processes``, ``asyncio``, or ``plugin:NAME``."""
     event_loop: Literal["asyncio", "uvloop"] = "asyncio"
-    """Whose loop the asyncio pool runs; ``uvloop`` has to be installed."""
+    """The event loop of the asyncio pool. ``uvloop`` must be installed separately."""
     unsupported_limits: Literal["refuse", "warn"] = "refuse"
-    """What a worker does about a task with a ``hard_timeout`` if its pool can kill nothing."""
+    """Whether a worker refuses to start, or only warns, if its pool cannot enforce a task's
+    ``hard_timeout``."""
     start_method: Literal["fork", "forkserver", "spawn"] | None = None
-    """How the processes pool makes its children. ``None``: ``fork`` where that is safe (nothing
-    but the main thread runs when the worker starts), else ``forkserver``."""
+    """How the processes pool starts children. ``None``: ``fork`` if only the main thread is running
+    when the worker starts, otherwise ``forkserver``."""
     max_jobs_per_child: int | None = None
-    """Replace a child of the processes pool after so many jobs."""
+    """Replace a child of the processes pool after this many jobs."""
     max_memory_per_child: int | None = None
-    """Replace it after a job that leaves it with more than so many bytes of resident memory."""
+    """Replace a child whose resident memory exceeds this many bytes after a job."""
     autoscale: tuple[int, int] | None = None
-    """Least and most slots of the processes pool, which then follow the load."""
+    """Minimum and maximum slots of the processes pool, which scales with the load."""
     prefetch: int | None = None
-    """Most deliveries a worker holds. ``None``: adaptive, from its slots up to 256."""
+    """The maximum number of deliveries a worker holds. ``None``: adaptive, from its slot count up
+    to 256."""
     lease: float = 60.0
-    """How long a worker that fell silent keeps a job before another may have it."""
+    """How long a job stays with an unresponsive worker before another can reclaim it."""
     heartbeat_interval: float = 10.0
     shutdown_timeout: float = 30.0
-    """How long a stopping worker waits for what is running."""
+    """How long a stopping worker waits for running jobs."""
     task_timeout: float | None = None
     """The ``timeout`` of tasks that set none."""
     task_hard_timeout: float | None = None
     """The ``hard_timeout`` of tasks that set none. Only the processes pool enforces it."""
     store_results: bool = True
-    """Keep return values (the state is always kept). A task can decide for itself."""
+    """Whether to store return values; the state is always stored. A task can override this."""
     result_ttl: float = DAY
-    """How long a finished job and its result stay readable; 0 forgets a success at once."""
+    """How long a finished job and its result are kept. With 0, a success is deleted at once."""
     key_ttl: float = DAY
     """How long an idempotency key is remembered."""
     dedup_ttl: float = DAY
@@ -200,15 +204,15 @@ class Config:
     max_result_bytes: int = 64 * 1024 * 1024
     """A job with a larger result becomes a dead letter, unless results are offloaded."""
     payload_store: str | None = None
-    """URL of a place for large arguments and results: ``file:///path``, or one of fsspec."""
+    """URL of the store for large arguments and results: ``file:///path`` or an fsspec URL."""
     offload_above: int | None = None
-    """Arguments and results of more than so many bytes go there. ``None``: none does; what others
-    have put there is read."""
+    """Offload arguments and results larger than this many bytes. ``None``: never offload, but still
+    read offloaded payloads."""
     timezone: str = "UTC"
     log_format: Literal["json", "pretty"] = "pretty"
     events: str = "none"
-    """Where events are written as JSON lines, beside the sinks that the app adds: ``none``,
-    ``stdout``, ``stderr``; or the sink that is told of them, ``plugin:NAME``."""
+    """Where to send events, in addition to the app's sinks: ``none``, ``stdout`` or ``stderr``
+    (JSON lines), or ``plugin:NAME``."""
     eager: bool = False
     """Run jobs in the calling thread when they are submitted. For tests of task logic."""
     eager_propagates: bool = False
@@ -223,8 +227,8 @@ class Config:
     plugins: tuple[str, ...] = ()
     """Modules with plugins that are loaded with the app (`taskmq.plugins`)."""
     require: tuple[str, ...] = ()
-    """Capabilities that the store has to have (`taskmq.transport.Capabilities`), e.g.
-    ``("durable", "shared")``: with another one, nothing starts and nothing is submitted."""
+    """Capabilities that the store must have (`taskmq.transport.Capabilities`), such as
+    ``("durable", "shared")``. If one is missing, workers do not start and submits fail."""
 
     def __post_init__(self) -> None:
         if self.eager and not self.transport:  # Test settings often name no store.
@@ -258,10 +262,9 @@ class Config:
 
     @classmethod
     def from_env(cls, environ: Mapping[str, str] | None = None, **explicit: Any) -> Config:
-        """Fields from ``explicit``, else from the environment, else the defaults.
+        """Build a config from ``explicit``, then the environment, then the defaults.
 
-        Raises `ConfigError`, also for a variable ``TASKMQ_…`` that sets nothing: it is a mistake
-        that would otherwise show much later.
+        Raises `ConfigError`, also for an unknown ``TASKMQ_…`` variable, which is probably a typo.
 
         >>> Config.from_env({"TASKMQ_CONCURRENCY": "8"}).concurrency
         8
@@ -282,7 +285,7 @@ class Config:
         return Config(**{**known, **changes})
 
     def weight(self, queue: str) -> int:
-        """Turns of ``queue`` against others of equal urgency."""
+        """The weight of ``queue``; 1 if it is not declared."""
         declared = self.queues.get(queue)
         return declared.weight if declared else 1
 

@@ -1,4 +1,4 @@
-"""What a running task can know and do about its own delivery."""
+"""`TaskContext`: a running task's access to its own job."""
 
 from __future__ import annotations
 
@@ -49,7 +49,8 @@ def current_task(default: D, /) -> TaskContext | D: ...
 
 
 def current_task(*default: Any) -> Any:
-    """The context of the running task. Outside of one: ``default``, or `TaskmqError` without it.
+    """Return the context of the running task. Outside a task, return ``default`` or raise
+    `TaskmqError`.
 
     >>> print(current_task(None))
     None
@@ -68,15 +69,15 @@ def current_app() -> App:
 
 
 class TaskContext:
-    """One delivery, as its task sees it. Made by the executor; tests may make one themselves.
+    """The delivery that a task is running. The executor creates it; tests can too.
 
-    ``attempt`` counts from 1 and is raised by retries; ``deliveries`` counts hand-outs;
-    ``deadline`` is the epoch second by which the task should have finished (``None`` without a
-    timeout): sync code in a thread is not interrupted, it looks at `remaining` itself.
+    ``attempt`` starts at 1 and increases with each retry. ``deliveries`` counts how often a worker
+    received the job. ``deadline`` is the epoch second at which ``timeout`` ends, or ``None``. Sync
+    code in a thread is not interrupted and should check `remaining`.
 
-    ``cancelled`` turns true when the job was revoked, or when its lease was lost: then
-    ``lease_lost`` is true as well, the job belongs to another worker, and whatever becomes of it
-    here is refused by the store.
+    ``cancelled`` becomes true when the job is revoked or its lease is lost. In the second case
+    ``lease_lost`` is true too: the job belongs to another worker, and the store rejects this
+    attempt's outcome.
     """
 
     __slots__ = (
@@ -136,14 +137,16 @@ class TaskContext:
 
     @property
     def reclaims(self) -> int:
-        """How often a worker was lost with this job before."""
+        """How often the job was reclaimed from a lost worker."""
         return self.delivery.reclaims
 
     @property
     def arguments(self) -> tuple[list[Any], dict[str, Any]]:
-        """Positional and keyword arguments as they came: for hooks, which are not given them.
-        Decoded at each use, and not converted to what the task's annotations say. Raises
-        `DecodeError`, `PayloadUnavailable`."""
+        """The job's positional and keyword arguments, for use in hooks.
+
+        They are decoded on each access and not converted to the annotated types. Raises
+        `DecodeError` and `PayloadUnavailable`.
+        """
         args, kwargs = self.app.arguments_of(self.envelope)
         if not self.envelope.after:
             return args, kwargs
@@ -168,8 +171,8 @@ class TaskContext:
 
     @property
     def is_last_attempt(self) -> bool:
-        """Whether `retry` would ask in vain: the attempts that the policy allows are used up, or
-        the job is acknowledged whatever becomes of it. The moment to clean up or tell somebody."""
+        """Whether the job will not be retried, because its attempts are used up or its ack policy
+        is ``on_completion``."""
         policy = policy_of_job(self.app.tasks[self.task].policy.retry, self.envelope.max_attempts)
         is_last = (policy or DEFAULT_RETRY).is_last(self.attempt)
         return is_last or self.envelope.ack == "on_completion"
@@ -201,12 +204,11 @@ class TaskContext:
         delay: float | None = None,
         error: BaseException | None = None,
     ) -> RetryJob:
-        """The exception to raise to run again: ``raise ctx.retry("rate limited")``.
+        """Return the exception that requests a retry: ``raise ctx.retry("rate limited")``.
 
-        The task's policy computes the delay unless it is given (seconds), and its ceiling holds
-        either way; a task without a policy gets the default `Retry`. ``error`` is what went wrong:
-        history, hooks and, once the ceiling is reached, the dead letter and whoever waits for the
-        result are told of it in place of the request.
+        ``delay`` (seconds) overrides the policy's backoff, but ``max_attempts`` still applies. A
+        task without a policy uses the default `Retry`. ``error`` is the cause: it is recorded in
+        the history, passed to hooks, and becomes the job's failure after the last attempt.
         """
         return RetryJob(reason, delay=delay, error=error)
 
@@ -215,9 +217,11 @@ class TaskContext:
         return task.call(*args, **kwargs).options(trace=dict(self.trace)).submit()
 
     def replace(self, work: Expandable | Call[Any] | Partial[Any]) -> Replacement:
-        """To be returned: ``return ctx.replace(workflow)``, or a single call. The workflow's jobs
-        are stored in the step that settles this one; its result becomes this job's, and whoever
-        waits for this job waits for that. If it fails, this job is SKIPPED."""
+        """Replace this job with a workflow or a call: ``return ctx.replace(workflow)``.
+
+        The new jobs are stored atomically with this job's settlement. Their result becomes this
+        job's result, and its dependents wait for it. If the replacement fails, this job is SKIPPED.
+        """
         workflow = self.envelope.workflow or self.id
         if isinstance(work, Partial):
             work = work.complete()
@@ -236,9 +240,11 @@ class TaskContext:
         )
 
     def extend(self, *calls: Call[Any], result: Any = None) -> Extension:
-        """To be returned: ``return ctx.extend(visit.call(url), …, result=page)``. The calls become
-        members of what this job is a member of: whoever waits for it waits for them, too, and a
-        list that is collected of such jobs has their results at its end."""
+        """Add sibling jobs: ``return ctx.extend(visit.call(url), …, result=page)``.
+
+        This job's dependents also wait for the new jobs, whose results are appended to the list
+        that a dependent collects.
+        """
         ids = sorted(new_id(self.clock.now()) for _ in calls)
         members = [
             replace(
@@ -261,8 +267,8 @@ class TaskContext:
         return f"<job {self.id} of {self.task}, attempt {self.attempt}, queue {self.queue}>"
 
     def heartbeat(self) -> bool:
-        """Renew the lease now; false if it is lost. The worker renews by itself: call this only
-        around code that holds the interpreter for longer than the lease."""
+        """Renew the lease now; return false if it is lost. The worker renews leases automatically,
+        so this is needed only around code that holds the GIL for longer than the lease."""
         return True if self._extend is None else self._extend(self.delivery)
 
     def check_cancelled(self) -> None:
@@ -274,20 +280,20 @@ class TaskContext:
 
 
 def _renamed(call: Call[Any], ids: Mapping[str, str]) -> Call[Any]:
-    """With the new ids, where it and what it waits for have such."""
+    """The call with its own id and its dependencies' ids mapped through ``ids``."""
     after = tuple(Dependency(ids.get(d.job, d.job), d.into, d.collect) for d in call.after)
     return replace(call, id=ids.get(str(call.id), call.id), after=after)
 
 
 class CoroutineContext(TaskContext):
-    """That of a coroutine, which can be interrupted: ``on_cancel`` is called, in the thread that
-    sets it, when ``cancelled`` turns true."""
+    """The context of an async task. ``on_cancel`` is called when ``cancelled`` becomes true, in the
+    thread that sets it."""
 
     __slots__ = ("_cancelled", "on_cancel")
 
     _cancelled: bool
     on_cancel: Callable[[], None] | None
-    """Not there before somebody wants to be called, which is rare among short jobs."""
+    """Unset until a callback is needed, which saves work for short jobs."""
 
     @property
     def cancelled(self) -> bool:

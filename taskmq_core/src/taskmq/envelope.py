@@ -1,8 +1,8 @@
-"""Envelope v1: the wire form of a job, JSON, never rewritten after it was stored.
+"""Envelope v1: the JSON wire format of a job.
 
-What changes in a job's life (state, attempt, deliveries) is the store's, in its own columns; the
-envelope stays the bytes that the producer wrote. Arguments inside it stay encoded until the
-executor needs them. ``docs/reference/envelope.md`` lists the fields.
+The store keeps a job's changing fields (state, attempt, deliveries) separately, so the envelope
+remains the bytes that the producer wrote. Arguments stay encoded until the executor needs them.
+``docs/reference/envelope.md`` lists the fields.
 """
 
 from __future__ import annotations
@@ -42,14 +42,15 @@ DAY = 86_400.0
 """Lifetime of keys and results unless set. One object: msgspec omits a default by identity."""
 
 AckPolicy = Literal["on_success", "on_receipt", "on_completion"]
-"""When a job is done with: after it succeeded (the default, at least once); as soon as a worker
-has it (at most once: a lost worker loses the run); after it ran, however it ended (no retry)."""
+"""When a job is acknowledged. ``on_success`` (default): after it succeeds, so it runs at least
+once. ``on_receipt``: when a worker takes it, so it runs at most once. ``on_completion``: after it
+runs, with any outcome and no retry."""
 
 
 RunIf = Literal["succeeded", "failed", "finished"]
-"""When a job with dependencies runs: once all of them have succeeded (the default: it is SKIPPED
-as soon as one is lost); once all have finished and one at least was lost (it is SKIPPED if all
-succeeded); once all have finished, however they ended."""
+"""When a job with dependencies runs. ``succeeded`` (default): after all succeed; it is SKIPPED as
+soon as one does not. ``failed``: after all finish, if at least one did not succeed. ``finished``:
+after all finish, with any outcome."""
 
 
 class Dependency(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -104,7 +105,7 @@ class Envelope(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc
 OWN = ("id", "args", "kwargs", "codec", "after", "feeds", "enqueued_at")
 """The fields in which an envelope may differ from the pattern that it was made of."""
 BYTES_PER_DEPENDENCY = 80
-"""Of a dependency, at most: what a job waits for does not count for the limit of its size."""
+"""The size allowance per dependency, so that dependencies do not count towards the size limit."""
 
 
 class _Version(msgspec.Struct):
@@ -112,10 +113,10 @@ class _Version(msgspec.Struct):
 
 
 class Sealed(msgspec.Struct, frozen=True, gc=False):
-    """An envelope and its bytes: what a store keeps. ``capacity``: if its queue has room.
+    """An envelope with its encoded bytes, ready to store. ``capacity`` is its queue's limit.
 
-    ``pattern`` is what the envelope was made of, the same object for many jobs of a batch: only
-    `OWN` fields differ. A store need not look at all of the others again.
+    Jobs of a batch can share one ``pattern`` object, from which they differ only in the `OWN`
+    fields, so a store can process the other fields once.
     """
 
     envelope: Envelope
@@ -178,11 +179,10 @@ def seal_alike(
 
 
 def fingerprint(envelope: Envelope) -> bytes:
-    """What an idempotency key stands for: 16 bytes of the task and its encoded arguments.
+    """A 16-byte hash of the task and its arguments, to detect idempotency key conflicts.
 
-    The order of keywords, and of keys in dicts, makes no difference. The order of a set does: it
-    was a list by the time it was encoded. Where the arguments were taken out of the envelope, the
-    reference has what it was before.
+    The order of keywords and dict keys does not matter. The order of a set does, because it is
+    encoded as a list. For offloaded arguments, the reference holds the original fingerprint.
     """
     if envelope.codec == OFFLOADED:
         with contextlib.suppress(msgspec.DecodeError, UnicodeDecodeError, ValueError):
@@ -228,7 +228,7 @@ _decode_limits = msgspec.json.Decoder(_Limits).decode
 
 
 def limits_of(data: bytes) -> tuple[str, Limits]:
-    """The task and the limits of an envelope; bytes that are none have none."""
+    """The task name and time limits of an envelope; empty values if it is malformed."""
     try:
         found = _decode_limits(data)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):

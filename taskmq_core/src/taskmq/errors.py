@@ -94,11 +94,11 @@ __all__ = [
 
 
 class TaskmqError(Exception):
-    """Base of everything that the engine raises on purpose."""
+    """Base class of the engine's errors."""
 
 
 class ConfigError(TaskmqError):
-    """A setting, URL, queue name or task definition is wrong; says which and what to write."""
+    """A setting, URL, queue name or task definition is invalid."""
 
 
 class UnknownTask(TaskmqError):
@@ -126,7 +126,7 @@ class MessageTooLarge(MessageError):
 
 
 class EncodeError(MessageError):
-    """A value has no wire form in the codec in use; nothing was stored."""
+    """The codec cannot encode a value; nothing was stored."""
 
 
 class DecodeError(MessageError):
@@ -134,7 +134,7 @@ class DecodeError(MessageError):
 
 
 class PayloadLost(DecodeError):
-    """Arguments or a result were put into a payload store, and what is there now is not that.
+    """Offloaded arguments or an offloaded result are missing or damaged.
 
     ``reason`` is ``payload_missing`` or ``payload_damaged``.
     """
@@ -149,7 +149,7 @@ class MalformedEnvelope(MessageError):
 
 
 class UnsupportedVersion(MessageError):
-    """An envelope of a later protocol version than this one reads; never guessed at."""
+    """The envelope has a newer protocol version than this taskmq can read."""
 
 
 class TransportError(TaskmqError):
@@ -157,7 +157,7 @@ class TransportError(TaskmqError):
 
 
 class TransportUnavailable(TransportError):
-    """The store cannot be reached or is locked by another; the call may be repeated."""
+    """The store is unreachable or locked; the call can be retried."""
 
 
 class PayloadUnavailable(TransportUnavailable):
@@ -169,7 +169,7 @@ class StoreFull(TransportError):
 
 
 class StoreCorrupt(TransportError):
-    """The store's file is damaged or is no store; the message says how to save what is readable."""
+    """The store's file is damaged or is not a taskmq store. The message says how to recover."""
 
 
 class SchemaMismatch(TransportError):
@@ -177,9 +177,9 @@ class SchemaMismatch(TransportError):
 
 
 class QueueFull(TransportError):
-    """The queue's declared capacity is reached; nothing was stored.
+    """The queue is at its capacity; nothing was stored.
 
-    ``queue`` is its name, ``depth`` how many jobs wait in it, ``capacity`` how many may.
+    ``queue`` is its name, ``depth`` the number of waiting jobs, and ``capacity`` the limit.
     """
 
     def __init__(
@@ -196,9 +196,9 @@ class LeaseLost(TransportError):
 
 
 class UnknownDependency(TransportError):
-    """A job waits for one that is neither in its batch nor in the store; nothing was stored.
+    """A job depends on one that is neither in its batch nor in the store; nothing was stored.
 
-    The other was never stored, or it is finished and was deleted (``result_ttl``, forget, bury).
+    The dependency was never stored, or it finished and was deleted.
     """
 
 
@@ -219,17 +219,18 @@ class Interrupted(TaskmqError):
 
 
 class SoftTimeLimit(Interrupted):
-    """Raised inside a task of the processes pool when its ``timeout`` is over.
+    """Raised inside a task of the processes pool when it exceeds its ``timeout``.
 
-    An ordinary exception: a task may catch it to clean up and return or raise as it likes, before
-    ``hard_timeout`` ends it. Not caught, it fails the attempt like any other.
+    The task can catch it to clean up before ``hard_timeout``. If it is not caught, it fails the
+    attempt like any other exception.
     """
 
 
 class HardTimeLimit(Interrupted):
-    """``hard_timeout`` was over: the process that ran the task was killed. Fails the attempt; the
-    retry policy applies. Never raised inside the task; its hooks get it, in the worker's process.
-    ``seconds`` is the limit.
+    """The task exceeded ``hard_timeout`` and its process was killed. ``seconds`` is the limit.
+
+    The attempt fails and the retry policy applies. The error is never raised inside the task; its
+    hooks receive it in the worker process.
     """
 
     def __init__(self, message: str, seconds: float = 0.0) -> None:
@@ -241,12 +242,15 @@ class HardTimeLimit(Interrupted):
 
 
 class WorkerLost(Interrupted):
-    """The process that ran the task died. Costs a reclaim, not an attempt: the job runs again
-    until ``max_deliveries``, then the failure hook gets this, in the worker's process."""
+    """The process that ran the task died.
+
+    This counts as a reclaim, not an attempt. The job runs again until ``max_deliveries``; then its
+    failure hook receives this error in the worker process.
+    """
 
 
 class ResultError(TaskmqError):
-    """A handle has no value to give; the subclass says why."""
+    """A job's result is not available; the subclass says why."""
 
 
 class RemoteError(ResultError):
@@ -278,9 +282,11 @@ class JobRevoked(ResultError):
 
 
 class JobSkipped(ResultError):
-    """The job never ran: a job that it depended on did not succeed, or another one with its
-    ``dedup`` key has done the work. ``culprit`` is the id of the job that failed, expired or was
-    revoked, as far as that is known; its error is the ``__cause__``."""
+    """The job never ran: a dependency did not succeed, or another job had its ``dedup`` key.
+
+    ``culprit`` is the id of the job that failed, expired or was revoked, if known. That job's error
+    is the ``__cause__``.
+    """
 
     def __init__(self, message: str = "", *, culprit: str | None = None) -> None:
         super().__init__(message)
@@ -288,11 +294,11 @@ class JobSkipped(ResultError):
 
 
 class UnknownJob(ResultError):
-    """The store knows no job of that id: it never existed there, or its retention has ended."""
+    """The job is not in the store: it was never stored, or its retention has ended."""
 
 
 class ResultTimeout(ResultError, TimeoutError):
-    """The job was not finished within the time given; it is still where it was."""
+    """The job did not finish within the timeout. The job itself is unaffected."""
 
 
 class ControlSignal(BaseException):
@@ -328,7 +334,8 @@ class RetryJob(ControlSignal):
 
 
 class ReleaseJob(ControlSignal):
-    """Give the job back as if it had not been started; visible again after ``delay`` seconds."""
+    """Return the job to its queue without counting the attempt; it is visible after ``delay``
+    seconds."""
 
     def __init__(self, reason: str = "", *, delay: float = 0.0) -> None:
         super().__init__(reason)
@@ -359,7 +366,7 @@ class JobCancelled(ControlSignal):
 
 
 def _seconds(delay: object) -> None:
-    """Refuse a wrong delay where it is written, not when the store is told of it."""
+    """Reject an invalid delay in the task's code, before it reaches the store."""
     if isinstance(delay, bool) or not isinstance(delay, (int, float)):
         raise TypeError(f"delay must be a number of seconds, got {delay!r}")
     if not math.isfinite(delay):

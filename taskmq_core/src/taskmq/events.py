@@ -1,8 +1,8 @@
-"""What happens, as typed values, and where they go.
+"""Typed events about jobs and workers, and the sinks that receive them.
 
-An `EventSink` receives batches in the order in which they happened in this process. Sinks are
-called on the worker's own thread: a slow sink slows the worker, a failing one is logged and
-never hurts a job. Without a sink no event is built.
+An `EventSink` receives batches in the order they occurred in this process. Sinks run on the
+worker's thread, so a slow sink slows the worker. A sink's exception is logged and never affects a
+job. Without a sink, no events are built.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ class JobRetrying(JobEvent, frozen=True, kw_only=True, tag="task.retrying"):
 
 
 class JobDelegated(JobEvent, frozen=True, kw_only=True, tag="task.delegated"):
-    """It has stored other jobs; the result of ``to`` is to be its own."""
+    """The job replaced itself with other jobs; the result of ``to`` becomes its result."""
 
     worker: str
     attempt: int
@@ -94,7 +94,7 @@ class JobDelegated(JobEvent, frozen=True, kw_only=True, tag="task.delegated"):
 
 
 class JobDeferred(JobEvent, frozen=True, kw_only=True, tag="task.deferred"):
-    """Given back for later; ``reason`` says why (it is parked if no worker could run it)."""
+    """The job was returned for later. ``parked`` means that this worker cannot run it."""
 
     worker: str
     reason: str
@@ -102,8 +102,8 @@ class JobDeferred(JobEvent, frozen=True, kw_only=True, tag="task.deferred"):
 
 
 class JobReleased(JobEvent, frozen=True, kw_only=True, tag="task.released"):
-    """Given back, to run elsewhere: unstarted for something more urgent or because the worker
-    stops, or cut short where its process ends."""
+    """The job was returned to its queue: to make way for a higher priority, because the worker is
+    stopping, or because its process ended."""
 
     worker: str
     reason: str
@@ -150,7 +150,7 @@ class TransportFailed(Event, frozen=True, kw_only=True, tag="transport.error"):
 
 
 class EventSink(Protocol):
-    """Receives events; see the module's text for what it may rely on."""
+    """Receives batches of events in order, on the worker's thread."""
 
     def handle(self, events: Sequence[Event]) -> None: ...
 
@@ -178,7 +178,7 @@ class JsonLinesSink:
 
 
 class Emitter:
-    """Hands events to the sinks. ``active`` is false without sinks: then build no event."""
+    """Sends events to the sinks. Callers skip building events while ``active`` is false."""
 
     def __init__(self) -> None:
         self._sinks: list[EventSink] = []

@@ -1,4 +1,4 @@
-"""What an application may observe of a worker."""
+"""`WorkerHook`: callbacks for the lifecycle of a worker."""
 
 from __future__ import annotations
 
@@ -21,15 +21,14 @@ WorkerReport: TypeAlias = Any
 """A `taskmq.worker.WorkerReport`."""
 
 MOST_HELD = 256
-"""Deliveries that a worker holds at most, where nothing says how many: those of short jobs."""
+"""The default maximum number of deliveries that a worker holds."""
 
 
 class WorkerHook:
-    """Observes the life of a worker. Every method is a no-op: override what is wanted.
+    """Observes a worker. Override the methods that you need; the defaults do nothing.
 
-    All but those of a child are called in the thread that calls `Worker.run`, so a slow hook holds
-    up the worker (but neither the jobs that run nor their leases). A hook that raises is logged;
-    the worker goes on.
+    All methods except the child hooks run in the thread that calls `Worker.run`. A slow hook delays
+    the worker, but not running jobs or lease renewal. A hook's exception is logged and ignored.
 
     >>> class Banner(WorkerHook):
     ...     def on_ready(self, worker: Worker) -> None:
@@ -37,61 +36,60 @@ class WorkerHook:
     """
 
     most_taken: int = MOST_HELD
-    """How many deliveries it may have at once (see `take`); while it has them, none is reserved."""
+    """The maximum number of deliveries that the hook holds (see `take`). Reserving pauses at this
+    limit."""
 
     def on_start(self, worker: Worker) -> None:
-        """The configuration is accepted; nothing runs yet, and the store does not know of it."""
+        """The configuration is valid; the worker has not registered or started its pool yet."""
 
     def on_ready(self, worker: Worker) -> None:
-        """Registered, with its pool started; about to reserve for the first time."""
+        """The worker is registered, its pool is running, and it is about to reserve jobs."""
 
     def on_deliveries(
         self, worker: Worker, deliveries: Sequence[Delivery]
     ) -> Collection[Delivery] | None:
-        """These have just been reserved, in the order in which they will start.
+        """Called with newly reserved deliveries, in start order.
 
-        Those that it gives back do not start: their jobs end as revoked, and `on_dropped` tells of
-        them. ``None`` lets all of them start.
+        Return the deliveries to drop: their jobs are revoked and reported to `on_dropped`. Return
+        ``None`` to start them all.
         """
 
     def take(self, worker: Worker, deliveries: Sequence[Delivery]) -> Collection[Delivery] | None:
-        """These have just been reserved, after `on_deliveries`.
+        """Called with newly reserved deliveries, after `on_deliveries`.
 
-        Those that it gives back are its own from now on: the worker renews their leases, and they
-        take no slot. It says by `Worker.settle` what became of each, whenever that is, or has the
-        worker run it after all by `Worker.start`. What it still has when the worker ends is given
-        back, and runs elsewhere; it hears by `on_leaving` that the end comes.
+        Return the deliveries that the hook takes over. They use no slot, and the worker renews
+        their leases. Settle each with `Worker.settle`, or run it with `Worker.start`. Any that
+        remain when the worker stops are released; `on_leaving` announces the stop.
         """
 
     def on_leaving(self, worker: Worker) -> None:
-        """The worker was asked to stop: it reserves nothing more, and waits for what runs and for
-        what was taken, as long as its ``shutdown_timeout`` allows."""
+        """The worker was asked to stop. It stops reserving, and waits up to ``shutdown_timeout``
+        for running and taken jobs."""
 
     def on_settled(self, worker: Worker, settlements: Sequence[Settlement]) -> None:
-        """The store has just accepted these, of jobs that ran: how each attempt ended."""
+        """The store has accepted these settlements of jobs that ran."""
 
     def on_dropped(self, worker: Worker, dropped: Sequence[Dropped]) -> None:
-        """These jobs are over without an attempt that could tell: no hook of their task is called.
+        """These jobs ended without an attempt, so no task hook is called for them.
 
-        The store has it when this is called, once for each, in the worker that ended it, or whose
-        housekeeping did, of whatever queue: ``reason`` is ``expired``, ``revoked`` (it waited for
-        a slot, or its worker was lost), or that of a dead letter (``worker_lost``,
-        ``unknown_task``, ``malformed``, …). ``task`` is empty if even that is not known. A job
-        that is revoked before a worker took it is not among them.
+        Called once per job, after the store has recorded it, in the worker that ended the job or
+        whose maintenance did (for any queue). ``reason`` is ``expired``, ``revoked`` (while it
+        waited for a slot, or after its worker was lost), or a dead-letter reason such as
+        ``worker_lost``, ``unknown_task`` or ``malformed``. ``task`` is empty if unknown. Jobs
+        revoked before a worker reserved them are not reported.
         """
 
     def on_child_start(self, app: App) -> None:
-        """Before the first job, in the process that runs jobs, in the thread that does so where
-        there is one: in every child of the processes pool, once in a worker with another pool.
+        """Called before the first job in each process that runs jobs: in every child of the
+        processes pool, or once with other pools. It runs in the job thread if there is only one.
 
-        The place to open what must not be shared between processes. In a child that was made by
-        ``forkserver`` or ``spawn`` only the hooks of the app are called (`App.add_hook`): the
-        worker's own is an object of another process.
+        Open per-process resources here. Children started by ``forkserver`` or ``spawn`` call only
+        the app's hooks (`App.add_hook`), not the worker's own hook.
         """
 
     def on_child_stop(self, app: App) -> None:
-        """The counterpart of `on_child_start`, where a process or a worker ends in order; not
-        after a child was killed or has crashed."""
+        """The counterpart of `on_child_start`, on a clean exit. Not called after a kill or a
+        crash."""
 
     def on_stop(self, worker: Worker, report: WorkerReport) -> None:
-        """The last thing: everything is settled, released or abandoned, and the pool is gone."""
+        """Called last: every job is settled, released or abandoned, and the pool has stopped."""

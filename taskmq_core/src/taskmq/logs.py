@@ -1,11 +1,11 @@
-"""Log lines of a worker: as JSON for machines, or to read at a terminal.
+"""Format a worker's log as JSON or for a terminal.
 
 Every JSON line has the fields ``ts``, ``level``, ``event``, ``job_id``, ``task``, ``attempt``,
-``worker``, ``queue`` and ``msg`` (null where there is nothing to say), then whatever the record
-carries besides: the fields of ``ctx.log.info("…", to=to)``, and ``exc`` with a traceback.
+``worker``, ``queue`` and ``msg`` (null if not applicable), then the fields of ``ctx.log.info("…",
+to=to)``, and ``exc`` for a traceback.
 
-Nothing here is used unless `configure` is called, which the command line does. A program with a
-logging set-up of its own may use the formatters in it.
+The command line calls `configure`. A program with its own logging setup can use the formatters
+directly.
 """
 
 from __future__ import annotations
@@ -49,8 +49,7 @@ def configure(
 ) -> None:
     """Write log records to ``stream``.
 
-    A program that gave the root logger a handler already decides itself where records go: then
-    only the level of the engine's own loggers is set.
+    If the root logger already has a handler, only the level of the engine's loggers is set.
     """
     wanted = level.upper()
     root = logging.getLogger()
@@ -111,7 +110,7 @@ class PrettyFormatter(logging.Formatter):
 
 
 def _indented(message: str) -> str:
-    """A message whose further lines cannot pass for records of their own."""
+    """Indent continuation lines so that they cannot be mistaken for records."""
     return printable(message).replace("\n", "\n    ")
 
 
@@ -135,7 +134,7 @@ class LogSink:
 
 
 def describe_event(event: Event) -> tuple[int, str]:
-    """Level and words for one event; level 0 for those that the worker's own log tells of."""
+    """The log level and message of an event; level 0 if it is not logged here."""
     if isinstance(event, JobSucceeded):
         return logging.INFO, f"succeeded in {event.runtime:.3f} s"
     if isinstance(event, JobFailed):

@@ -43,7 +43,8 @@ if TYPE_CHECKING:
 __all__ = ["API", "ENTRY_POINT_GROUP", "PREFIX", "Plugins", "open_transport"]
 
 API = 1
-"""Version of what a plugin may rely on: the ports, and this module. Raised when they break."""
+"""The version of the plugin interface: the protocols and this module. It increases with each
+breaking change."""
 PREFIX = "plugin:"
 """Before the name of a pool or sink that is not built in, in a `taskmq.Config`."""
 ENTRY_POINT_GROUP = "taskmq.transports"
@@ -72,7 +73,7 @@ BUILT_IN = {
 
 
 class Plugins:
-    """What one app has from outside. Not global: each app has its own, as ``app.plugins``."""
+    """The plugins of one app, available as ``app.plugins``."""
 
     def __init__(self) -> None:
         self.loaded: list[str] = []
@@ -84,8 +85,8 @@ class Plugins:
     def transport(
         self, scheme: str, from_url: Callable[..., Transport], *, override: bool = False
     ) -> None:
-        """Offer a store: ``from_url(url, *, clock)`` opens it. A built-in scheme stays what it is,
-        unless ``override`` says that replacing it is meant."""
+        """Register a transport, opened by ``from_url(url, *, clock)``. Replacing a built-in scheme
+        needs ``override=True``."""
         if scheme in BUILT_IN and not override:
             raise ConfigError(f"{scheme}:// is built in; pass override=True to replace it")
         self._add("transport", scheme, from_url, override)
@@ -106,7 +107,7 @@ class Plugins:
     def payload_store(
         self, scheme: str, make: Callable[[str], PayloadStore], *, override: bool = False
     ) -> None:
-        """Offer a place for large payloads: ``make(url)`` opens it."""
+        """Register a payload store, opened by ``make(url)``."""
         self._add("payload store", scheme, make, override)
 
     def _add(self, kind: str, name: str, value: object, override: bool) -> None:
@@ -117,9 +118,9 @@ class Plugins:
     # -- loading -------------------------------------------------------------------------------
 
     def load(self, *modules: str | ModuleType) -> None:
-        """Import modules and let each ``register`` what it offers; once for each.
+        """Import each module and call its ``register``, once per module.
 
-        Raises `ConfigError`: no such module, it failed, it is no plugin, or one for another
+        Raises `ConfigError` if the module is missing, fails, is not a plugin, or needs another API
         version.
         """
         for named in modules:
@@ -173,7 +174,7 @@ class Plugins:
         return cast("EventSink", self._made("sink", name, self._need("sink", name)))
 
     def pool_factory(self, name: str) -> Callable[..., Any]:
-        """What makes the pool; ``name`` may have the prefix. Raises `ConfigError`."""
+        """The factory of a pool; ``name`` may have the ``plugin:`` prefix. Raises `ConfigError`."""
         return cast("Callable[..., Any]", self._need("pool", name.removeprefix(PREFIX)))
 
     def make_payload_store(self, scheme: str, url: str) -> PayloadStore | None:
@@ -254,8 +255,8 @@ def reopen(function: str, argument: object) -> Transport:
 
 
 def entry_points(group: str) -> Iterable[EntryPoint]:
-    """What installed packages declare. It reads their metadata, and is imported only where a name
-    is not built in: with all that it needs it is a third of the time of `import taskmq`."""
+    """The entry points of installed packages. ``importlib.metadata`` is imported lazily, because it
+    would be a third of the time of ``import taskmq``."""
     metadata = importlib.import_module("importlib.metadata")
     return cast("Iterable[EntryPoint]", metadata.entry_points(group=group))
 

@@ -178,7 +178,7 @@ def test_unknown(run: Run) -> None:
     for command in ("show", "graph", "retry"):
         ran = run(command, "nope")
         assert ran.code == 6
-        assert ran.err.startswith("taskmq: error: the store knows no workflow nope")
+        assert ran.err.startswith("taskmq: error: workflow nope is not in the store")
 
 
 # -- drawing ---------------------------------------------------------------------------------------

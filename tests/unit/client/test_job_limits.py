@@ -82,7 +82,7 @@ def test_a_template_may_use_keywords_defaults_and_attributes(app: App) -> None:
 
 
 def test_a_template_that_names_no_parameter_is_refused_with_the_task(app: App) -> None:
-    with pytest.raises(ConfigError, match=r"'usr_id', which is no parameter.*'user_id'"):
+    with pytest.raises(ConfigError, match=r"'usr_id', which is not a parameter.*'user_id'"):
         app.task(name="t", concurrency_key="{usr_id}")(body)
 
 

@@ -82,7 +82,7 @@ def test_it_runs_as_long_as_the_worker_does(app: App) -> None:
 def test_a_thread_outlives_an_error_that_nobody_expects(
     app: App, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr(runner, "AFTER_FAILURE", 0.01)
+    monkeypatch.setattr(runner, "RETRY_DELAY", 0.01)
     scheduler = Scheduler(app)
     failures = iter([True])
     take = scheduler._tick.take

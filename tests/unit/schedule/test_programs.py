@@ -126,7 +126,7 @@ def test_a_program_that_was_renamed_takes_its_schedules_over(
     shop.schedule(every("send", seconds=10))
     Scheduler(shop, program="shop:app").step()
     Scheduler(shop, program="shop.main:app").step()
-    assert "was defined by shop:app, and is by shop.main:app now" in caplog.text
+    assert "was defined by shop:app and is now defined by shop.main:app" in caplog.text
     assert entry_of(shop, "send").program == "shop.main:app"
 
 

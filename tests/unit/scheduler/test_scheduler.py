@@ -298,7 +298,7 @@ def test_a_thread_wakes_up_for_a_change(app: App) -> None:
 
 def test_two_schedules_cannot_share_a_name(app: App) -> None:
     app.schedule(every("note", seconds=10))
-    with pytest.raises(ConfigError, match="two schedules 'note'"):
+    with pytest.raises(ConfigError, match="two schedules are named 'note'"):
         app.schedule(cron("note", "@daily"))
     with pytest.raises(ConfigError, match="'eta' is set by the scheduler; remove it"):
         every("note", seconds=1, options={"eta": 5})

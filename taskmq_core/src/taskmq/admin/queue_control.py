@@ -20,10 +20,10 @@ class QueueOperations:
         raise NotImplementedError
 
     def pause(self, queue: str, *, reason: str = "") -> bool:
-        """Let no worker take jobs from a queue, until `resume`; false if it is paused already.
+        """Stop workers from reserving jobs from a queue. Return false if it is already paused.
 
-        It is stored, with ``user@host`` and the time: workers that start later wait as well.
-        What runs goes on, and so does what workers hold already; jobs can be submitted.
+        The pause is stored with ``user@host`` and the time, so it also applies to workers that
+        start later. Running and prefetched jobs continue, and jobs can still be submitted.
 
         >>> app.pause("email", reason="the provider is down")
         True
@@ -33,11 +33,11 @@ class QueueOperations:
         return self.transport.pause(queue, by=whoami(), reason=note("reason", reason))
 
     def resume(self, queue: str) -> bool:
-        """End a pause; waiting workers take jobs at once. False if the queue is not paused."""
+        """Resume a queue and wake idle workers. Return false if it was not paused."""
         return self.transport.resume(queue)
 
     def paused(self) -> list[PausedQueue]:
-        """Every paused queue, by name: who, since when, why."""
+        """List the paused queues by name, with who paused each, when and why."""
         return self.transport.paused()
 
     def revoke(
@@ -50,13 +50,12 @@ class QueueOperations:
         terminate: bool = False,
         by: str | None = None,
     ) -> int:
-        """Take out every unfinished job that matches all of these; how many there were.
+        """Revoke every unfinished job that matches all given filters. Return the count.
 
-        What has not started never will (jobs that depend on it are skipped, and not counted);
-        what runs is asked to stop, or with ``terminate`` ended by force where the pool can do so.
-        In batches: each is atomic, the whole is not. Raises `ConfigError` if nothing is given.
-        ``by`` says to people who wanted it; ``user@host`` unless given. For single jobs:
-        `Result.revoke`.
+        Jobs that have not started never will; their dependents are skipped and not counted. Running
+        jobs are asked to stop, or with ``terminate`` killed if the pool can do so. Each batch is
+        atomic, but the whole call is not. ``by`` records who asked (default ``user@host``). Raises
+        `ConfigError` without a filter. For one job, use `Result.revoke`.
 
         >>> app.revoke(task="shop.send", queue="email")
         1204
@@ -73,9 +72,11 @@ class QueueOperations:
         workflow: str | None = None,
         limit: int = 100,
     ) -> list[JobRecord]:
-        """Jobs that somebody revoked and that match all of these, oldest first: ``revoked_by``
-        says who, ``revoked_at`` when, ``state`` whether they have ended. They are known for as
-        long as any finished job (``result_ttl``)."""
+        """List revoked jobs that match all given filters, oldest first.
+
+        See their ``revoked_by``, ``revoked_at`` and ``state``. They are kept for ``result_ttl``,
+        like other finished jobs.
+        """
         wanted = JobFilter(
             task=task, queue=queue, key=key, workflow=workflow, revoked=True, limit=limit
         )

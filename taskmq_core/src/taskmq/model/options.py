@@ -83,27 +83,27 @@ _CHECKS: tuple[tuple[str, Check], ...] = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """How one job differs from its task's policy. ``None``: as the policy says.
+    """Per-job overrides of a task's policy. ``None`` keeps the policy's value.
 
-    Raises `ConfigError` for a value that is out of range: an envelope that was stored can be read.
+    Raises `ConfigError` for an out-of-range value, so every stored envelope is readable.
     """
 
     queue: str | None = None
     eta: When | None = None
-    """Not before: seconds from now or an aware datetime."""
+    """The earliest start: seconds from now, or an aware datetime."""
     expires: When | None = None
-    """Not started by then: never run."""
+    """The job is dropped if it has not started by then."""
     timeout: float | None = None
     hard_timeout: float | None = None
     priority: int | None = None
     key: str | None = None
-    """Idempotency key: one job for it within ``key_ttl``."""
+    """Idempotency key: within ``key_ttl``, at most one job is created for it."""
     key_ttl: float | None = None
     headers: Mapping[str, Any] | None = None
     ack: AckPolicy | None = None
     max_attempts: int | None = None
-    """How often it may run, in place of what its task's `Retry` says; the rest of that holds, or
-    the default one, if the task has none. 1: no retry."""
+    """Overrides ``max_attempts`` of the task's `Retry`, or of the default one. 1 disables
+    retries."""
     max_deliveries: int | None = None
     store_result: bool | None = None
     result_ttl: float | None = None
@@ -112,11 +112,12 @@ class Options:
     """The job's id, for callers that make their own."""
     trace: Mapping[str, str] | None = None
     rate_key: str | None = None
-    """The key itself, instead of what the task's template would give; so the next two."""
+    """A literal key that replaces the task's template, as are ``concurrency_key`` and
+    ``fair_key``."""
     concurrency_key: str | None = None
     fair_key: str | None = None
     dedup: str | None = None
-    """Likewise: another job with this key that ran, or runs, makes this one be skipped."""
+    """A literal dedup key: the job is skipped if another job with this key ran or is running."""
     dedup_ttl: float | None = None
 
     def __post_init__(self) -> None:
@@ -127,7 +128,8 @@ class Options:
 
     @classmethod
     def of(cls, options: Mapping[str, Any]) -> Options:
-        """Options by name. Raises `ConfigError` naming the nearest for an unknown one."""
+        """Build options from a mapping. Raises `ConfigError`, with a suggestion, for an unknown
+        name."""
         for name in options:
             if name not in OPTION_NAMES:
                 raise ConfigError(f"no option {name!r}{nearest(name, OPTION_NAMES)}")

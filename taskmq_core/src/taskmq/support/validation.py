@@ -108,9 +108,7 @@ def boolean(name: str, value: object) -> None:
 def name_of(name: str, value: object) -> None:
     """Text that can name something: not empty, no blanks around it."""
     if not isinstance(value, str) or not value or value != value.strip():
-        raise ConfigError(
-            f"{name} must be a non-empty name without surrounding whitespace, got {value!r}"
-        )
+        raise ConfigError(f"{name} must be a name without surrounding whitespace, got {value!r}")
     identifier(name, value)
 
 
