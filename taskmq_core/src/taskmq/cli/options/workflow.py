@@ -1,21 +1,21 @@
-"""The options of ``taskmq workflow``."""
+"""Options of ``taskmq workflow``."""
 
 from __future__ import annotations
 
-import argparse
-from collections.abc import Callable
 from typing import Any
+
+from .common import (
+    AddCommand,
+    add_json,
+    add_yes,
+    count,
+    seconds,
+)
 
 __all__ = ["add_workflow_commands"]
 
 
-def add_workflow_commands(
-    actions: Any,
-    add: Callable[..., argparse.ArgumentParser],
-    seconds: Callable[[str], float],
-    count: Callable[[str], int],
-) -> None:
-    """``add`` makes a command, the others read numbers that were typed."""
+def add_workflow_commands(actions: Any, add: AddCommand) -> None:
     listing = add(
         actions,
         "list",
@@ -24,28 +24,32 @@ def add_workflow_commands(
         "taskmq workflow list",
         "taskmq workflow list --name thumbnails --limit 5",
     )
-    listing.add_argument("--name", help="only those with this name")
-    listing.add_argument("--limit", type=count, default=20, metavar="N", help="at most N (20)")
+    listing.add_argument("--name", help="filter by workflow name")
+    listing.add_argument(
+        "--limit", type=count, default=20, metavar="N", help="list at most N (default: 20)"
+    )
     show = add(
         actions,
         "show",
         "workflow.show_workflow",
-        "show how a workflow goes: its nodes, its critical path",
+        "show a workflow's progress, nodes and critical path",
         "taskmq workflow show 01HF7YAT00P1RHENHKJCXP1W2M",
         "taskmq workflow show 01HF7YAT00P1RHENHKJCXP1W2M --watch 1",
     )
     show.add_argument("workflow", metavar="ID")
-    show.add_argument("--limit", type=count, default=100, metavar="N", help="nodes (100)")
+    show.add_argument(
+        "--limit", type=count, default=100, metavar="N", help="show at most N nodes (default: 100)"
+    )
     show.add_argument(
         "--watch",
         type=seconds,
         nargs="?",
         const=1.0,
         metavar="SECONDS",
-        help="again and again, until it has ended",
+        help="refresh at this interval until the workflow ends",
     )
     for parser in (listing, show):
-        parser.add_argument("--json", action="store_true", help="print JSON, for scripts")
+        add_json(parser)
     graph = add(
         actions,
         "graph",
@@ -61,7 +65,9 @@ def add_workflow_commands(
         default="mermaid",
         help="mermaid (default) and dot are text; svg is drawn by Graphviz",
     )
-    graph.add_argument("-o", "--output", metavar="FILE", help="instead of the terminal")
+    graph.add_argument(
+        "-o", "--output", metavar="FILE", help="write to FILE instead of standard output"
+    )
     submit = add(
         actions,
         "submit",
@@ -74,26 +80,26 @@ def add_workflow_commands(
         actions,
         "cancel",
         "workflow.cancel_workflow",
-        "revoke all of a workflow that has not ended",
+        "revoke all unfinished jobs of a workflow",
         "taskmq workflow cancel 01HF7YAT00P1RHENHKJCXP1W2M",
     )
     cancel.add_argument("workflow", metavar="ID")
-    cancel.add_argument("--terminate", action="store_true", help="end what runs by force")
-    cancel.add_argument("-y", "--yes", action="store_true", help="do not ask")
+    cancel.add_argument("--terminate", action="store_true", help="kill running jobs")
+    add_yes(cancel)
     pause = add(
         actions,
         "pause",
         "workflow.pause_workflow",
-        "let nothing more of a workflow be begun",
+        "stop workers from starting the jobs of a workflow",
         "taskmq workflow pause 01HF7YAT00P1RHENHKJCXP1W2M --reason 'wrong prices'",
     )
     pause.add_argument("workflow", metavar="ID")
-    pause.add_argument("--reason", default="", help="why, for whoever looks")
+    pause.add_argument("--reason", default="", help="reason to record with the pause")
     resume = add(
         actions,
         "resume",
         "workflow.resume_workflow",
-        "let a paused workflow go on",
+        "resume a paused workflow",
         "taskmq workflow resume 01HF7YAT00P1RHENHKJCXP1W2M",
     )
     resume.add_argument("workflow", metavar="ID")
@@ -101,7 +107,7 @@ def add_workflow_commands(
         actions,
         "retry",
         "workflow.retry_workflow",
-        "replay the dead letters of a workflow, so that it goes on",
+        "replay the dead letters of a workflow so that it continues",
         "taskmq workflow retry 01HF7YAT00P1RHENHKJCXP1W2M",
         "taskmq workflow retry 01HF7YAT00P1RHENHKJCXP1W2M --from fetch",
     )
@@ -111,5 +117,5 @@ def add_workflow_commands(
         dest="nodes",
         action="append",
         metavar="NODE",
-        help="only those of this node; may be repeated",
+        help="replay only this node's dead letters; may be repeated",
     )

@@ -1,0 +1,1 @@
+"""Options and help text of the commands, one module for each command group."""

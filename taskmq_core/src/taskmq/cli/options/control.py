@@ -1,0 +1,58 @@
+"""Options of ``taskmq pause``, ``resume``, ``revoke`` and ``revoked``."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from .common import (
+    AddCommand,
+    add_filters,
+    add_job_filters,
+    add_json,
+    add_yes,
+    count,
+)
+
+__all__ = ["add_control_commands"]
+
+
+def add_control_commands(commands: Any, add: AddCommand) -> None:
+    pause = add(
+        commands,
+        "pause",
+        "control.pause",
+        "stop workers from taking jobs from a queue",
+        "taskmq pause email --reason 'the provider is down'",
+    )
+    pause.add_argument("queue", metavar="QUEUE")
+    pause.add_argument("--reason", default="", help="reason to record with the pause")
+    resume = add(
+        commands, "resume", "control.resume", "resume a paused queue", "taskmq resume email"
+    )
+    resume.add_argument("queue", metavar="QUEUE")
+    revoke = add(
+        commands,
+        "revoke",
+        "control.revoke",
+        "cancel waiting jobs and ask running jobs to stop",
+        "taskmq revoke 01HF7YAT00P1RHENHKJCXP1W2M",
+        "taskmq revoke --task shop.send --queue email",
+    )
+    revoke.add_argument("jobs", metavar="ID", nargs="*")
+    add_filters(revoke)
+    add_job_filters(revoke)
+    revoke.add_argument("--terminate", action="store_true", help="kill running jobs")
+    add_yes(revoke)
+    revoked = add(
+        commands,
+        "revoked",
+        "control.revoked",
+        "list revoked jobs, with who revoked them and when",
+        "taskmq revoked --task shop.send",
+    )
+    add_filters(revoked)
+    add_job_filters(revoked)
+    revoked.add_argument(
+        "--limit", type=count, default=50, metavar="N", help="list at most N (default: 50)"
+    )
+    add_json(revoked)

@@ -1,0 +1,183 @@
+"""Options of ``taskmq worker``, ``dev``, ``beat`` and ``health``."""
+
+from __future__ import annotations
+
+import argparse
+from pathlib import Path
+from typing import Any
+
+from taskmq.logs import LEVELS
+from taskmq.worker.stall_detection import STUCK_AFTER
+
+from .common import (
+    AddCommand,
+    count,
+    duration,
+    int_range,
+    name_list,
+    seconds,
+    size,
+)
+
+__all__ = ["add_worker_commands"]
+
+
+def add_worker_commands(commands: Any, add: AddCommand) -> None:
+    _worker_arguments(
+        add(
+            commands,
+            "worker",
+            "run.worker",
+            "run a worker",
+            "taskmq worker --app tasks:app",
+            "taskmq worker -Q email,default -c 8",
+            "taskmq worker --until-idle --events stdout",
+        ),
+        log_level="info",
+    )
+    _worker_arguments(
+        add(
+            commands, "dev", "run.dev", "run a worker for development", "taskmq dev --app tasks:app"
+        ),
+        log_level="debug",
+    )
+    _beat_arguments(
+        add(
+            commands,
+            "beat",
+            "beat.beat",
+            "run the scheduler without a worker",
+            "taskmq beat --app tasks:app",
+            "taskmq beat --transport postgresql://app@db/jobs",
+        )
+    )
+    _health_arguments(
+        add(
+            commands,
+            "health",
+            "probe.health",
+            "check a worker's liveness or readiness",
+            "taskmq health --socket /run/taskmq.sock",
+            "taskmq health --socket /run/taskmq.sock --ready",
+        )
+    )
+
+
+def _worker_arguments(parser: argparse.ArgumentParser, *, log_level: str) -> None:
+    parser.add_argument(
+        "-Q",
+        "--queues",
+        type=name_list,
+        metavar="NAMES",
+        help="queues to consume, e.g. email,default",
+    )
+    parser.add_argument(
+        "-c", "--concurrency", type=int, metavar="N", help="number of jobs to run at the same time"
+    )
+    parser.add_argument(
+        "-P", "--pool", metavar="POOL", help="solo, threads, processes, asyncio or plugin:NAME"
+    )
+    _process_pool_arguments(parser)
+    parser.add_argument("-n", "--name", help="worker name, shown in logs and in taskmq status")
+    parser.add_argument(
+        "--until-idle", "--once", action="store_true", help="exit when no job is ready or running"
+    )
+    parser.add_argument(
+        "--no-scheduler", action="store_true", help="do not run the scheduler in this worker"
+    )
+    parser.add_argument(
+        "--events",
+        metavar="WHERE",
+        help="event destination: stdout or stderr (JSON lines), plugin:NAME or none",
+    )
+    parser.add_argument(
+        "--log-level",
+        choices=LEVELS,
+        default=log_level,
+        metavar="LEVEL",
+        help="minimum level to log (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--log-format", choices=("json", "pretty"), metavar="FORMAT", help="json or pretty"
+    )
+    parser.add_argument(
+        "--shutdown-timeout",
+        type=duration,
+        metavar="SECONDS",
+        help="time that running jobs get to finish at shutdown",
+    )
+    parser.add_argument(
+        "--health-socket",
+        type=Path,
+        metavar="PATH",
+        help="Unix socket on which to answer taskmq health",
+    )
+    parser.add_argument(
+        "--stuck-after",
+        type=seconds,
+        default=STUCK_AFTER,
+        metavar="SECONDS",
+        help="fail the liveness check if one step of the worker loop takes longer",
+    )
+    parser.add_argument(
+        "--lease",
+        type=duration,
+        metavar="SECONDS",
+        help="lease duration: an unresponsive worker's jobs are redelivered after this time",
+    )
+
+
+def _beat_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--once", action="store_true", help="enqueue the runs that are due, then exit"
+    )
+    parser.add_argument(
+        "--log-level",
+        choices=LEVELS,
+        default="info",
+        metavar="LEVEL",
+        help="minimum level to log (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--log-format", choices=("json", "pretty"), metavar="FORMAT", help="json or pretty"
+    )
+
+
+def _process_pool_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the options of the processes pool."""
+    parser.add_argument(
+        "--start-method",
+        choices=("fork", "forkserver", "spawn"),
+        help="how child processes are started (default: fork where it is safe)",
+    )
+    parser.add_argument(
+        "--max-jobs-per-child", type=count, metavar="N", help="replace a child after N jobs"
+    )
+    parser.add_argument(
+        "--max-memory-per-child",
+        type=size,
+        metavar="SIZE",
+        help="replace a child whose resident memory exceeds SIZE, e.g. 300M or 2G",
+    )
+    parser.add_argument(
+        "--autoscale",
+        type=int_range,
+        metavar="MIN,MAX",
+        help="scale the number of child processes with the load",
+    )
+
+
+def _health_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--socket", type=Path, required=True, metavar="PATH", help="the worker's --health-socket"
+    )
+    parser.add_argument(
+        "--ready", action="store_true", help="check readiness (accepting jobs) instead of liveness"
+    )
+    parser.add_argument(
+        "--timeout",
+        type=seconds,
+        default=1.0,
+        metavar="SECONDS",
+        help="time to wait for a reply (default: 1)",
+    )
