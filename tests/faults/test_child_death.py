@@ -137,16 +137,16 @@ def test_children_do_not_outlive_their_worker(ground: Ground, method: str) -> No
     ground.task("sleep").delay("a", 60)
     busy = int(ground.word("a-runs"))
     children = [int(f.name.removeprefix("child-")) for f in ground.folder.glob("child-*")]
-    nursery = parent_of(busy)
+    fork_server = parent_of(busy)
     began = time.monotonic()
     worker.kill()
-    ground.until(lambda: not any(map(is_alive, [*children, nursery])))
+    ground.until(lambda: not any(map(is_alive, [*children, fork_server])))
     assert busy in children
     assert time.monotonic() - began < 1.0
 
 
 @pytest.mark.parametrize("method", ["fork", "spawn"])
-def test_a_worker_whose_nursery_is_killed_makes_another(ground: Ground, method: str) -> None:
+def test_a_worker_whose_fork_server_is_killed_makes_another(ground: Ground, method: str) -> None:
     ground.start(start_method=method)
     job = ground.task("sleep").delay("a", 0.5)
     os.kill(parent_of(int(ground.word("a-runs"))), signal.SIGKILL)

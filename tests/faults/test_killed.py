@@ -1,4 +1,4 @@
-"""Who dies in which pool, in the midst of 400 short jobs: parent, child, nursery, everybody at
+"""Who dies in which pool, in the midst of 400 short jobs: parent, child, fork server, everybody at
 once. Nothing is lost, and nothing waits longer than the lease and a second."""
 
 import os
@@ -35,13 +35,13 @@ def kill_parent(workers: list[Any]) -> None:
 
 
 def kill_child(workers: list[Any]) -> None:
-    (nursery,) = children(workers[0].pid)
-    os.kill(children(nursery)[0], signal.SIGKILL)
+    (fork_server,) = children(workers[0].pid)
+    os.kill(children(fork_server)[0], signal.SIGKILL)
 
 
-def kill_nursery(workers: list[Any]) -> None:
-    (nursery,) = children(workers[0].pid)
-    os.kill(nursery, signal.SIGKILL)
+def kill_fork_server(workers: list[Any]) -> None:
+    (fork_server,) = children(workers[0].pid)
+    os.kill(fork_server, signal.SIGKILL)
 
 
 def kill_everybody(workers: list[Any]) -> None:
@@ -57,7 +57,7 @@ def kill_everybody(workers: list[Any]) -> None:
         ("threads", kill_everybody),
         ("processes", kill_parent),
         ("processes", kill_child),
-        ("processes", kill_nursery),
+        ("processes", kill_fork_server),
         ("processes", kill_everybody),
     ],
 )
@@ -90,7 +90,7 @@ def test_whoever_is_killed_no_job_is_lost_or_stranded(
     assert [job.state for job in jobs] == [JobState.SUCCEEDED] * JOBS
     assert repeated <= len(workers) * MOST_HELD
     assert longest <= 1.0 + SLACK
-    if kill in (kill_child, kill_nursery):
+    if kill in (kill_child, kill_fork_server):
         assert workers[0].popen.poll() is None
         assert fleet.submit("add", 1, 2).get(PATIENCE) == 3
 

@@ -155,7 +155,7 @@ def test_wrong_calls_are_one_line(filled: Path, capsys: pytest.CaptureFixture[st
         ([], 2, "usage: python -m taskmq.transports.sqlite.salvage DAMAGED.db NEW.db"),
         ([str(filled), str(filled)], 1, "exists; name a new file"),
         ([str(filled) + "x", "new.db"], 1, "there is no such file"),
-        ([str(text), str(filled) + ".new"], 1, "not even its beginning is readable"),
+        ([str(text), str(filled) + ".new"], 1, "its header is unreadable"),
     ]
     for arguments, status, says in calls:
         assert main(arguments) == status

@@ -68,7 +68,10 @@ def test_what_cannot_be_given_back_is_told_by_the_exit_code(fleet: Any) -> None:
     outage = fleet.touch("outage")
     worker.send(signal.SIGTERM)
     assert worker.wait() == 1
-    assert "cannot give back what runs, it waits for its leases: outage" in worker.err
+    assert (
+        "cannot release the running jobs; they are redelivered when their leases expire: outage"
+        in worker.err
+    )
     outage.unlink()
     assert job.state == JobState.RUNNING
 

@@ -270,4 +270,4 @@ def test_no_sweep_by_a_store_that_knows_nothing(tmp_path: Path, folder: Path) ->
         timeout=PATIENCE,
     )
     assert run.returncode == 2
-    assert "memory:// is of this process alone" in run.stderr
+    assert "memory:// is local to this process" in run.stderr

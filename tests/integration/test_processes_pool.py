@@ -428,7 +428,7 @@ def test_slots_can_be_added_and_taken_away(bench: MakeBench) -> None:
 
 
 def _children(bench: Bench) -> list[str]:
-    """Process ids of the children, whose parent is the nursery."""
+    """Process ids of the children, whose parent is the fork server."""
     found = []
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():
@@ -436,7 +436,7 @@ def _children(bench: Bench) -> list[str]:
                 parent = (entry / "stat").read_text().rpartition(")")[2].split()[1]
             except (FileNotFoundError, ProcessLookupError):
                 continue
-            if parent == str(bench.pool.nursery):
+            if parent == str(bench.pool.fork_server_pid):
                 found.append(entry.name)
     return found
 
@@ -539,10 +539,10 @@ def test_a_pool_that_was_prepared_and_not_started_leaves_nothing(bench: MakeBenc
     b = bench()
     b.pool = ProcessPool(1, Setting(b.app, b.app.config, "w"))
     b.pool.prepare()
-    nursery = b.pool.nursery
+    fork_server = b.pool.fork_server_pid
     assert b.pool.stop(0.0)
     with pytest.raises(ProcessLookupError):
-        os.kill(nursery, 0)
+        os.kill(fork_server, 0)
 
 
 def test_a_child_that_dies_costs_its_job_a_reclaim_and_the_last_one_is_told(

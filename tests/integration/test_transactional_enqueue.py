@@ -1,4 +1,4 @@
-"""Jobs that are stored within a transaction of the caller's: rolled back, they never were;
+"""Jobs that are stored within the caller's transaction: rolled back, they never were;
 committed, they run, even if the program is killed right after."""
 
 from __future__ import annotations
@@ -190,7 +190,7 @@ def test_connections_that_cannot_be(app: App, url: str, tmp_path: Path) -> None:
         note.submit(1, connection=object())
     with (
         closing(sqlite3.connect(tmp_path / "other.db")) as other,
-        pytest.raises(ConfigError, match="must lead to the store's"),
+        pytest.raises(ConfigError, match="must connect to the store's"),
     ):
         note.submit(1, connection=other)
     assert depth(app) == 0

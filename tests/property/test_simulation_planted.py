@@ -33,11 +33,11 @@ from taskmq.transport import (
     Settled,
     Settlement,
 )
-from taskmq.transports._fair import UNIT, Line, Turn, Turnstile
+from taskmq.transports._fair import UNIT, FairScheduler, Line, Turn
 from taskmq.transports._gates import Gates, Lane
 from taskmq.transports.memory import MemoryTransport, dependencies, terminal_states
 from taskmq.transports.memory.enqueue import MemoryRoom
-from taskmq.transports.memory.gates import MemoryBooks
+from taskmq.transports.memory.gates import MemoryGateState
 from taskmq.transports.memory.job import Job as StoredJob
 from taskmq.transports.memory.listener import Signals
 from taskmq.transports.memory.store import Store
@@ -364,29 +364,29 @@ def nobody_presses_on(patch: Patch) -> None:
 
 
 def anybody_represents(patch: Patch) -> None:
-    def count(books: MemoryBooks, lane: Lane) -> int:
+    def count(books: MemoryGateState, lane: Lane) -> int:
         return len(books._index.representatives.get(lane, ()))
 
-    patch.setattr(MemoryBooks, "representatives", count)
+    patch.setattr(MemoryGateState, "representatives", count)
 
 
 def first_come_first_served(patch: Patch) -> None:
-    enter = Turnstile.enter
+    enter = FairScheduler.enter
 
-    def late(stile: Turnstile, line: Line, fair: Fair | None) -> Turn | None:
+    def late(stile: FairScheduler, line: Line, fair: Fair | None) -> Turn | None:
         turn = enter(stile, line, fair)
         return None if turn is None else turn._replace(rank=UNIT)
 
-    patch.setattr(Turnstile, "enter", late)
+    patch.setattr(FairScheduler, "enter", late)
 
 
 def weights_are_ignored(patch: Patch) -> None:
-    enter = Turnstile.enter
+    enter = FairScheduler.enter
 
-    def equal(stile: Turnstile, line: Line, fair: Fair | None) -> Turn | None:
+    def equal(stile: FairScheduler, line: Line, fair: Fair | None) -> Turn | None:
         return enter(stile, line, fair and Fair(fair.key))
 
-    patch.setattr(Turnstile, "enter", equal)
+    patch.setattr(FairScheduler, "enter", equal)
 
 
 def room_for_one_more(patch: Patch) -> None:

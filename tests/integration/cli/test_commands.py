@@ -123,7 +123,7 @@ def test_call_takes_every_option(run: Run) -> None:
     assert document["visible_at"] - document["enqueued_at"] == pytest.approx(60, abs=5)
     ran = run("call", "tasks.add", "--kwargs", '{"x": 1}', "--key", "order-42")
     assert (ran.code, ran.out.strip()) == (0, job_id)
-    assert "has that key already; nothing new was stored" in ran.err
+    assert "already has that key; no new job was stored" in ran.err
 
 
 def test_call_waits_and_prints_the_result(run: Run, run_worker: Callable[..., Any]) -> None:
@@ -150,7 +150,7 @@ def test_call_that_waits_in_vain_says_why(run: Run) -> None:
         (
             ["tasks.add"],
             2,
-            "the arguments do not fit: tasks.add(x: int, y: int = 0) -> int: missing",
+            "the arguments do not match the task: tasks.add(x: int, y: int = 0) -> int: missing",
         ),
         (["tasks.add", "--args", "{}"], 2, '--args must look like [1, "a"], got'),
         (
@@ -184,7 +184,7 @@ def test_call_with_a_key_of_another_job_is_refused(run: Run) -> None:
         (["tasks.fail"], 1, "", "it failed; a worker would make it a dead letter (error)"),
         (["tasks.again"], 1, "", "attempt 1 failed; a worker would try again in 40.0 s"),
         (["tasks.reject"], 1, "", "a worker would make it a dead letter (spam)"),
-        (["tasks.release"], 1, "", "it gave itself back for 5.0 s"),
+        (["tasks.release"], 1, "", "the job deferred itself for 5.0 s"),
     ],
 )
 def test_call_local_runs_it_here_and_stores_nothing(
@@ -424,7 +424,7 @@ def test_dlq_replay_all_that_match(run: Run) -> None:
         (["replay", "J1", "--args", "{}"], "--args must look like"),
         (["purge"], "which dead letters? pass --queue, --task or --all"),
         (["purge", "--all", "--queue", "q"], "--all takes no --queue or --task"),
-        (["purge", "--all"], "this deletes jobs for good: pass --yes"),
+        (["purge", "--all"], "this permanently deletes jobs: pass --yes"),
     ],
 )
 def test_dlq_refuses_what_is_not_clear(
@@ -591,7 +591,7 @@ def test_what_was_revoked_is_listed_with_who_and_when(run: Run) -> None:
     [
         ([], "name the jobs, or pass --task, --queue, --key or --workflow"),
         (["J1", "--task", "t"], "name the jobs, or pass --task"),
-        (["--task", "t"], "this takes jobs out for good: pass --yes"),
+        (["--task", "t"], "revoking jobs cannot be undone: pass --yes"),
     ],
 )
 def test_revoke_refuses_what_is_not_clear(

@@ -216,7 +216,7 @@ def test_a_worker_on_memory_warns_that_nobody_reaches_it(project: Project) -> No
     ran = project.run("worker", "--until-idle", "--app", "alone:app")
     assert ran.returncode == 0
     assert "warning: the app has no tasks: every job will be parked\n" in ran.stderr
-    assert "warning: memory:// is of this process alone" in ran.stderr
+    assert "warning: memory:// is local to this process" in ran.stderr
 
 
 # -- quiet ends ----------------------------------------------------------------------------------

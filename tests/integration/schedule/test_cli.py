@@ -151,7 +151,7 @@ def test_add_stores_all_that_was_said(run: Run) -> None:
         (("add", "x", "tasks.sned", "--every", "9"), 6, "did you mean 'tasks.send'"),
         (("add", "x", "tasks.send", "--every", "0"), 2, "must be"),
         (("add", "x", "tasks.send", "--at", "noon"), 2, "--at wants seconds or an instant"),
-        (("add", "x", "tasks.send", "--every", "9", "--tz", "UTC"), 2, "--tz goes with --cron"),
+        (("add", "x", "tasks.send", "--every", "9", "--tz", "UTC"), 2, "--tz requires --cron"),
         (("add", "x", "tasks.send", "--cron", "* * *"), 2, "expected 5 fields"),
         (("add", "x", "tasks.send", "--cron", "@daily", "--tz", "Mars"), 2, "'Mars' is not known"),
         (("add", "x", "tasks.send", "--every", "9", "--args", "{}"), 2, "--args must look like"),

@@ -1,4 +1,4 @@
-"""Neighbours: whose process is gone is reclaimed from, whoever cannot be seen is left alone."""
+"""LocalWorkers: whose process is gone is reclaimed from, whoever cannot be seen is left alone."""
 
 import subprocess
 import sys
@@ -14,7 +14,7 @@ from taskmq.records import ProcessMark, WorkerRecord
 from taskmq.transport import Reservation
 from taskmq.worker import local_workers as module
 from taskmq.worker.heartbeat import Heartbeat, describe_worker
-from taskmq.worker.local_workers import Neighbours
+from taskmq.worker.local_workers import LocalWorkers
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 
@@ -29,7 +29,9 @@ class Bench:
         self.me = describe_worker(self.app, Config(), name="me", queues=("default",), slots=1)
         self.heartbeat = Heartbeat(self.app, self.me, lambda: (0, 0))
         self.noticed: list[None] = []
-        self.neighbours = Neighbours(self.store, self.heartbeat, lambda: self.noticed.append(None))
+        self.neighbours = LocalWorkers(
+            self.store, self.heartbeat, lambda: self.noticed.append(None)
+        )
 
     def neighbour(self, name: str = "other", /, **fields: object) -> WorkerRecord:
         """Registered, and holder of the job."""

@@ -76,9 +76,9 @@ def test_the_modules_that_it_includes_are_loaded() -> None:
     [
         ("nowhere:app", "no module 'nowhere' \\(looked in .* and Python's path\\)"),
         ("package.nowhere:app", "no module 'package.nowhere'"),
-        ("good.py", "'good.py' is no app path: write a module's name, e.g. good:app"),
-        ("./good:app", "is no app path: write a module's name, e.g. good:app"),
-        (":app", "is no app path: write a module's name, e.g. tasks:app"),
+        ("good.py", "'good.py' is not an app path: use a module name, e.g. good:app"),
+        ("./good:app", "is not an app path: use a module name, e.g. good:app"),
+        (":app", "is not an app path: use a module name, e.g. tasks:app"),
         ("good:ap", "module 'good' has no 'ap'; there is good:app"),
         ("elsewhere", "module 'elsewhere' has no 'app'; there is elsewhere:queue"),
         ("empty:app", "module 'empty' has no 'app'$"),

@@ -190,7 +190,7 @@ def test_instants_are_seconds_or_iso() -> None:
     moment = datetime.datetime(2030, 1, 31, 9, tzinfo=datetime.timezone.utc)
     assert parse_instant("--eta", "2030-01-31T09:00:00Z") == moment
     assert parse_instant("--eta", "2030-01-31T10:00:00+01:00") == moment
-    with pytest.raises(ConfigError, match="--eta wants seconds or an instant such as"):
+    with pytest.raises(ConfigError, match="--eta must be seconds or a time such as"):
         parse_instant("--eta", "tomorrow")
     with pytest.raises(ConfigError, match="has no time zone; add Z or an offset"):
         parse_instant("--eta", "2030-01-31T09:00:00")
@@ -295,19 +295,22 @@ def test_common_options_stand_before_or_behind_the_command(argv: list[str]) -> N
     ("argv", "message"),
     [
         ([], "the following arguments are required: COMMAND (see taskmq --help)"),
-        (["statsu"], "no 'statsu'; did you mean 'status'? (one of: worker,"),
-        (["dlq", "lists"], "no 'lists'; did you mean 'list'? (one of: list, show, replay, purge)"),
+        (["statsu"], "invalid choice 'statsu'; did you mean 'status'? (one of: worker,"),
+        (
+            ["dlq", "lists"],
+            "invalid choice 'lists'; did you mean 'list'? (one of: list, show, replay, purge)",
+        ),
         (["worker", "--pol", "x", "--nothing"], "unrecognized arguments: --pol x --nothing"),
         (["worker", "-c", "many"], "argument -c/--concurrency: invalid int value: 'many'"),
-        (["worker", "-Q", "a,,b"], "wants names such as email,default, got 'a,,b'"),
-        (["worker", "--log-level", "loud"], "no 'loud' (one of: debug, info,"),
+        (["worker", "-Q", "a,,b"], "expected names such as email,default, got 'a,,b'"),
+        (["worker", "--log-level", "loud"], "invalid choice 'loud' (one of: debug, info,"),
         (
             ["status", "--watch", "soon"],
             "a duration such as 90, 30s, 5m or 1h30m, got 'soon'",
         ),
         (["call"], "the following arguments are required: TASK (see taskmq call --help)"),
         (["purge"], "the following arguments are required: -q/--queue"),
-        (["dlq", "list", "--limit", "0"], "wants a number from 1, got '0'"),
+        (["dlq", "list", "--limit", "0"], "expected a positive integer, got '0'"),
     ],
 )
 def test_an_error_of_usage_is_one_line(

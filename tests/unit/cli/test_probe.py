@@ -11,7 +11,7 @@ from taskmq import ConfigError
 from taskmq.cli.probe import HealthServer, ask
 from taskmq.worker import Health
 
-LIVE = Health(live=True, ready=False, status="the store does not answer")
+LIVE = Health(live=True, ready=False, status="the store is unavailable")
 
 
 @pytest.fixture

@@ -18,9 +18,9 @@ from taskmq.pools.processes import wire
 from taskmq.pools.processes.channel import Channel
 from taskmq.pools.processes.child_settings import spec_of
 from taskmq.pools.processes.child_state import is_given_up_when_lost
-from taskmq.pools.processes.forkserver_client import manner_of_death
-from taskmq.pools.processes.prefetch import MOST, Measure
-from taskmq.pools.processes.respawn_backoff import Brake
+from taskmq.pools.processes.forkserver_client import describe_exit
+from taskmq.pools.processes.prefetch import MOST, RuntimeAverage
+from taskmq.pools.processes.respawn_backoff import RespawnBackoff
 from taskmq.records import Failure
 from taskmq.transport import (
     Ack,
@@ -86,13 +86,13 @@ def test_deliveries_and_events_cross_the_pipe() -> None:
     (frame,) = wire.Frames().feed(bytes(wire.encode([wire.Work(1, DELIVERY)])))
     assert wire.decode_works(frame) == [wire.Work(1, DELIVERY)]
     event = JobStarted(at=1.0, job_id="0", task="t", queue="q", worker="w", attempt=1)
-    (frame,) = wire.Frames().feed(bytes(wire.encode([wire.Happened([event])])))
-    assert wire.decode_reports(frame) == [wire.Happened([event])]
+    (frame,) = wire.Frames().feed(bytes(wire.encode([wire.EventBatch([event])])))
+    assert wire.decode_reports(frame) == [wire.EventBatch([event])]
 
 
 def test_frames_come_whole_however_the_bytes_are_cut() -> None:
     draw = random.Random(1)
-    sent = [[wire.Leaving("x" * draw.randrange(300))] for _ in range(200)]
+    sent = [[wire.Exiting("x" * draw.randrange(300))] for _ in range(200)]
     stream = b"".join(bytes(wire.encode(reports)) for reports in sent)
     frames, reader = [], wire.Frames()
     while stream:
@@ -138,7 +138,7 @@ def test_only_a_job_that_may_run_once_is_given_up() -> None:
 
 
 def test_short_jobs_are_sent_ahead_and_long_ones_are_not() -> None:
-    measure = Measure()
+    measure = RuntimeAverage()
     assert measure.ahead() == 0
     measure.add(0.00001)
     assert measure.ahead() == MOST
@@ -150,21 +150,21 @@ def test_short_jobs_are_sent_ahead_and_long_ones_are_not() -> None:
 
 
 def test_children_that_die_at_once_are_made_more_and_more_slowly() -> None:
-    brake = Brake(lambda: 100.0)
-    assert [brake.failed(lived=False) for _ in range(4)] == [0.0, 0.1, 0.2, 0.4]
-    assert brake.until == 100.4
+    backoff = RespawnBackoff(lambda: 100.0)
+    assert [backoff.failed(lived=False) for _ in range(4)] == [0.0, 0.1, 0.2, 0.4]
+    assert backoff.until == 100.4
     for _ in range(10):
-        wait = brake.failed(lived=False)
+        wait = backoff.failed(lived=False)
     assert wait == 5.0
-    assert brake.failed(lived=True) == 0.0
-    brake.release()
-    assert brake.failed(lived=False) == 0.0
+    assert backoff.failed(lived=True) == 0.0
+    backoff.reset()
+    assert backoff.failed(lived=False) == 0.0
 
 
 def test_how_a_process_ended_in_words() -> None:
-    assert manner_of_death(9) == "was killed by signal 9 (SIGKILL)"
-    assert manner_of_death(3 << 8) == "ended with exit code 3"
-    assert manner_of_death(-1) == "could not be started"
+    assert describe_exit(9) == "was killed by signal 9 (SIGKILL)"
+    assert describe_exit(3 << 8) == "ended with exit code 3"
+    assert describe_exit(-1) == "could not be started"
 
 
 def test_the_app_is_found_where_a_module_has_it() -> None:

@@ -12,7 +12,7 @@ from tests.waiting import PATIENCE, wait_for
 from taskmq.errors import ConfigError
 from taskmq.execution.executor import Outcome
 from taskmq.pools import Pool, SoloPool, ThreadPool, make_pool
-from taskmq.pools.threads import CERTAIN, SHORT, UNCERTAIN, Brevity
+from taskmq.pools.threads import CERTAIN, SHORT, UNCERTAIN, ShortJobDetector
 from taskmq.transport import Ack, Delivery
 
 FIRST = Delivery(
@@ -254,26 +254,26 @@ def test_a_lead_that_meets_a_long_job_is_relieved() -> None:
     assert pool.stop(PATIENCE)
 
 
-def observed(brevity: Brevity, count: int, runtime: float, awake: int) -> bool:
+def observed(brevity: ShortJobDetector, count: int, runtime: float, awake: int) -> bool:
     for _ in range(count):
         brevity.observe(runtime, awake)
     return brevity.is_certain
 
 
 def test_slots_that_are_in_each_others_way_find_out_that_jobs_are_short() -> None:
-    assert observed(Brevity(), CERTAIN, SHORT * 4, awake=8)
-    assert not observed(Brevity(), 10 * CERTAIN, SHORT * 4, awake=1)
+    assert observed(ShortJobDetector(), CERTAIN, SHORT * 4, awake=8)
+    assert not observed(ShortJobDetector(), 10 * CERTAIN, SHORT * 4, awake=1)
 
 
 def test_one_job_that_was_held_up_changes_nothing() -> None:
-    brevity = Brevity()
+    brevity = ShortJobDetector()
     observed(brevity, 2 * CERTAIN, 0.0, awake=1)
     assert observed(brevity, 1, 1.0, awake=1)
 
 
 def test_the_next_trial_comes_later_where_jobs_wait_for_something_else() -> None:
     """Jobs of which one slot alone would do few."""
-    brevity, alone, together = Brevity(), 0, 0
+    brevity, alone, together = ShortJobDetector(), 0, 0
     for _ in range(100_000):
         if brevity.is_certain:
             brevity.observe(3 * SHORT, awake=1)

@@ -62,7 +62,7 @@ def test_it_runs_as_long_as_the_worker_does(app: App) -> None:
         def on_ready(self, worker: Worker) -> None:
             self.ready.set()
 
-    beside, hook = beat.SchedulerBeside(app, "program"), Announcer()
+    beside, hook = beat.EmbeddedScheduler(app, "program"), Announcer()
     app.add_hook(beside)
     worker = Worker(app, queues=["elsewhere"], hook=hook)
     thread = threading.Thread(target=worker.run)

@@ -4,7 +4,7 @@ import pytest
 
 from taskmq import App, Config, ConfigError
 from taskmq.worker import Worker
-from taskmq.worker.autoscale import PATIENCE, Autoscale
+from taskmq.worker.autoscale import SCALE_DOWN_DELAY, Autoscale
 
 
 def test_grows_by_half_while_every_slot_is_taken() -> None:
@@ -18,18 +18,18 @@ def test_grows_by_half_while_every_slot_is_taken() -> None:
 def test_shrinks_to_what_was_used_after_a_while() -> None:
     scale = Autoscale(2, 8)
     assert scale.decide(8, busy=3, now=0) == 8
-    assert scale.decide(8, busy=5, now=PATIENCE / 2) == 8
-    assert scale.decide(8, busy=1, now=PATIENCE) == 5
-    assert scale.decide(5, busy=0, now=PATIENCE + 1) == 5
-    assert scale.decide(5, busy=0, now=2 * PATIENCE + 1) == 2
-    assert scale.decide(2, busy=0, now=3 * PATIENCE + 2) == 2
+    assert scale.decide(8, busy=5, now=SCALE_DOWN_DELAY / 2) == 8
+    assert scale.decide(8, busy=1, now=SCALE_DOWN_DELAY) == 5
+    assert scale.decide(5, busy=0, now=SCALE_DOWN_DELAY + 1) == 5
+    assert scale.decide(5, busy=0, now=2 * SCALE_DOWN_DELAY + 1) == 2
+    assert scale.decide(2, busy=0, now=3 * SCALE_DOWN_DELAY + 2) == 2
 
 
 def test_a_busy_moment_ends_the_lull() -> None:
     scale = Autoscale(1, 4)
     scale.decide(4, busy=0, now=0)
-    assert scale.decide(4, busy=4, now=PATIENCE - 1) == 4
-    assert scale.decide(4, busy=0, now=PATIENCE + 1) == 4
+    assert scale.decide(4, busy=4, now=SCALE_DOWN_DELAY - 1) == 4
+    assert scale.decide(4, busy=0, now=SCALE_DOWN_DELAY + 1) == 4
 
 
 def test_a_pool_of_threads_cannot_be_scaled() -> None:

@@ -19,10 +19,10 @@ from taskmq.worker.fetcher import Fetcher
 from taskmq.worker.inbox import Inbox
 from taskmq.worker.lease_renewal import LeaseKeeper
 from taskmq.worker.loop import Loop, Parts
-from taskmq.worker.prefetch import Credit
+from taskmq.worker.prefetch import Prefetch
 from taskmq.worker.rate_limits import Throttle
-from taskmq.worker.timing import Pace
-from taskmq.worker.wakeups import Lookout
+from taskmq.worker.timing import Timing
+from taskmq.worker.wakeups import WakeupWatcher
 from taskmq.worker.withdrawal import Recall
 
 LEASE = 30.0
@@ -75,7 +75,7 @@ class Bench:
         self.task = self.app.task(name="noop")(lambda number: None)
         self.sink = CollectingSink()
         self.pool, self.inbox = HandPool(slots), Inbox()
-        credit = Credit(slots, None)
+        credit = Prefetch(slots, None)
         if took is not None:
             credit.observe(1, took)
         keeper = LeaseKeeper(
@@ -85,7 +85,7 @@ class Bench:
             running={},
             recall=self.inbox.recall,
         )
-        pace = Pace(monotonic=lambda: self.time)
+        pace = Timing(monotonic=lambda: self.time)
         self.fetcher = Fetcher(
             self.app, worker="w", queues={"default": 1}, lease=LEASE, keeper=keeper, pace=pace
         )
@@ -94,7 +94,7 @@ class Bench:
             inbox=self.inbox,
             credit=credit,
             fetcher=self.fetcher,
-            lookout=Lookout(self.app.transport, ["default"], self.inbox.notice),
+            wakeups=WakeupWatcher(self.app.transport, ["default"], self.inbox.notice),
             running={},
             turn=self.pool.turn,
             throttle=Throttle(self.app.tasks, {}, self.clock),

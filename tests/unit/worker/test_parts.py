@@ -19,8 +19,8 @@ from taskmq.transport import (
 )
 from taskmq.worker.backoff import Backoff
 from taskmq.worker.inbox import Inbox
-from taskmq.worker.periodic import Ticker
-from taskmq.worker.report import Tally
+from taskmq.worker.periodic import PeriodicRunner
+from taskmq.worker.report import SettlementCounts
 
 DELIVERY = Delivery(
     job_id="a",
@@ -83,7 +83,7 @@ def test_inbox_reports_that_time_is_up() -> None:
 
 def test_a_ring_before_the_wait_ends_it() -> None:
     inbox = Inbox()
-    inbox.ring()
+    inbox.wake()
     assert inbox.wait(PATIENCE)
     assert not inbox.wait(0.0)
 
@@ -126,7 +126,7 @@ def test_backoff_jitter_never_waits_less_than_half() -> None:
 
 
 def test_tally_counts_by_kind() -> None:
-    failure, tally = Failure(type="x"), Tally()
+    failure, tally = Failure(type="x"), SettlementCounts()
     tally.add([Ack(DELIVERY), Ack(DELIVERY), RetryLater(DELIVERY, 1.0, failure)])
     tally.add([DeadLetter(DELIVERY, "error", failure), Release(DELIVERY)])
     tally.add([Revoke(DELIVERY), Defer(DELIVERY, 1.0, "unknown_task")])
@@ -136,7 +136,7 @@ def test_tally_counts_by_kind() -> None:
 
 
 def test_ticker_goes_on_after_a_duty_failed() -> None:
-    ticker, calls, done = Ticker(), list[str](), threading.Event()
+    ticker, calls, done = PeriodicRunner(), list[str](), threading.Event()
 
     def fails() -> None:
         calls.append("fails")
@@ -155,4 +155,4 @@ def test_ticker_goes_on_after_a_duty_failed() -> None:
 
 
 def test_ticker_that_never_started_can_be_stopped() -> None:
-    Ticker().stop()
+    PeriodicRunner().stop()

@@ -5,11 +5,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from taskmq.hooks import MOST_HELD
-from taskmq.worker.prefetch import GATHER, GATHER_ALL, HORIZON, Credit
+from taskmq.worker.prefetch import GATHER, GATHER_ALL, HORIZON, Prefetch
 
 
-def credit(slots: int = 8, prefetch: int | None = None, took: float | None = None) -> Credit:
-    made = Credit(slots, prefetch)
+def credit(slots: int = 8, prefetch: int | None = None, took: float | None = None) -> Prefetch:
+    made = Prefetch(slots, prefetch)
     if took is not None:
         made.observe(1, took)
     return made
@@ -95,7 +95,7 @@ def test_longer_ones_run_on_while_others_are_settled() -> None:
 
 
 def test_whatever_runs_in_other_processes_runs_on() -> None:
-    children = Credit(8, None, beside=True)
+    children = Prefetch(8, None, beside=True)
     children.observe(1, 10e-6)
     assert children.batch(100) == (75, GATHER)
 
@@ -112,7 +112,7 @@ durations = st.floats(0, 1e5, allow_nan=False)
 def test_bounds_hold_whatever_happened(
     slots: int, prefetch: int | None, history: list[tuple[int, float]], share: float
 ) -> None:
-    one = Credit(slots, prefetch)
+    one = Prefetch(slots, prefetch)
     for count, mean in history:
         one.observe(count, count * mean)
     stuck = int(share * slots)
@@ -141,7 +141,7 @@ def test_what_is_given_back_is_not_wanted_again(
 
 
 def test_children_with_a_backlog_are_settled_in_larger_batches():
-    children = Credit(2, None, beside=True)
+    children = Prefetch(2, None, beside=True)
     children.observe(1, 0.001)
     assert children.batch(22) == (11, 0.005)
     assert children.batch(2) == (1, GATHER)

@@ -1,4 +1,4 @@
-"""The lookout: once after each watch, by whoever brings the news."""
+"""The wakeups: once after each watch, by whoever brings the news."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from taskmq.model.ids import new_id
 from taskmq.testing.faults import FaultPlan, FaultyTransport
 from taskmq.transport import Transport
 from taskmq.transports.memory import MemoryTransport
-from taskmq.worker.wakeups import Lookout
+from taskmq.worker.wakeups import WakeupWatcher
 
 
 def job(queue: str) -> Sealed:
@@ -23,17 +23,19 @@ def job(queue: str) -> Sealed:
 
 
 class Watch:
-    """A lookout that watches queue ``a``, and what it tells."""
+    """A wakeups that watches queue ``a``, and what it tells."""
 
     def __init__(self, store: Transport) -> None:
         self.store = store
         self.told: SimpleQueue[str] = SimpleQueue()
-        self.lookout = Lookout(store, ["a"], lambda: self.told.put(threading.current_thread().name))
-        self.lookout.start()
+        self.wakeups = WakeupWatcher(
+            store, ["a"], lambda: self.told.put(threading.current_thread().name)
+        )
+        self.wakeups.start()
 
     def watch(self) -> None:
-        self.lookout.prepare()
-        self.lookout.watch()
+        self.wakeups.prepare()
+        self.wakeups.watch()
 
     def hears(self) -> str:
         """The thread that told."""
@@ -45,7 +47,7 @@ def calling() -> Iterator[Watch]:
     """Where the listener calls back."""
     watch = Watch(MemoryTransport(SystemClock()))
     yield watch
-    watch.lookout.stop()
+    watch.wakeups.stop()
 
 
 @pytest.fixture
@@ -53,7 +55,7 @@ def waiting() -> Iterator[Watch]:
     """Where it has to be waited for."""
     watch = Watch(FaultyTransport(MemoryTransport(SystemClock()), FaultPlan()))
     yield watch
-    watch.lookout.stop()
+    watch.wakeups.stop()
 
 
 def test_whoever_brings_the_news_tells_it(calling: Watch) -> None:
@@ -65,7 +67,7 @@ def test_whoever_brings_the_news_tells_it(calling: Watch) -> None:
 def test_a_thread_waits_for_a_listener_that_does_not_call_back(waiting: Watch) -> None:
     waiting.watch()
     waiting.store.enqueue([job("a")])
-    assert waiting.hears() == "taskmq-lookout"
+    assert waiting.hears() == "taskmq-wakeups"
 
 
 @pytest.mark.parametrize("kind", ["calling", "waiting"])
@@ -85,9 +87,9 @@ def test_what_came_between_look_and_watch_is_told(
     kind: str, request: pytest.FixtureRequest
 ) -> None:
     watch: Watch = request.getfixturevalue(kind)
-    watch.lookout.prepare()
+    watch.wakeups.prepare()
     watch.store.enqueue([job("a")])
-    watch.lookout.watch()
+    watch.wakeups.watch()
     watch.hears()
 
 
@@ -97,7 +99,7 @@ def test_other_queues_are_listened_to_without_a_gap(
 ) -> None:
     watch: Watch = request.getfixturevalue(kind)
     watch.watch()
-    watch.lookout.consume(["b"])
+    watch.wakeups.consume(["b"])
     watch.hears()  # look: nobody has listened to them yet
     for _ in range(2):  # the first time perhaps because somebody does now
         watch.watch()

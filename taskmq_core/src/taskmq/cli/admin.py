@@ -53,13 +53,13 @@ def purge(arguments: argparse.Namespace) -> int:
 
 
 def confirm(
-    arguments: argparse.Namespace, question: str, risk: str = "this deletes jobs for good"
+    arguments: argparse.Namespace, question: str, risk: str = "this permanently deletes jobs"
 ) -> None:
     """Go on only if the answer is yes. Raises `CommandFailed`."""
     if arguments.yes:
         return
     if not sys.stdin.isatty():
-        raise CommandFailed(f"{risk}: pass --yes to do so unasked", Exit.USAGE)
+        raise CommandFailed(f"{risk}: pass --yes to confirm", Exit.USAGE)
     sys.stderr.write(f"{question} [y/N] ")
     sys.stderr.flush()
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):

@@ -38,7 +38,7 @@ def open_app(arguments: argparse.Namespace, *, any_front_end: bool = False) -> A
     """The app with all its tasks, for commands that need them. Raises `ConfigError`."""
     spec = _spec(arguments)
     if not spec:
-        raise ConfigError(f"which app? {HOW}, e.g. --app tasks:app for `app` in tasks.py")
+        raise ConfigError(f"no app given: {HOW}, e.g. --app tasks:app for `app` in tasks.py")
     app = load_app(spec, any_front_end=any_front_end)
     app.load_plugins(*plugins_of(arguments))
     with explain_import(spec):
@@ -68,7 +68,7 @@ def open_store(arguments: argparse.Namespace) -> App:
         return open_app(arguments, any_front_end=True)
     if os.environ.get("TASKMQ_TRANSPORT"):
         return _bare_app(Config.from_env(plugins=plugins_of(arguments)))
-    raise ConfigError(f"which store? {HOW}, or pass --transport URL or set TASKMQ_TRANSPORT")
+    raise ConfigError(f"no store given: {HOW}, or pass --transport URL or set TASKMQ_TRANSPORT")
 
 
 def _bare_app(config: Config) -> App:
@@ -130,7 +130,7 @@ def _find(spec: str) -> Any:
     name, _, path = spec.partition(":")
     if not name or name.endswith(".py") or "/" in name:
         hint = Path(name).stem or "tasks"
-        raise ConfigError(f"{spec!r} is no app path: write a module's name, e.g. {hint}:app")
+        raise ConfigError(f"{spec!r} is not an app path: use a module name, e.g. {hint}:app")
     _import_from_here()
     with explain_import(name):
         module = importlib.import_module(name)

@@ -22,12 +22,12 @@ from .output import wants_color
 from .systemd import ServiceManager
 from .values import counted
 
-__all__ = ["SchedulerBeside", "beat"]
+__all__ = ["EmbeddedScheduler", "beat"]
 
 logger = logging.getLogger("taskmq.scheduler")
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
-LAST_WORDS = 2.0
+CLEANUP_TIMEOUT = 2.0
 """Seconds that a scheduler has to give up the lead when its process ends. The lease ends soon."""
 
 
@@ -42,7 +42,7 @@ def beat(arguments: argparse.Namespace) -> int:
     app.add_sink(logs.LogSink())
     if not app.transport.capabilities.shared:
         sys.stderr.write(
-            f"taskmq: warning: {app.store_name} is of this process alone: no worker gets these "
+            f"taskmq: warning: {app.store_name} is local to this process: no worker gets these "
             "jobs\n"
         )
     with app:
@@ -61,7 +61,7 @@ def _run(scheduler: Scheduler) -> int:
         logger.info("%s ready: %s on %s", name, ready, scheduler.app.store_name)
         manager.ready(ready)
         scheduler.run()
-        manager.stopping("stops", LAST_WORDS)
+        manager.stopping("stops", CLEANUP_TIMEOUT)
     logger.info("%s stopped", name)
     return Exit.OK
 
@@ -86,7 +86,7 @@ def _signals(scheduler: Scheduler) -> Iterator[None]:
             signal.signal(number, handler)
 
 
-class SchedulerBeside(WorkerHook):
+class EmbeddedScheduler(WorkerHook):
     """Lets a scheduler run as long as a worker does, in a thread of its own. It gives up the lead
     as soon as the worker begins to stop, if whoever hears of that calls `stop`."""
 
@@ -107,5 +107,5 @@ class SchedulerBeside(WorkerHook):
     def end(self) -> None:
         """Before the store is closed."""
         self._scheduler.stop()
-        if not self._scheduler.join(LAST_WORDS):
-            logger.warning("the scheduler hangs in the store: its lease ends by itself")
+        if not self._scheduler.join(CLEANUP_TIMEOUT):
+            logger.warning("the scheduler is blocked in a store call; its lease will expire")

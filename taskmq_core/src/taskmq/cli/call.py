@@ -34,7 +34,7 @@ def call(arguments: argparse.Namespace) -> int:
         return _run_here(app, app.seal(request, app.clock.now()).envelope)
     result = request.submit()
     if not result.created:
-        sys.stderr.write(f"taskmq: {result.id} has that key already; nothing new was stored\n")
+        sys.stderr.write(f"taskmq: {result.id} already has that key; no new job was stored\n")
     if arguments.wait or arguments.timeout is not None:
         sys.stderr.write(f"taskmq: job {result.id}\n")
         return _wait_for(app, result, arguments.timeout)
@@ -49,7 +49,7 @@ def _request(app: App, arguments: argparse.Namespace) -> Call[Any]:
     try:
         request = task.call(*args, **kwargs)
     except TypeError as error:
-        raise ConfigError(f"the arguments do not fit: {error}") from None
+        raise ConfigError(f"the arguments do not match the task: {error}") from None
     return request.options(
         queue=arguments.queue,
         eta=parse_instant("--eta", arguments.eta),
@@ -114,5 +114,5 @@ def _ended(settlement: Settlement) -> str:
     if isinstance(settlement, Defer) and settlement.park:
         return f"a worker would park it: {settlement.park}"
     if isinstance(settlement, Defer):
-        return f"it gave itself back for {settlement.delay:.1f} s"
+        return f"the job deferred itself for {settlement.delay:.1f} s"
     return f"it ended without a value ({type(settlement).__name__.lower()})"

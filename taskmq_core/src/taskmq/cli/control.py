@@ -25,7 +25,7 @@ def pause(arguments: argparse.Namespace) -> int:
     app = open_store(arguments)
     queue: str = arguments.queue
     if app.pause(queue, reason=arguments.reason):
-        Printer().line(f"queue {queue!r} is paused; to go on: taskmq resume {queue}")
+        Printer().line(f"queue {queue!r} is paused; to resume: taskmq resume {queue}")
         _tell_if_unknown(app, queue)
         return Exit.OK
     for known in app.paused():
@@ -70,7 +70,7 @@ def revoke(arguments: argparse.Namespace) -> int:
             printer.line(f"{job_id} {'revoked' if done else 'is finished or unknown'}")
         return Exit.OK if all(answers) else Exit.FAILED
     what = ", ".join(f"{name} {value!r}" for name, value in given.items())
-    risk = "this takes jobs out for good"
+    risk = "revoking jobs cannot be undone"
     confirm(arguments, f"Revoke every unfinished job of {what}?", risk)
     printer.line(f"{counted(app.revoke(**given, terminate=terminate), 'job')} revoked")
     return Exit.OK

@@ -71,7 +71,7 @@ def replay(arguments: argparse.Namespace) -> int:
     if arguments.all and any(edits):
         raise ConfigError("--args and --kwargs change one dead letter: name it")
     if arguments.task and not arguments.all:
-        raise ConfigError("--task selects among all: pass --all with it")
+        raise ConfigError("--task requires --all")
     app, printer = open_store(arguments), Printer()
     if arguments.all:
         count = app.dead_letters.replay_all(queue=arguments.queue, task=arguments.task)
@@ -90,7 +90,7 @@ def replay(arguments: argparse.Namespace) -> int:
 def purge_letters(arguments: argparse.Namespace) -> int:
     """Delete dead letters for good."""
     if not (arguments.all or arguments.queue or arguments.task):
-        raise ConfigError("which dead letters? pass --queue, --task or --all")
+        raise ConfigError("no dead letters selected: pass --queue, --task or --all")
     if arguments.all and (arguments.queue or arguments.task):
         raise CommandFailed("--all takes no --queue or --task", Exit.USAGE)
     app = open_store(arguments)

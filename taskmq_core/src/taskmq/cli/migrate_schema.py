@@ -30,7 +30,7 @@ def migrate_schema(arguments: argparse.Namespace) -> int:
         printer.line(f"The tables are up to date; stored functions {done}.")
         return Exit.FAILED if arguments.check else Exit.OK
     if arguments.check:
-        printer.line(f"There is {before}, this taskmq needs {known}: run taskmq migrate-schema.")
+        printer.line(f"Found {before}, but this taskmq needs {known}: run taskmq migrate-schema.")
         return Exit.FAILED
-    printer.line(f"There was {before}, now there is version {known}.")
+    printer.line(f"Migrated from {before} to version {known}.")
     return Exit.OK

@@ -22,15 +22,17 @@ def collect(arguments: argparse.Namespace) -> int:
     """Delete payloads of jobs that the store does not know."""
     app = open_store(arguments)
     if app.offload is None:
-        raise ConfigError("which payload store? set payload_store, or TASKMQ_PAYLOAD_STORE")
+        raise ConfigError(
+            "no payload store is configured: set payload_store, or TASKMQ_PAYLOAD_STORE"
+        )
     store = app.transport
     if not store.capabilities.shared:
         raise ConfigError(
-            f"{app.store_name} is of this process alone: it would know none of the jobs"
+            f"{app.store_name} is local to this process: it would know none of the jobs"
         )
     if not arguments.dry_run:
         question = f"Delete the payloads in {app.offload.store!r} of jobs that {app.store_name} "
-        confirm(arguments, f"{question}does not know?", "this deletes payloads for good")
+        confirm(arguments, f"{question}does not know?", "this permanently deletes payloads")
     report = sweep(
         store,
         app.offload.store,
@@ -46,8 +48,8 @@ def collect(arguments: argparse.Namespace) -> int:
     verb = "would be deleted" if arguments.dry_run else "deleted"
     printer.line(
         f"{counted(report.deleted, 'payload')} {verb} ({report.size:,} bytes); "
-        f"{report.kept:,} kept, {report.young:,} too young to tell"
+        f"{report.kept:,} kept, {report.young:,} too recent to delete"
     )
     if not report.complete:
-        printer.line(f"  there is more: run it again (--limit {arguments.limit})")
+        printer.line(f"  more remain: run it again (--limit {arguments.limit})")
     return Exit.OK

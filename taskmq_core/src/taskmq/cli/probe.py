@@ -115,7 +115,7 @@ def ask(path: Path, question: str, timeout: float) -> tuple[bool, Health]:
     try:
         return head.split()[1] == b"200", msgspec.json.decode(body, type=Health)
     except (IndexError, msgspec.DecodeError):
-        raise OSError(f"no worker answers at {path}, but something else") from None
+        raise OSError(f"the process that answers at {path} is not a taskmq worker") from None
 
 
 def _make_room(path: Path) -> None:

@@ -15,10 +15,10 @@ from taskmq.support.urls import without_passwords
 from taskmq.worker import Worker
 
 from .app_loading import open_app, program_of, run_front_end
-from .beat import SchedulerBeside
+from .beat import EmbeddedScheduler
 from .output import wants_color
 from .systemd import ServiceManager
-from .worker_process import Caretaker
+from .worker_process import WorkerProcess
 
 __all__ = ["dev", "worker"]
 
@@ -48,7 +48,7 @@ def dev(arguments: argparse.Namespace) -> int:
     tasks = ", ".join(app.tasks.names()) or "no tasks"
     url = without_passwords(app.config.transport)
     _note(f"taskmq {__version__}, development: one worker on {url} for {tasks}")
-    _note("Ctrl-C stops it; start it again after a change of code")
+    _note("Ctrl-C stops it; restart it after changing code")
     return _run(app, arguments, arguments.queues)
 
 
@@ -60,31 +60,33 @@ def _run(app: App, arguments: argparse.Namespace, queues: Sequence[str] | None) 
     if arguments.events is not None:
         app.write_events(app.config.replace(events=arguments.events).events)
     config = app.config.replace(**_settings(app, arguments), plugins=tuple(app.plugins.loaded))
-    caretaker = Caretaker(
+    worker_process = WorkerProcess(
         ServiceManager.from_env(),
         grace=config.shutdown_timeout,
         stuck_after=arguments.stuck_after,
     )
-    made = Worker(app, queues=queues, name=arguments.name, config=config, hook=caretaker)
+    made = Worker(app, queues=queues, name=arguments.name, config=config, hook=worker_process)
     if arguments.health_socket is not None:
         from .probe import HealthServer  # with a server of Python's, for those who want one
 
-        caretaker.probe = HealthServer(arguments.health_socket, caretaker.health)
+        worker_process.probe = HealthServer(arguments.health_socket, worker_process.health)
     for warning in _warnings(app, made.queues):
         _note(f"warning: {warning}")
-    with app, caretaker.beside(made), _scheduler(app, arguments, caretaker):
-        return caretaker.leave(made.run_until_idle() if arguments.until_idle else made.run())
+    with app, worker_process.beside(made), _scheduler(app, arguments, worker_process):
+        return worker_process.leave(made.run_until_idle() if arguments.until_idle else made.run())
 
 
 @contextmanager
-def _scheduler(app: App, arguments: argparse.Namespace, caretaker: Caretaker) -> Iterator[None]:
+def _scheduler(
+    app: App, arguments: argparse.Namespace, worker_process: WorkerProcess
+) -> Iterator[None]:
     """While inside, a scheduler runs beside the worker, unless that is not wanted."""
     if arguments.no_scheduler or arguments.until_idle:
         yield
         return
-    beside = SchedulerBeside(app, program_of(arguments))
+    beside = EmbeddedScheduler(app, program_of(arguments))
     app.add_hook(beside)
-    caretaker.on_stopping = beside.stop
+    worker_process.on_stopping = beside.stop
     try:
         yield
     finally:
@@ -112,10 +114,12 @@ def _warnings(app: App, served: Sequence[str]) -> list[str]:
     for queue, task in sorted(_task_queues(app).items()):
         if queue not in served:
             more = ",".join([*served, queue])
-            warnings.append(f"{task} has queue {queue!r}, which nobody serves here (-Q {more})")
+            warnings.append(
+                f"{task} has queue {queue!r}, which this worker does not consume (-Q {more})"
+            )
     if not app.transport.capabilities.shared:
         url = without_passwords(app.config.transport)
-        warnings.append(f"{url} is of this process alone: jobs of other processes do not arrive")
+        warnings.append(f"{url} is local to this process: jobs of other processes do not arrive")
     return warnings + _unread_variables(app.config)
 
 

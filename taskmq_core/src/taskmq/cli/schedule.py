@@ -54,7 +54,7 @@ def list_schedules(arguments: argparse.Namespace) -> int:
     ]
     printer.table(("NAME", "TASK", "WHEN", "NEXT", "LAST", "STATE"), rows)
     if any(info.overdue for info in infos):
-        printer.line("  overdue: is there a scheduler? taskmq worker and taskmq beat run one")
+        printer.line("  overdue: no scheduler may be running; start taskmq worker or taskmq beat")
     return Exit.OK
 
 
@@ -84,7 +84,7 @@ def next_runs(arguments: argparse.Namespace) -> int:
             raise ConfigError("name a schedule or pass --cron, not both")
         instants = _instants(Cron(arguments.cron, arguments.tz), count)
     elif arguments.name is None:
-        raise ConfigError("which schedule? name one, or pass --cron EXPRESSION")
+        raise ConfigError("no schedule given: name one, or pass --cron EXPRESSION")
     else:
         instants = Schedules(open_store(arguments)).upcoming(arguments.name, count)
     printer = Printer()
@@ -117,7 +117,7 @@ def add_schedule(arguments: argparse.Namespace) -> int:
 def remove_schedule(arguments: argparse.Namespace) -> int:
     """Take out one that was added."""
     Schedules(open_store(arguments)).remove(arguments.name)
-    Printer().line(f"schedule {arguments.name!r} is taken out")
+    Printer().line(f"schedule {arguments.name!r} was removed")
     return Exit.OK
 
 
@@ -127,7 +127,7 @@ def pause_schedules(arguments: argparse.Namespace) -> int:
     schedules, printer = Schedules(app), Printer()
     for name in arguments.names:
         if schedules.pause(name):
-            printer.line(f"schedule {name!r} is paused; to go on: taskmq schedule resume {name}")
+            printer.line(f"schedule {name!r} is paused; to resume: taskmq schedule resume {name}")
             continue
         entry = schedules.get(name).entry
         if entry is not None and entry.paused_at is not None:
@@ -179,12 +179,12 @@ def _rule(arguments: argparse.Namespace, now: float) -> Rule:
     if arguments.cron is not None:
         return Cron(arguments.cron, arguments.tz or "UTC")
     if arguments.tz is not None:
-        raise ConfigError("--tz goes with --cron")
+        raise ConfigError("--tz requires --cron")
     if arguments.every is not None:
         return Every(arguments.every)
     instant = _instant("--at", arguments.at, now)
     if instant is None:
-        raise ConfigError("when? pass --cron EXPRESSION, --every SECONDS or --at WHEN")
+        raise ConfigError("no run time given: pass --cron EXPRESSION, --every SECONDS or --at WHEN")
     return At(instant)
 
 

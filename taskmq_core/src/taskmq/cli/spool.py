@@ -71,5 +71,5 @@ def discard_spooled(arguments: argparse.Namespace) -> int:
 def _spool(arguments: argparse.Namespace) -> Spool:
     spool = open_store(arguments).spool
     if spool is None:
-        raise ConfigError("which spool? set spool, or TASKMQ_SPOOL")
+        raise ConfigError("no spool is configured: set spool, or TASKMQ_SPOOL")
     return spool

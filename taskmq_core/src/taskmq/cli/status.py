@@ -137,14 +137,14 @@ class Snapshot:
         printer.line()
         printer.heading("Paused queues")
         printer.table(("QUEUE", "BY", "SINCE", "REASON"), rows)
-        printer.line("  to go on: taskmq resume QUEUE")
+        printer.line("  to resume: taskmq resume QUEUE")
 
     def _show_paused_workflows(self, printer: Printer) -> None:
         rows = [(each.workflow, *self._who(each)) for each in self.paused_workflows]
         printer.line()
         printer.heading("Paused workflows")
         printer.table(("WORKFLOW", "BY", "SINCE", "REASON"), rows)
-        printer.line("  to go on: taskmq workflow resume WORKFLOW")
+        printer.line("  to resume: taskmq workflow resume WORKFLOW")
 
     def _who(self, pause: PausedQueue | PausedWorkflow) -> tuple[str, str, str]:
         since = f"{format_duration(self.now - pause.paused_at)} ago"

@@ -21,7 +21,7 @@ def parse_json(option: str, text: str | None, kind: type[list[Any]] | type[dict[
     try:
         value = None if text is None else json.loads(text)
     except ValueError as error:
-        raise ConfigError(f"{option} is no JSON ({error}), got {text!r}") from None
+        raise ConfigError(f"{option} is not valid JSON ({error}), got {text!r}") from None
     if text is not None and not isinstance(value, kind):
         raise ConfigError(f"{option} must look like {EXAMPLES[kind]}, got {text!r}")
     return value
@@ -39,7 +39,7 @@ def parse_instant(option: str, text: str | None) -> float | datetime.datetime | 
         moment = datetime.datetime.fromisoformat(text.replace("Z", "+00:00"))
     except ValueError:
         raise ConfigError(
-            f"{option} wants seconds or an instant such as 2030-01-31T09:00:00Z, got {text!r}"
+            f"{option} must be seconds or a time such as 2030-01-31T09:00:00Z, got {text!r}"
         ) from None
     if moment.tzinfo is None:
         raise ConfigError(f"{option}={text} has no time zone; add Z or an offset such as +02:00")

@@ -33,7 +33,7 @@ from .systemd import ServiceManager
 if TYPE_CHECKING:
     from .probe import HealthServer
 
-__all__ = ["Caretaker"]
+__all__ = ["WorkerProcess"]
 
 logger = logging.getLogger("taskmq.worker")
 
@@ -47,18 +47,18 @@ AT_ONCE = 0.5
 SOONER = 0.25
 """Seconds before the end of the grace at which a process is ended whose worker should have ended
 by itself a moment ago."""
-LAST_WORDS = 4.0
+CLEANUP_TIMEOUT = 4.0
 """Seconds for what is left to say to the store when the process ends."""
 NAMED = 3
 
 
-class Caretaker(WorkerHook):
+class WorkerProcess(WorkerHook):
     """One for each process. ``leave`` does not return where jobs still run: it ends the process.
 
-    >>> caretaker = Caretaker(ServiceManager.from_env(), grace=30.0)
-    >>> worker = Worker(app, hook=caretaker)
-    >>> with caretaker.beside(worker):
-    ...     code = caretaker.leave(worker.run())
+    >>> worker_process = WorkerProcess(ServiceManager.from_env(), grace=30.0)
+    >>> worker = Worker(app, hook=worker_process)
+    >>> with worker_process.beside(worker):
+    ...     code = worker_process.leave(worker.run())
     """
 
     def __init__(
@@ -85,7 +85,9 @@ class Caretaker(WorkerHook):
         self._force_at = FOREVER
         self._report_at = FOREVER
         self._previous_fd: int | None = None
-        self._thread = threading.Thread(target=self._watch, name="taskmq-caretaker", daemon=True)
+        self._thread = threading.Thread(
+            target=self._watch, name="taskmq-worker_process", daemon=True
+        )
         self._end = threading.Lock()
         self._over = False
 
@@ -178,12 +180,12 @@ class Caretaker(WorkerHook):
         held = self._worker.in_flight()
         text = "stops"
         if held:
-            text = f"stops; waits up to {self._grace:g} s for {_named(held)}"
+            text = f"is stopping; waiting up to {self._grace:g} s for {_named(held)}"
         if sys.stderr.isatty():
             sys.stderr.write(f"taskmq: {text} (Ctrl-C again: stop now)\n")
         else:
             logger.info("%s %s", self._worker.name, text)
-        self._manager.stopping(text, self._grace + LAST_WORDS)
+        self._manager.stopping(text, self._grace + CLEANUP_TIMEOUT)
         self.on_stopping()
 
     def _report(self) -> float:
@@ -235,14 +237,17 @@ class Caretaker(WorkerHook):
         # In a thread that need not come back: what still runs may hold any lock.
         speaker = threading.Thread(target=last_words, daemon=True)
         speaker.start()
-        speaker.join(LAST_WORDS)
+        speaker.join(CLEANUP_TIMEOUT)
         self._end_process(codes[-1])
 
     def _hand_over(self) -> bool:
         try:
             count = self._worker.hand_over()
         except TransportError as error:
-            logger.warning("cannot give back what runs, it waits for its leases: %s", error)
+            logger.warning(
+                "cannot release the running jobs; they are redelivered when their leases expire: %s",
+                error,
+            )
             return False
         text = f"{count} running job" + ("" if count == 1 else "s")
         logger.info("%s gave %s back, to run again", self._worker.name, text)

@@ -132,7 +132,7 @@ def cancel_workflow(arguments: argparse.Namespace) -> int:
     confirm(
         arguments,
         f"Cancel workflow {run.plan.name!r} ({run.id})?",
-        "this takes jobs out for good",
+        "revoking jobs cannot be undone",
     )
     Printer().line(f"{counted(run.cancel(terminate=arguments.terminate), 'job')} revoked")
     return Exit.OK
@@ -145,7 +145,7 @@ def pause_workflow(arguments: argparse.Namespace) -> int:
     if run.is_finished():
         raise CommandFailed(f"workflow {run.id} has ended")
     if run.pause(reason=arguments.reason):
-        printer.line(f"workflow {run.id} is paused; to go on: taskmq workflow resume {run.id}")
+        printer.line(f"workflow {run.id} is paused; to resume: taskmq workflow resume {run.id}")
         return Exit.OK
     pause = run.status().paused
     if pause is None:
@@ -172,7 +172,7 @@ def retry_workflow(arguments: argparse.Namespace) -> int:
     count = run.retry(arguments.nodes or ())
     if not count:
         where = f" at {', '.join(arguments.nodes)}" if arguments.nodes else ""
-        raise CommandFailed(f"nothing of workflow {run.id} is dead{where}")
+        raise CommandFailed(f"workflow {run.id} has no dead letters{where}")
     Printer().line(f"{counted(count, 'job')} queued again")
     return Exit.OK
 

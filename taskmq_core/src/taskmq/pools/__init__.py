@@ -52,7 +52,7 @@ def make_pool(kind: str, concurrency: int, setting: Setting | None = None) -> Po
     try:
         return POOLS[kind](concurrency)
     except KeyError:
-        raise ConfigError(f"no pool {kind!r} (there are: {', '.join(POOLS)})") from None
+        raise ConfigError(f"unknown pool {kind!r} (available: {', '.join(POOLS)})") from None
 
 
 def _event_loop_factory(kind: str) -> Callable[[], asyncio.AbstractEventLoop]:
@@ -72,7 +72,7 @@ def _plugged(kind: str, concurrency: int, setting: Setting) -> Pool:
         raise
     except Exception as error:
         text = f"{type(error).__name__}: {error}"
-        raise ConfigError(f"pool {kind!r} cannot be made: {text}") from error
+        raise ConfigError(f"pool {kind!r} cannot be created: {text}") from error
     return pool
 
 
@@ -81,6 +81,8 @@ def _process_pool(concurrency: int, setting: Setting) -> Pool:
     try:
         module = importlib.import_module("taskmq.pools.processes")
     except ModuleNotFoundError as error:
-        raise ConfigError(f"pool 'processes' needs Unix: there is no {error.name} here") from None
+        raise ConfigError(
+            f"pool 'processes' needs Unix: module {error.name} is not available"
+        ) from None
     pool: Pool = module.ProcessPool(concurrency, setting)
     return pool

@@ -1,6 +1,6 @@
 """One event loop, in a thread of its own: for tasks that are ``async def``, hundreds at once.
 
-Waiting deliveries are taken by *carriers*: each is an ``asyncio.Task``, and has a slot. It runs one
+Waiting deliveries are taken by *runners*: each is an ``asyncio.Task``, and has a slot. It runs one
 job after the other as long as none waits for anything; from the first ``await`` at which a job
 stands still the task is that job's alone, and ends with it. So a job that has to wait has a task
 of its own, and short ones that never wait share one. Each has context variables of its own.
@@ -29,19 +29,19 @@ from taskmq.errors import ReleaseJob
 from taskmq.execution.executor import Attempt, Executor, Outcome
 from taskmq.transport import Delivery
 
-from .base import Done, Execute, InProcess, came_to_nothing
-from .cancellation import CoroutineLeash, soon
-from .helper_threads import SideThreads
+from .base import Done, Execute, InProcess, internal_error_outcome
+from .cancellation import CoroutineCanceller, soon
+from .helper_threads import HelperThreads
 
 __all__ = ["AsyncioPool"]
 
 logger = logging.getLogger("taskmq.pools")
 
-LAST_WORDS = 0.3
+CLEANUP_TIMEOUT = 0.3
 """Seconds that coroutines have to clean up when they are ended with the worker."""
 
 TURN = 0.001
-"""Seconds of work that a carrier does before others get to run in the loop."""
+"""Seconds of work that a runner does before others get to run in the loop."""
 
 REFERENCE = b'"codec":"offloaded"'
 """Is in every envelope whose arguments are in a payload store. One that has it elsewhere loses a
@@ -73,11 +73,11 @@ class AsyncioPool(InProcess):
         self._pending: deque[Delivery] = deque()
         # The following belong to the thread of the loop.
         self._taken = 0  # slots
-        self._fresh = 0  # carriers whose job does not wait for anything, or that have not begun
+        self._fresh = 0  # runners whose job does not wait for anything, or that have not begun
         self._wait = True  # jobs do, of late
         self._stopping = False
-        self._leashes: dict[asyncio.Task[None], CoroutineLeash] = {}
-        self._threads = SideThreads()
+        self._cancellers: dict[asyncio.Task[None], CoroutineCanceller] = {}
+        self._threads = HelperThreads()
         self._thread: threading.Thread | None = None
         self._done: Done
 
@@ -86,7 +86,7 @@ class AsyncioPool(InProcess):
         self._done = done
         self._loop = loop = self._new_event_loop()
         self._thread = threading.Thread(
-            target=self._live, args=(loop,), name="taskmq-asyncio", daemon=True
+            target=self._run_thread, args=(loop,), name="taskmq-asyncio", daemon=True
         )
         self._thread.start()
 
@@ -114,7 +114,7 @@ class AsyncioPool(InProcess):
         given_back: list[Delivery] = []
         ended = threading.Event()
         self._soon(partial(self._abort, self._loop, given_back, ended))
-        ended.wait(LAST_WORDS + 0.1)  # not for a task that blocks the loop
+        ended.wait(CLEANUP_TIMEOUT + 0.1)  # not for a task that blocks the loop
         return list(given_back)  # what comes later is left to its lease
 
     def stop(self, timeout: float) -> bool:
@@ -126,13 +126,13 @@ class AsyncioPool(InProcess):
 
     # -- the thread of the loop --------------------------------------------------------------
 
-    def _live(self, loop: asyncio.AbstractEventLoop) -> None:
+    def _run_thread(self, loop: asyncio.AbstractEventLoop) -> None:
         asyncio.set_event_loop(loop)
         while self._taken or not self._stopping:
             try:
                 loop.run_forever()
             except BaseException:  # SystemExit in something that a task has started beside itself
-                logger.exception("the event loop goes on after this:")
+                logger.exception("unhandled error in the event loop; the loop continues")
         self._threads.stop()
         _close(loop)
 
@@ -152,7 +152,7 @@ class AsyncioPool(InProcess):
             return None
 
     def _fill(self) -> None:
-        """Have carriers for what waits: where jobs do not wait themselves, one has enough to do
+        """Have runners for what waits: where jobs do not wait themselves, one has enough to do
         that others would come too late."""
         if self._stopping:
             return
@@ -161,31 +161,33 @@ class AsyncioPool(InProcess):
             wanted = min(wanted, 1 - self._fresh)
         for _ in range(wanted):
             self._taken += 1
-            self._send_carrier(None)
+            self._start_runner(None)
 
-    def _send_carrier(self, first: Attempt | None) -> None:
+    def _start_runner(self, first: Attempt | None) -> None:
         """In a slot that is taken."""
         self._fresh += 1
         loop = asyncio.get_running_loop()
-        Context().run(loop.create_task, self._carry(loop, first))
+        Context().run(loop.create_task, self._run_jobs(loop, first))
 
-    async def _carry(self, loop: asyncio.AbstractEventLoop, first: Attempt | None) -> None:
+    async def _run_jobs(self, loop: asyncio.AbstractEventLoop, first: Attempt | None) -> None:
         task = cast("asyncio.Task[None]", asyncio.current_task())
-        leash = CoroutineLeash(loop)  # of the job that will stand still: no other has used it up
+        canceller = CoroutineCanceller(
+            loop
+        )  # of the job that will stand still: no other has used it up
         spent = 0.0
         todo: Attempt | Delivery | None = first or self._next()
         while todo is not None:
             variables = Context()
-            step = variables.run(self._begin, todo, leash)
+            step = variables.run(self._begin, todo, canceller)
             if isinstance(step, Outcome):
                 self._done(step)
                 self._wait = False
                 spent += step.runtime
                 if spent >= TURN or not _is_as_new(task):
                     break
-            elif isinstance(step, Standstill):
+            elif isinstance(step, Suspended):
                 self._fresh -= 1
-                await self._see_to(step, task, leash, variables)
+                await self._await_job(step, task, canceller, variables)
                 self._free()
                 return
             elif self._taken < self.slots:
@@ -198,8 +200,8 @@ class AsyncioPool(InProcess):
         self._free()
 
     def _begin(
-        self, todo: Attempt | Delivery, leash: CoroutineLeash
-    ) -> Outcome | Standstill | None:
+        self, todo: Attempt | Delivery, canceller: CoroutineCanceller
+    ) -> Outcome | Suspended | None:
         """Up to where the job first stands still, or its end; ``None``: it is a thread's."""
         if isinstance(todo, Attempt):
             attempt = todo
@@ -214,35 +216,35 @@ class AsyncioPool(InProcess):
         if not attempt.task.is_async:
             self._threads.run(partial(self._run_sync, attempt))
             return None
-        coroutine = self._executor.run_async(attempt, leash)
+        coroutine = self._executor.run_async(attempt, canceller)
         try:
-            return Standstill(attempt.delivery, coroutine, coroutine.send(None))
+            return Suspended(attempt.delivery, coroutine, coroutine.send(None))
         except StopIteration as end:
             outcome: Outcome = end.value
             return outcome
         except BaseException as error:
-            return came_to_nothing(attempt.delivery, error)
+            return internal_error_outcome(attempt.delivery, error)
 
-    async def _see_to(
+    async def _await_job(
         self,
-        rest: Standstill,
+        rest: Suspended,
         task: asyncio.Task[None],
-        leash: CoroutineLeash,
+        canceller: CoroutineCanceller,
         variables: Context,
     ) -> None:
         """To the end of a job that has to wait."""
         self._wait = True
         if self._pending:
             self._fill()
-        self._leashes[task] = leash
-        leash.tie(task)
+        self._cancellers[task] = canceller
+        canceller.attach(task)
         try:
-            outcome = await Rest(rest, variables)
+            outcome = await Continuation(rest, variables)
         except BaseException as error:
-            outcome = came_to_nothing(rest.delivery, error)
-        del self._leashes[task]
-        if isinstance(leash.ended_by, ReleaseJob) and leash.given_back is not None:
-            leash.given_back.append(rest.delivery)  # which says all
+            outcome = internal_error_outcome(rest.delivery, error)
+        del self._cancellers[task]
+        if isinstance(canceller.ended_by, ReleaseJob) and canceller.given_back is not None:
+            canceller.given_back.append(rest.delivery)  # which says all
         else:
             self._done(outcome)
 
@@ -250,7 +252,7 @@ class AsyncioPool(InProcess):
         try:
             return self._executor.admit(delivery)
         except Exception as error:
-            return came_to_nothing(delivery, error)
+            return internal_error_outcome(delivery, error)
 
     def _free(self) -> None:
         self._taken -= 1
@@ -269,10 +271,10 @@ class AsyncioPool(InProcess):
         waiter.add_done_callback(lambda task: ended.set())
 
     async def _end_all(self, given_back: list[Delivery]) -> None:
-        for leash in self._leashes.values():
-            leash.give_back(given_back)
-        if self._leashes:
-            await asyncio.wait(list(self._leashes), timeout=LAST_WORDS)
+        for canceller in self._cancellers.values():
+            canceller.give_back(given_back)
+        if self._cancellers:
+            await asyncio.wait(list(self._cancellers), timeout=CLEANUP_TIMEOUT)
 
     # -- the threads beside it ---------------------------------------------------------------
 
@@ -287,7 +289,7 @@ class AsyncioPool(InProcess):
             self._done(attempt)
             self._free()
         elif attempt.task.is_async:
-            self._send_carrier(attempt)
+            self._start_runner(attempt)
         else:
             self._threads.run(partial(self._run_sync, attempt))
 
@@ -295,7 +297,7 @@ class AsyncioPool(InProcess):
         try:
             outcome = Context().run(self._executor.run, attempt)
         except BaseException as error:  # an interrupt belongs to the main thread, not here
-            outcome = came_to_nothing(attempt.delivery, error)
+            outcome = internal_error_outcome(attempt.delivery, error)
         self._done(outcome)
         self._soon(self._free_thread)
 
@@ -304,7 +306,7 @@ class AsyncioPool(InProcess):
         self._free()
 
 
-class Standstill:
+class Suspended:
     """A coroutine, and what it waits for."""
 
     __slots__ = ("awaited", "coroutine", "delivery")
@@ -317,12 +319,12 @@ class Standstill:
         self.awaited = awaited
 
 
-class Rest:
+class Continuation:
     """The rest of a coroutine, to be awaited; its steps see its own context variables."""
 
     __slots__ = ("_rest", "_variables")
 
-    def __init__(self, rest: Standstill, variables: Context) -> None:
+    def __init__(self, rest: Suspended, variables: Context) -> None:
         self._rest = rest
         self._variables = variables
 
@@ -358,7 +360,7 @@ def _close(loop: asyncio.AbstractEventLoop) -> None:
     for task in left:
         task.cancel()
     if left:
-        loop.run_until_complete(asyncio.wait(left, timeout=LAST_WORDS))
+        loop.run_until_complete(asyncio.wait(left, timeout=CLEANUP_TIMEOUT))
     loop.run_until_complete(loop.shutdown_asyncgens())
     asyncio.set_event_loop(None)
     loop.close()

@@ -24,7 +24,7 @@ __all__ = [
     "Pool",
     "RunningJob",
     "Setting",
-    "came_to_nothing",
+    "internal_error_outcome",
     "run_one",
 ]
 
@@ -172,10 +172,10 @@ def run_one(execute: Execute, delivery: Delivery) -> Outcome:
     try:
         return copy_context().run(execute, delivery)
     except Exception as error:
-        return came_to_nothing(delivery, error)
+        return internal_error_outcome(delivery, error)
 
 
-def came_to_nothing(delivery: Delivery, error: BaseException) -> Outcome:
+def internal_error_outcome(delivery: Delivery, error: BaseException) -> Outcome:
     """The outcome of a run that ended in no outcome."""
-    logger.error("job %s could not be run to its end", delivery.job_id, exc_info=error)
+    logger.error("job %s was interrupted by an internal error", delivery.job_id, exc_info=error)
     return Outcome(Nack(delivery, detail=f"{type(error).__name__}: {error}"))

@@ -1,7 +1,7 @@
 """How a coroutine of the asyncio pool is interrupted.
 
 Most short jobs never wait for anything, and what never stands still cannot be interrupted by
-asyncio: so a leash is tied to a task, with a timer and all, only where its coroutine first waits.
+asyncio: so a canceller is tied to a task, with a timer and all, only where its coroutine first waits.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ from taskmq.context import CoroutineContext
 from taskmq.errors import JobCancelled, ReleaseJob, SoftTimeLimit
 from taskmq.transport import Delivery
 
-__all__ = ["CoroutineLeash", "soon"]
+__all__ = ["CoroutineCanceller", "soon"]
 
 
-class CoroutineLeash:
+class CoroutineCanceller:
     """Cancels one job's coroutine and records why. See `taskmq.execution.executor.Interrupter`."""
 
     __slots__ = (
@@ -34,7 +34,7 @@ class CoroutineLeash:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.task: asyncio.Task[None] | None = None
-        """What is to be cancelled, from `tie` on."""
+        """What is to be cancelled, from `attach` on."""
         self.given_back: list[Delivery] | None = None
         """Where to say that it was cancelled by `give_back`."""
         self.ended_by: BaseException | None = None
@@ -52,7 +52,7 @@ class CoroutineLeash:
         if self.task is not None:
             self._arm(self.task, context)
 
-    def tie(self, task: asyncio.Task[None]) -> None:
+    def attach(self, task: asyncio.Task[None]) -> None:
         """Its coroutine stands still, in ``task``: from now on it can be interrupted."""
         self.task = task
         if self._context is not None:

@@ -18,7 +18,7 @@ from taskmq.errors import ConfigError, HardTimeLimit, JobCancelled
 from taskmq.execution.outcomes import Killed
 from taskmq.transport import Delivery
 
-from .base import Done, Execute, InProcess, Setting, came_to_nothing, run_one
+from .base import Done, Execute, InProcess, Setting, internal_error_outcome, run_one
 
 __all__ = ["LIBRARIES", "GreenPool", "is_patched"]
 
@@ -103,7 +103,7 @@ class GreenPool(InProcess):
         try:
             outcome = run_one(self._execute, delivery)
         except BaseException as error:
-            outcome = came_to_nothing(delivery, error)
+            outcome = internal_error_outcome(delivery, error)
         for timer in timers:
             timer.kill()
         del self._greenlets[id(delivery)]

@@ -6,10 +6,10 @@ import threading
 from collections.abc import Callable
 from queue import SimpleQueue
 
-__all__ = ["SideThreads"]
+__all__ = ["HelperThreads"]
 
 
-class SideThreads:
+class HelperThreads:
     """Daemon threads that are made when they are needed, and kept. One thread uses them."""
 
     def __init__(self) -> None:
@@ -24,13 +24,13 @@ class SideThreads:
         if self.busy > self._count:
             self._count += 1
             name = f"taskmq-side-{self._count}"
-            threading.Thread(target=self._live, name=name, daemon=True).start()
+            threading.Thread(target=self._run_thread, name=name, daemon=True).start()
 
     def stop(self) -> None:
         """End when nothing is left."""
         for _ in range(self._count):
             self._queue.put(None)
 
-    def _live(self) -> None:
+    def _run_thread(self) -> None:
         while (work := self._queue.get()) is not None:
             work()

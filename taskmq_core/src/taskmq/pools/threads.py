@@ -8,7 +8,7 @@ work.
 
 Jobs of microseconds are not worth that many threads: they would take the interpreter from each
 other at every system call. Where nearly all jobs of late were such, one slot is woken for what is
-submitted, and takes one after the other. An overseer, a thread as well, looks every millisecond
+submitted, and takes one after the other. An monitor, a thread as well, looks every millisecond
 whether anything has ended; if not, the slot has met a long job, and all others are woken.
 
 What several slots do at once takes longer than it would alone, so that they cannot tell whether
@@ -28,7 +28,7 @@ from queue import SimpleQueue
 from taskmq.execution.executor import Outcome
 from taskmq.transport import Delivery
 
-from .base import Done, Execute, InProcess, came_to_nothing, run_one
+from .base import Done, Execute, InProcess, internal_error_outcome, run_one
 
 __all__ = ["ThreadPool"]
 
@@ -39,10 +39,10 @@ CERTAIN = 16
 """Short jobs that make it certain that the next are short, too; each other job counts against
 four of them, so that one that was held up by chance changes nothing."""
 LEAST_CERTAIN = 8
-"""With so few of them left it is not: see `Brevity`."""
+"""With so few of them left it is not: see `ShortJobDetector`."""
 UNCERTAIN = 4096
 """Most jobs until the next trial."""
-PATIENCE = 0.001
+MONITOR_INTERVAL = 0.001
 """Seconds that short jobs wait behind one that turns out long, at most twice."""
 
 
@@ -62,12 +62,12 @@ class ThreadPool(InProcess):
         self._idle: deque[threading.Lock] = deque()
         self._threads: list[threading.Thread] = []
         self._stopping = False
-        self._brevity = Brevity()
+        self._short_jobs = ShortJobDetector()
         self._lead: threading.Lock | None = None
-        """The bell of the slot that takes short jobs while the others sleep: it is awake, and looks
+        """The wakeup of the slot that takes short jobs while the others sleep: it is awake, and looks
         once more before it falls asleep."""
         self._last: Outcome | None = None
-        self._overseer = Overseer(self._pending, self._progress, self._rouse_all)
+        self._monitor = LongJobMonitor(self._pending, self._progress, self._wake_all)
         self._execute: Execute
         self._done: Done
 
@@ -83,13 +83,13 @@ class ThreadPool(InProcess):
     def submit(self, deliveries: Sequence[Delivery]) -> None:
         some_slot_is_at_it = bool(self._pending)
         self._pending.extend(deliveries)
-        if not self._brevity.is_certain:
-            self._rouse(len(deliveries))
+        if not self._short_jobs.is_certain:
+            self._wake(len(deliveries))
             return
         if not some_slot_is_at_it:
-            self._rouse(1)
+            self._wake(1)
         if len(deliveries) > 1 or some_slot_is_at_it:
-            self._overseer.watch()
+            self._monitor.watch()
 
     def unstarted(self) -> int:
         return len(self._pending)
@@ -107,8 +107,8 @@ class ThreadPool(InProcess):
 
     def stop(self, timeout: float) -> bool:
         self._stopping = True
-        self._rouse(self.slots)
-        self._overseer.stop()
+        self._wake(self.slots)
+        self._monitor.stop()
         end = time.monotonic() + timeout
         for thread in self._threads:
             thread.join(max(0.0, end - time.monotonic()))
@@ -118,62 +118,62 @@ class ThreadPool(InProcess):
         """Another object whenever a job has ended."""
         return self._last
 
-    def _rouse(self, most: int) -> None:
+    def _wake(self, most: int) -> None:
         for _ in itertools.repeat(None, most):
             try:
                 self._idle.pop().release()
             except IndexError:
                 return
 
-    def _rouse_all(self) -> None:
+    def _wake_all(self) -> None:
         """The lead has met a long job: another slot takes it over."""
         self._lead = None
-        self._rouse(len(self._pending))
+        self._wake(len(self._pending))
 
     def _slot(self) -> None:
         """The life of one slot."""
-        bell = threading.Lock()
-        bell.acquire()
+        wakeup = threading.Lock()
+        wakeup.acquire()
         take, execute, done = self._pending.popleft, self._execute, self._done
-        observe = self._brevity.observe
+        observe = self._short_jobs.observe
         while True:
             try:
                 delivery = take()
             except IndexError:
                 if self._stopping:
                     return
-                if self._lead is bell:
+                if self._lead is wakeup:
                     self._lead = None
-                self._sleep(bell)
+                self._sleep(wakeup)
                 continue
             try:
                 outcome = run_one(execute, delivery)
             except BaseException as error:  # an interrupt belongs to the main thread, not here
-                outcome = came_to_nothing(delivery, error)
+                outcome = internal_error_outcome(delivery, error)
             done(outcome)
             self._last = outcome
             observe(outcome.runtime, self.slots - len(self._idle))
-            if self._brevity.is_certain and self._lead is not bell:
+            if self._short_jobs.is_certain and self._lead is not wakeup:
                 if self._lead is None:
-                    self._lead = bell
+                    self._lead = wakeup
                 else:
-                    self._overseer.watch()
-                    self._sleep(bell, whatever_waits=True)
+                    self._monitor.watch()
+                    self._sleep(wakeup, whatever_waits=True)
 
-    def _sleep(self, bell: threading.Lock, *, whatever_waits: bool = False) -> None:
+    def _sleep(self, wakeup: threading.Lock, *, whatever_waits: bool = False) -> None:
         """Block until there may be something to do."""
-        self._idle.append(bell)
+        self._idle.append(wakeup)
         if self._stopping or (self._pending and not whatever_waits):
             # It came between the look and the line above: perhaps nobody saw this slot idle.
             try:
-                self._idle.remove(bell)
+                self._idle.remove(wakeup)
             except ValueError:
-                bell.acquire()  # somebody did, and has released it or is about to
+                wakeup.acquire()  # somebody did, and has released it or is about to
             return
-        bell.acquire()
+        wakeup.acquire()
 
 
-class Brevity:
+class ShortJobDetector:
     """Whether the jobs of late were so short that one slot is enough. What slots say at the same
     time may get lost, which changes little."""
 
@@ -203,7 +203,7 @@ class Brevity:
                 self._needed = CERTAIN
 
 
-class Overseer:
+class LongJobMonitor:
     """Wakes all slots when nothing has ended for a while and something waits. Asleep while nothing
     does; its thread is made when it is first needed."""
 
@@ -211,14 +211,14 @@ class Overseer:
         self,
         pending: deque[Delivery],
         progress: Callable[[], object],
-        rouse: Callable[[], None],
+        wake: Callable[[], None],
     ) -> None:
         self._pending = pending
         self._progress = progress
-        self._rouse = rouse
+        self._wake = wake
         self._awake = False
         self._stopping = False
-        self._orders: SimpleQueue[None] = SimpleQueue()
+        self._requests: SimpleQueue[None] = SimpleQueue()
         self._thread: threading.Thread | None = None
 
     def watch(self) -> None:
@@ -227,24 +227,24 @@ class Overseer:
             return
         self._awake = True
         if self._thread is None:
-            self._thread = threading.Thread(target=self._run, name="taskmq-overseer", daemon=True)
+            self._thread = threading.Thread(target=self._run, name="taskmq-monitor", daemon=True)
             self._thread.start()
-        self._orders.put(None)
+        self._requests.put(None)
 
     def stop(self) -> None:
         self._stopping = True
-        self._orders.put(None)
+        self._requests.put(None)
 
     def _run(self) -> None:
         while True:
-            self._orders.get()
+            self._requests.get()
             while self._pending and not self._stopping:
                 before = self._progress()
-                time.sleep(PATIENCE)
+                time.sleep(MONITOR_INTERVAL)
                 if self._progress() is before:
-                    self._rouse()
+                    self._wake()
             self._awake = False
             if self._stopping:
                 return
             if self._pending:  # since the look, so that nobody has ordered another
-                self._orders.put(None)
+                self._requests.put(None)

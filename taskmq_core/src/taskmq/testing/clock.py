@@ -41,7 +41,9 @@ class FakeClock:
         """Let time pass. Raises ``ValueError`` for a negative number: monotonic time never goes
         back."""
         if seconds < 0:
-            raise ValueError(f"time does not go back ({seconds:g} s); set() moves the wall clock")
+            raise ValueError(
+                f"cannot advance by a negative time ({seconds:g} s); set() moves the wall clock"
+            )
         with self._lock:
             self._now += seconds
             self._monotonic += seconds

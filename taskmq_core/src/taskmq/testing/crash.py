@@ -10,7 +10,7 @@ from taskmq.transport import Delivery, Exchange, Nack, Reservation, Settlement, 
 
 from .wrapper import TransportWrapper
 
-__all__ = ["CrashPoints", "MortalTransport", "WorkerCrashed"]
+__all__ = ["CrashPoints", "CrashingTransport", "WorkerCrashed"]
 
 
 class WorkerCrashed(KeyboardInterrupt):
@@ -26,7 +26,7 @@ CrashPoints = Mapping[str, Collection[int]]
 """By task name: the deliveries of a job, from 1, that end with the death of the worker."""
 
 
-class MortalTransport(TransportWrapper):
+class CrashingTransport(TransportWrapper):
     """The way to the store of a worker that dies when it wants to tell how a doomed job went.
 
     So the task has run, with all its effects, and the store never hears of it, nor of the other

@@ -32,7 +32,7 @@ from taskmq.transports.memory import MemoryTransport
 from taskmq.worker import Worker, WorkerReport
 
 from .clock import FakeClock
-from .crash import CrashPoints, MortalTransport, WorkerCrashed
+from .crash import CrashingTransport, CrashPoints, WorkerCrashed
 from .faults import FaultyTransport, Plan
 
 __all__ = ["CrashAt", "WorkerDriver", "eager", "isolated", "worker_for"]
@@ -156,7 +156,7 @@ class WorkerDriver:
                 return WorkerReport()
 
     def _way_to_the_store(self) -> Transport:
-        way = MortalTransport(self._app.transport, self._points)
+        way = CrashingTransport(self._app.transport, self._points)
         return way if self._faults is None else FaultyTransport(way, self._faults)
 
     def _queues(self) -> set[str]:

@@ -54,8 +54,9 @@ def make_room(room: Room, batch: Iterable[Sealed]) -> bool:
 def _full(queue: str, depth: int, count: int, capacity: Capacity) -> QueueFull:
     more = "one more" if count == 1 else f"{count:,} more"
     return QueueFull(
-        f"queue {queue!r} holds {depth:,} jobs that wait, of {capacity.limit:,} that may: there is "
-        f"no room for {more}; nothing was stored",
+        f"queue {queue!r} holds {depth:,} "
+        f"waiting jobs and its capacity is {capacity.limit:,}: there is no room for"
+        f" {more}; nothing was stored",
         queue=queue,
         depth=depth,
         capacity=capacity.limit,

@@ -16,7 +16,7 @@ from typing import NamedTuple, Protocol
 
 from taskmq.model.limits import Fair
 
-__all__ = ["NOBODY", "UNIT", "FairBooks", "Line", "Turn", "Turnstile"]
+__all__ = ["NOBODY", "UNIT", "FairScheduler", "FairState", "Line", "Turn"]
 
 UNIT = 1 << 20
 """A turn of weight 1. Whole numbers, so that stores agree and nothing is rounded away."""
@@ -40,7 +40,7 @@ class Turn(NamedTuple):
         return self.rank + self.length
 
 
-class FairBooks(Protocol):
+class FairState(Protocol):
     """What a store knows of its lines."""
 
     def present(self, line: Line) -> int | None:
@@ -57,24 +57,24 @@ class FairBooks(Protocol):
         """The turn of a key's last job."""
 
 
-class Turnstile:
+class FairScheduler:
     """The lines during one operation on a store."""
 
-    def __init__(self, books: FairBooks) -> None:
-        self._books = books
+    def __init__(self, books: FairState) -> None:
+        self._state_index = books
         self._present: dict[Line, int | None] = {}
         self._next: dict[tuple[Line, str], int] = {}
 
     def enter(self, line: Line, fair: Fair | None) -> Turn | None:
         """The turn of a new job; ``None`` in a plain line."""
         if line not in self._present:
-            self._present[line] = self._books.present(line)
+            self._present[line] = self._state_index.present(line)
         present = self._present[line]
         if present is None:
             if fair is None:
                 return None
             present = self._present[line] = UNIT
-            self._books.set_present(line, present)
+            self._state_index.set_present(line, present)
         key, weight = (fair or NOBODY).key, (fair or NOBODY).weight
         turn = Turn(max(present, self._start(line, key)), key, max(1, round(UNIT / weight)))
         self._next[line, key] = turn.end
@@ -82,21 +82,21 @@ class Turnstile:
 
     def _start(self, line: Line, key: str) -> int:
         if (line, key) not in self._next:
-            last = self._books.last(line, key)
+            last = self._state_index.last(line, key)
             self._next[line, key] = max(
-                self._books.served(line, key), 0 if last is None else last.end
+                self._state_index.served(line, key), 0 if last is None else last.end
             )
         return self._next[line, key]
 
     def serve(self, line: Line, turns: Iterable[Turn]) -> None:
         """Jobs of a line are handed out."""
-        present = self._books.present(line) or 0
+        present = self._state_index.present(line) or 0
         ends: dict[str, int] = {}
         for turn in turns:
             present = max(present, turn.rank)
             if turn.key is not None:
                 ends[turn.key] = max(turn.end, ends.get(turn.key, 0))
-        self._books.set_present(line, present)
+        self._state_index.set_present(line, present)
         for key, end in ends.items():
-            if end > self._books.served(line, key):
-                self._books.set_served(line, key, end)
+            if end > self._state_index.served(line, key):
+                self._state_index.set_served(line, key, end)

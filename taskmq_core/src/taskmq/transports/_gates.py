@@ -25,7 +25,7 @@ from typing import NamedTuple, Protocol
 
 from taskmq.model.limits import Limit, following, opens_at, room
 
-__all__ = ["Books", "Gates", "Lane", "pause_gate"]
+__all__ = ["GateState", "Gates", "Lane", "pause_gate"]
 
 
 def pause_gate(workflow: str) -> str:
@@ -42,7 +42,7 @@ class Lane(NamedTuple):
     priority: int
 
 
-class Books(Protocol):
+class GateState(Protocol):
     """What a store knows of its gates."""
 
     def running(self, gate: str) -> int:
@@ -72,8 +72,8 @@ class Books(Protocol):
 class Gates:
     """The gates during one operation on a store."""
 
-    def __init__(self, books: Books, now: float) -> None:
-        self._books = books
+    def __init__(self, books: GateState, now: float) -> None:
+        self._state_index = books
         self._now = now
         self._running: dict[str, int] = {}
         self._until: dict[str, float] = {}
@@ -105,8 +105,8 @@ class Gates:
         if lane in self._holding:
             return True
         if lane not in self._new:
-            self._new[lane] = self._books.representatives(lane)
-            if self._books.first_held(lane) is not None:
+            self._new[lane] = self._state_index.representatives(lane)
+            if self._state_index.first_held(lane) is not None:
                 return True
         return self._new[lane] >= (self._room(limit) or limit.kind == "rate")
 
@@ -163,7 +163,7 @@ class Gates:
             self._touched[Lane(limit.gate, queue, priority)] = None
             if limit.kind == "concurrency" and limit.gate not in self._left:
                 self._left.add(limit.gate)
-                self._touched.update(dict.fromkeys(self._books.lanes(limit.gate)))
+                self._touched.update(dict.fromkeys(self._state_index.lanes(limit.gate)))
 
     def refund(self, limits: Sequence[Limit]) -> None:
         """A job that was let pass has not started."""
@@ -177,36 +177,36 @@ class Gates:
         """See to the lanes that were touched, and those of rates that were refunded; whether a job
         is ready now that was not, since this was asked last."""
         for gate, limit in self._refunded.items():
-            self._books.hasten(gate, opens_at(limit, self._until[gate]))
+            self._state_index.hasten(gate, opens_at(limit, self._until[gate]))
         touched, self._touched, self._refunded = self._touched, {}, {}
         promoted = [lane for lane in touched if self._refill(lane)]
         answer, self._promoted = self._promoted or bool(promoted), False
         return answer
 
     def _refill(self, lane: Lane) -> bool:
-        held = self._books.first_held(lane)
+        held = self._state_index.first_held(lane)
         if held is None:
             return False
         limit = next(limit for limit in held if limit.gate == lane.gate)
         free, visible_at = self._room(limit), None
         if not free and limit.kind == "rate":
             free, visible_at = 1, opens_at(limit, self._until[lane.gate])
-        missing = free - self._books.representatives(lane)
+        missing = free - self._state_index.representatives(lane)
         if missing < 1:
             return False
-        self._books.promote(lane, missing, visible_at)
+        self._state_index.promote(lane, missing, visible_at)
         return visible_at is None
 
     def _room(self, limit: Limit) -> int:
         gate = limit.gate
         if limit.kind == "concurrency":
             if gate not in self._running:
-                self._running[gate] = self._books.running(gate)
+                self._running[gate] = self._state_index.running(gate)
             return max(0, limit.amount - self._running[gate])
         if gate not in self._until:
-            self._until[gate] = self._books.until(gate)
+            self._until[gate] = self._state_index.until(gate)
         return room(limit, self._until[gate], self._now)
 
     def _remember(self, gate: str, until: float) -> None:
         self._until[gate] = until
-        self._books.set_until(gate, until)
+        self._state_index.set_until(gate, until)

@@ -6,10 +6,10 @@ import contextlib
 import socket
 import weakref
 
-__all__ = ["Bell"]
+__all__ = ["WakeupSocket"]
 
 
-class Bell:
+class WakeupSocket:
     """Ends another thread's wait for events, which watches it.
 
     A pair of sockets, since Windows cannot wait for a pipe. Ringing a closed one does nothing.
@@ -25,7 +25,7 @@ class Bell:
     def fileno(self) -> int:
         return self._listening.fileno()
 
-    def ring(self) -> None:
+    def wake(self) -> None:
         with contextlib.suppress(OSError):
             self._ringing.send(b"!")
 

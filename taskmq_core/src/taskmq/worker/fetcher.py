@@ -33,10 +33,10 @@ from .backoff import FIRST, Backoff
 from .lease_renewal import LeaseKeeper
 from .quotas import Quotas
 from .refused_settlements import FATAL, settle_separately, split_by_size
-from .report import Tally
-from .stall_detection import Place, Pulse
+from .report import SettlementCounts
+from .stall_detection import LoopPhase, StallDetector
 from .time_limits import TimeLimits
-from .timing import REAL, Pace
+from .timing import REAL, Timing
 from .withdrawal import Recall
 
 __all__ = ["Fetcher"]
@@ -59,7 +59,7 @@ class Fetcher:
         queues: Mapping[str, int],
         lease: float,
         keeper: LeaseKeeper,
-        pace: Pace = REAL,
+        pace: Timing = REAL,
         on_settled: Callable[[Sequence[Settlement]], None] | None = None,
         on_dropped: Callable[[Sequence[Dropped]], None] | None = None,
     ) -> None:
@@ -67,8 +67,8 @@ class Fetcher:
         self.sending: list[Settlement] = []
         """What is on its way to the store, and may not get there if the process ends now."""
         self.resume_at = 0.0
-        self.pulse = Pulse()
-        self.tally = Tally()
+        self.stall_detector = StallDetector()
+        self.tally = SettlementCounts()
         self.time_limits = TimeLimits()
         self._app = app
         self._transport = app.transport
@@ -120,7 +120,7 @@ class Fetcher:
             return None
         except Exception as error:
             if not isinstance(error, TransportError):
-                logger.exception("the store failed in a way that it should not")
+                logger.exception("unexpected error from the store")
             self._isolate(settlements, error, began)
             return None
         if self._backoff.failures:
@@ -144,12 +144,12 @@ class Fetcher:
         return Revoke(delivery)
 
     def _call(self, settlements: Sequence[Settlement], reservation: Reservation | None) -> Exchange:
-        self.pulse.at(Place.STORE)
+        self.stall_detector.at(LoopPhase.STORE)
         try:
             return self._transport.exchange(settlements, reservation)
         finally:
             self.sending = []
-            self.pulse.at(Place.WORKING)
+            self.stall_detector.at(LoopPhase.WORKING)
 
     def _reservation(self, limit: int) -> Reservation:
         return Reservation(
@@ -169,7 +169,7 @@ class Fetcher:
                     accepted.append(settlement)
                     continue
                 logger.warning(
-                    "job %s: %s refused, its lease was lost; the job belongs to another now",
+                    "job %s: %s refused because its lease was lost; another worker may run the job",
                     settlement.delivery.job_id,
                     type(settlement).__name__,
                 )
@@ -180,7 +180,7 @@ class Fetcher:
             self._on_settled(done)
         if self._on_dropped is not None:
             dropped = [dropped_by(settlement) for settlement in done]
-            self._tell_dropped([job for job in dropped if job is not None])
+            self._notify_dropped([job for job in dropped if job is not None])
 
     def _account_unstarted(
         self, settlements: Sequence[Settlement], done: Sequence[Settlement]
@@ -207,9 +207,9 @@ class Fetcher:
                     for job in dropped
                 )
             )
-        self._tell_dropped(dropped)
+        self._notify_dropped(dropped)
 
-    def _tell_dropped(self, dropped: Sequence[Dropped]) -> None:
+    def _notify_dropped(self, dropped: Sequence[Dropped]) -> None:
         if dropped and self._on_dropped is not None:
             self._on_dropped(dropped)
 
@@ -228,7 +228,7 @@ class Fetcher:
         self.resume_at = now + delay
         if self._backoff.failures == 1:
             self._down_since = self._monotonic()
-            logger.warning("the store does not answer, trying until it does: %s", error)
+            logger.warning("the store is unavailable, retrying until it recovers: %s", error)
         if self._app.emitter.active:
             self._app.emitter.emit(
                 TransportFailed(
@@ -241,7 +241,7 @@ class Fetcher:
 
     def _recovered(self) -> None:
         logger.info(
-            "the store answers again, after %.1f s and %d attempts",
+            "the store is available again after %.1f s and %d attempts",
             self._monotonic() - self._down_since,
             self._backoff.failures,
         )

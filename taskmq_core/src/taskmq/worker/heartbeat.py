@@ -59,7 +59,7 @@ class Heartbeat:
             if self._app.emitter.active:
                 self._emit(record)
         except TransportError as error:
-            logger.debug("no heartbeat: %s", error)
+            logger.debug("cannot send a heartbeat: %s", error)
 
     def deregister(self) -> None:
         """Take the entry out, if the store answers; it goes stale otherwise."""

@@ -8,13 +8,13 @@ from taskmq.transport import Delivery, Settlement
 
 from .inbox import Inbox
 
-__all__ = ["Take", "Taken"]
+__all__ = ["HookDeliveries", "Take"]
 
 Take = Callable[[Sequence[Delivery]], Collection[Delivery]]
 """Offers deliveries to the hooks; gives those that they take (`taskmq.hooks.WorkerHook.take`)."""
 
 
-class Taken:
+class HookDeliveries:
     """At most ``most`` at once, if nobody reserves more than `room` allows. Everything but the
     inbox belongs to the loop's thread."""
 

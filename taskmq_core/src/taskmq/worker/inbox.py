@@ -46,12 +46,12 @@ class Inbox:
         self._dropped: deque[Dropped] = deque()
         self._settled: deque[Settlement] = deque()
         self._started: deque[Delivery] = deque()
-        self.has_news = False
+        self.has_updates = False
         """There is something else than outcomes, for `take_withdrawn`, `take_given_back` or
         `take_dropped`. Whoever takes says that there is not, before."""
         self._changed = False
         # A SimpleQueue, because its put may be called by a signal handler that interrupts its get.
-        self._bell: SimpleQueue[None] = SimpleQueue()
+        self._wakeups: SimpleQueue[None] = SimpleQueue()
         self._enough = NEVER  # while nobody waits
 
     # -- any thread --------------------------------------------------------------------------
@@ -61,50 +61,50 @@ class Inbox:
         self._outcomes.append(outcome)
         if len(self._outcomes) >= self._enough:
             self._enough = NEVER  # the others need not ring as well
-            self.ring()
+            self.wake()
 
-    def ring(self) -> None:
+    def wake(self) -> None:
         """End the wait, now or the next one. Safe from any thread and from a signal handler."""
-        self._bell.put(None)
+        self._wakeups.put(None)
 
     def notice(self) -> None:
         """The store may have something new."""
         self._changed = True
-        self.ring()
+        self.wake()
 
     def recall(self, deliveries: Iterable[tuple[Delivery, Recall]]) -> None:
         """These must not start any more, and why."""
         self._recalled.extend(deliveries)
-        self.ring()
+        self.wake()
 
     def withdraw(self, releases: Iterable[Release]) -> None:
         """These were taken out of the pool; the store does not know yet."""
         self._withdrawn.extend(releases)
-        self._bring()
+        self._signal_updates()
 
     def give_back(self, releases: Iterable[Release]) -> None:
         """These were taken out of the pool, and the store knows."""
         self._given_back.extend(releases)
-        self._bring()
+        self._signal_updates()
 
     def drop(self, dropped: Iterable[Dropped]) -> None:
         """These are over, in the store, and nobody has been told."""
         self._dropped.extend(dropped)
-        self._bring()
+        self._signal_updates()
 
     def settle(self, settlements: Iterable[Settlement]) -> None:
         """This became of what a hook has taken."""
         self._settled.extend(settlements)
-        self.ring()
+        self.wake()
 
     def start(self, deliveries: Iterable[Delivery]) -> None:
         """A hook has taken these, and gives them back to run."""
         self._started.extend(deliveries)
-        self.ring()
+        self.wake()
 
-    def _bring(self) -> None:
-        self.has_news = True
-        self.ring()
+    def _signal_updates(self) -> None:
+        self.has_updates = True
+        self.wake()
 
     # -- the loop ----------------------------------------------------------------------------
 
@@ -118,13 +118,13 @@ class Inbox:
             self._enough = NEVER
             return True
         try:
-            self._bell.get(timeout=timeout)
+            self._wakeups.get(timeout=timeout)
         except Empty:
             return False
         finally:
             self._enough = NEVER
-        while not self._bell.empty():
-            self._bell.get()
+        while not self._wakeups.empty():
+            self._wakeups.get()
         return True
 
     def take(self) -> list[Outcome]:

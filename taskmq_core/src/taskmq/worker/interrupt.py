@@ -6,10 +6,10 @@ from taskmq.envelope import load
 from taskmq.errors import MessageError
 from taskmq.transport import Defer, Delivery, Nack, Settlement
 
-__all__ = ["cut_short"]
+__all__ = ["interrupted_settlement"]
 
 
-def cut_short(delivery: Delivery) -> Settlement:
+def interrupted_settlement(delivery: Delivery) -> Settlement:
     """Visible again at once. The job is not to blame, so neither an attempt nor a delivery is
     counted, however many deployments it meets. One that must not start twice is given up instead.
     """

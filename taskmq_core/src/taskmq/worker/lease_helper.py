@@ -21,7 +21,7 @@ from taskmq.transport import Delivery, reopen_specs
 
 from .lease_helper_main import BEAT, HEADER, SIZE
 
-__all__ = ["LeaseSidecar"]
+__all__ = ["LeaseHelper"]
 
 logger = logging.getLogger("taskmq.worker")
 
@@ -30,7 +30,7 @@ PROGRAM = Path(__file__).with_name("lease_helper_main.py")
 _encode = msgspec.json.Encoder().encode
 
 
-class LeaseSidecar:
+class LeaseHelper:
     """The worker's end. Until `start` has succeeded, its methods do nothing."""
 
     def __init__(self, transport: object, lease: float) -> None:

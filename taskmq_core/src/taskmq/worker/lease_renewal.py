@@ -119,7 +119,7 @@ class LeaseKeeper:
             return
         self._failing = False
         if any(status is not LeaseStatus.HELD for status in statuses):
-            self._part_with(zip(due, statuses, strict=True))
+            self._handle_recalls(zip(due, statuses, strict=True))
 
     def _due(self) -> list[Delivery]:
         """A lease's age is a monotonic duration: this host's clock may be behind the store's.
@@ -153,9 +153,9 @@ class LeaseKeeper:
         try:
             statuses = self._transport.check(suspects)
         except TransportError as error:
-            logger.debug("cannot look after %d deliveries: %s", len(suspects), error)
+            logger.debug("cannot check the leases of %d deliveries: %s", len(suspects), error)
             return
-        self._part_with(zip(suspects, statuses, strict=True))
+        self._handle_recalls(zip(suspects, statuses, strict=True))
 
     def _knows(self, delivery: Delivery) -> bool:
         """Whether there is nothing more that its task could be told, or be made to do."""
@@ -172,10 +172,10 @@ class LeaseKeeper:
             logger.warning("cannot renew the lease of job %s: %s", delivery.job_id, error)
             return True  # not known to be lost
         if status is not LeaseStatus.HELD:
-            self._part_with([(delivery, status)])
+            self._handle_recalls([(delivery, status)])
         return status is not LeaseStatus.LOST
 
-    def _part_with(self, statuses: Iterable[tuple[Delivery, LeaseStatus]]) -> None:
+    def _handle_recalls(self, statuses: Iterable[tuple[Delivery, LeaseStatus]]) -> None:
         recalled: list[tuple[Delivery, Recall]] = []
         told: list[RunningJob] = []
         for delivery, status in statuses:
@@ -219,4 +219,4 @@ class LeaseKeeper:
 def _progress(context: RunningJob | None) -> str:
     if context is None:
         return "it had not started"
-    return f"task {context.task} is running and was told"
+    return f"task {context.task} is running and was asked to stop"

@@ -18,7 +18,7 @@ from taskmq.transport import Transport
 from .heartbeat import Heartbeat
 from .process_liveness import has_ended
 
-__all__ = ["Neighbours"]
+__all__ = ["LocalWorkers"]
 
 logger = logging.getLogger("taskmq.worker")
 
@@ -28,7 +28,7 @@ PER_ENTRY = 0.02
 that many workers together do not read more than few."""
 
 
-class Neighbours:
+class LocalWorkers:
     """The neighbours of the worker that ``heartbeat`` describes. ``on_reclaim`` is called when
     there is something to reserve because of one, ``on_dropped`` with the jobs for which that was
     once too often, whose task has no attempt left that could tell."""
@@ -60,53 +60,53 @@ class Neighbours:
         try:
             self._look()
         except TransportError as error:
-            logger.debug("cannot look after the neighbours: %s", error)
+            logger.debug("cannot check the other workers on this host: %s", error)
 
     def _look(self) -> None:
         if self._heartbeat.record.process is None or not self._transport.capabilities.shared:
             return
         if time.monotonic() >= self._read_at:
             self._read()
-        for neighbour in self._known[:]:
-            if _is_gone(neighbour):
-                self._take_from(neighbour)
-                self._known.remove(neighbour)
+        for other in self._known[:]:
+            if _is_gone(other):
+                self._reclaim_from(other)
+                self._known.remove(other)
 
     def _read(self) -> None:
         entries = self._transport.workers()
         self._read_at = time.monotonic() + READ_EVERY + PER_ENTRY * len(entries)
         mine = self._heartbeat.record
         others = [entry for entry in entries if not _is_mine(entry, mine)]
-        self._known = [entry for entry in others if _is_near(entry, mine)]
-        self._mind_the_name(entry for entry in others if entry.id == mine.id)
+        self._known = [entry for entry in others if _is_local(entry, mine)]
+        self._check_duplicate_name(entry for entry in others if entry.id == mine.id)
 
-    def _mind_the_name(self, namesakes: Iterable[WorkerRecord]) -> None:
+    def _check_duplicate_name(self, duplicates: Iterable[WorkerRecord]) -> None:
         """While another worker goes by the same name, its jobs cannot be told from ours: nobody
         may take back what one of us holds when the other is gone."""
         now = time.monotonic()
-        for other in namesakes:
+        for other in duplicates:
             if other in self._known and _is_gone(other):
                 continue
             self._shared_until = now + max(30.0, 3 * other.heartbeat_interval)
             if not self._warned and self._heartbeat.registered:
                 self._warned = True
                 logger.warning(
-                    "another worker is called %s as well (host %s, pid %d): give each a name of "
-                    "its own, so that jobs of one that dies need not wait for their leases",
+                    "another worker "
+                    "is also named %s (host %s, pid %d): give each a unique name, or the jobs of a crashed worker wait until their leases expire",
                     other.id,
                     other.host,
                     other.pid,
                 )
         self._heartbeat.anonymous = now < self._shared_until
 
-    def _take_from(self, neighbour: WorkerRecord) -> None:
-        taken = self._transport.reclaim(neighbour)
+    def _reclaim_from(self, other: WorkerRecord) -> None:
+        taken = self._transport.reclaim(other)
         if not taken.count:
             return
         logger.warning(
-            "worker %s (pid %d) is gone: took back %d jobs",
-            neighbour.id,
-            neighbour.pid,
+            "worker %s (pid %d) has exited: reclaimed %d jobs",
+            other.id,
+            other.pid,
             taken.count,
         )
         self._on_reclaim()
@@ -120,7 +120,7 @@ def _is_mine(entry: WorkerRecord, mine: WorkerRecord) -> bool:
     return (entry.id, entry.started_at, entry.host, entry.pid) == run
 
 
-def _is_near(other: WorkerRecord, mine: WorkerRecord) -> bool:
+def _is_local(other: WorkerRecord, mine: WorkerRecord) -> bool:
     """Whether the other's process could be seen from here."""
     theirs, ours = other.process, mine.process
     return (
@@ -131,5 +131,5 @@ def _is_near(other: WorkerRecord, mine: WorkerRecord) -> bool:
     )
 
 
-def _is_gone(neighbour: WorkerRecord) -> bool:
-    return neighbour.process is not None and has_ended(neighbour.pid, neighbour.process)
+def _is_gone(other: WorkerRecord) -> bool:
+    return other.process is not None and has_ended(other.pid, other.process)

@@ -25,14 +25,14 @@ from taskmq.pools import Pool, RunningJob
 from taskmq.transport import MAX_YIELDS, Defer, Delivery, Exchange, Release
 
 from .fetcher import Fetcher
-from .hook_deliveries import Taken
+from .hook_deliveries import HookDeliveries
 from .inbox import Inbox
-from .interrupt import cut_short
-from .prefetch import Credit
+from .interrupt import interrupted_settlement
+from .prefetch import Prefetch
 from .rate_limits import Throttle
-from .stall_detection import Place
-from .timing import REAL, Pace
-from .wakeups import Lookout
+from .stall_detection import LoopPhase
+from .timing import REAL, Timing
+from .wakeups import WakeupWatcher
 from .withdrawal import Recall
 
 __all__ = ["Loop", "Parts"]
@@ -46,12 +46,12 @@ PLANS_INTERVAL = 1800.0
 """Seconds between two looks for the plans and progress reports of jobs that are gone."""
 RETENTION_INTERVAL = 60.0
 """Seconds between two looks for dead letters that are not to be kept any longer."""
-AGAIN_AT_ONCE = 0.05
+BACKLOG_INTERVAL = 0.05
 """Seconds until the next maintenance if the last one left something to do."""
 FOREVER = float("inf")
 BEHIND = "the jobs before it take long"
 CUT_SHORT = "the worker stops, and it takes too long"
-CLEARING_UP = 1.0
+CLEANUP_TIME = 1.0
 """Seconds of the shutdown timeout for giving back what runs, and for the end of the process: so it
 is kept as a whole, on a busy machine too."""
 PAST_DUE = 0.01
@@ -64,15 +64,15 @@ class Parts:
 
     pool: Pool
     inbox: Inbox
-    credit: Credit
+    credit: Prefetch
     fetcher: Fetcher
-    lookout: Lookout
+    wakeups: WakeupWatcher
     running: Mapping[str, RunningJob]
     """What runs now, by job id; kept by the executor, or by a pool that runs jobs elsewhere."""
     turn: Callable[[], None]
     """Lets the pool use the loop's thread."""
     throttle: Throttle
-    pace: Pace = REAL
+    pace: Timing = REAL
 
 
 class Loop:
@@ -87,14 +87,14 @@ class Loop:
         shutdown_timeout: float,
         on_deliveries: Callable[[Sequence[Delivery]], Collection[Delivery]] | None = None,
         on_leaving: Callable[[], None] | None = None,
-        taken: Taken | None = None,
+        taken: HookDeliveries | None = None,
     ) -> None:
         self._app = app
         self._pool = parts.pool
         self._inbox = parts.inbox
-        self._credit = parts.credit
+        self._prefetch = parts.credit
         self._fetcher = parts.fetcher
-        self._lookout = parts.lookout
+        self._wakeups = parts.wakeups
         self._throttle = parts.throttle
         self._running = parts.running
         self._turn = parts.turn
@@ -103,13 +103,13 @@ class Loop:
         self._shutdown_timeout = shutdown_timeout
         self._on_deliveries = on_deliveries
         self._on_leaving = on_leaving
-        self._taken = Taken(parts.inbox) if taken is None else taken
+        self._taken = HookDeliveries(parts.inbox) if taken is None else taken
 
         self.in_pool = 0
         """Submitted to the pool and not finished."""
         self.interrupted = 0
         """Ended by this loop, and given back."""
-        self.pulse = parts.fetcher.pulse
+        self.stall_detector = parts.fetcher.stall_detector
         self._lowest = 0  # priority of the least urgent delivery that may be unstarted
         self._look = True  # the store may have something that we have not seen
         self._due_at: float | None = None  # app's clock: when the store has something by itself
@@ -136,7 +136,7 @@ class Loop:
 
     def step(self, *, until_idle: bool = False, deadline: float | None = None) -> bool:
         """One round, without the wait at its end; whether it was the last. See `run`."""
-        self.pulse.at(Place.WORKING)
+        self.stall_detector.at(LoopPhase.WORKING)
         self._collect()
         if self._inbox.stop and (self._leave_at is None or self._inbox.stop_within is not None):
             self._begin_to_stop()
@@ -148,18 +148,18 @@ class Loop:
             raise TimeoutError(f"worker {self._worker} is not idle: {self.in_pool} jobs run")
         self._maintain()
         if self._pool.inline:
-            self.pulse.at(Place.JOB)
+            self.stall_detector.at(LoopPhase.JOB)
         self._turn()
         return False
 
     def leave(self) -> int:
         """Say the last to the store; the number of jobs that are still running."""
-        self.pulse.at(Place.WORKING)
+        self.stall_detector.at(LoopPhase.WORKING)
         self._collect()
         if self.in_pool:
             self._interrupt(self._pool.abort())
             self._collect()  # what ended just before
-        self._fetcher.unsent += map(cut_short, self._taken.drop_all())
+        self._fetcher.unsent += map(interrupted_settlement, self._taken.drop_all())
         if self._fetcher.unsent and self._fetcher.exchange(None) is None:
             logger.warning(
                 "%d outcomes could not be stored; these jobs run again when their leases end",
@@ -173,25 +173,25 @@ class Loop:
             self.in_pool -= len(outcomes)
             self._moved_at, self._stalled = self._monotonic(), False
             self._fetcher.unsent += [outcome.settlement for outcome in outcomes]
-            self._credit.observe(len(outcomes), sum([outcome.runtime for outcome in outcomes]))
+            self._prefetch.observe(len(outcomes), sum([outcome.runtime for outcome in outcomes]))
         if self._taken:
             self._fetcher.unsent += self._taken.settled()
             started = self._taken.started()
             if started:
                 self._submit(started)
-        if self._inbox.has_news:
-            self._collect_news()
+        if self._inbox.has_updates:
+            self._collect_updates()
         if self._inbox.take_notice():
             self._look = True
         if self._due_at is not None and self._app.clock.now() >= self._due_at:
             self._due_at = None
             self._look = True
 
-    def _collect_news(self) -> None:
-        self._inbox.has_news = False
+    def _collect_updates(self) -> None:
+        self._inbox.has_updates = False
         withdrawn, given_back = self._inbox.take_withdrawn(), self._inbox.take_given_back()
         if withdrawn or given_back:
-            self._hear_of(withdrawn, given_back)
+            self._record_withdrawn(withdrawn, given_back)
         dropped = self._inbox.take_dropped()
         if dropped:
             self._fetcher.report_dropped(dropped)
@@ -207,13 +207,13 @@ class Loop:
             self._exchange(limit)
 
     def _room(self, stuck: int) -> int:
-        wanted = max(0, self._credit.target(stuck) - self.in_pool)
+        wanted = max(0, self._prefetch.target(stuck) - self.in_pool)
         return self._taken.room(wanted) if self._taken else wanted
 
     def _exchange(self, limit: int | None) -> None:
         if not limit and not self._pool.unstarted():
             limit = None  # nothing that a look could change
-        self._lookout.prepare()
+        self._wakeups.prepare()
         self._look = False
         wanted = limit + self._throttle.extra if limit else limit
         answer = self._fetcher.exchange(wanted)
@@ -284,16 +284,16 @@ class Loop:
         return [delivery for delivery in deliveries if id(delivery) not in theirs]
 
     def _wait(self, deadline: float | None) -> None:
-        self.pulse.at(Place.WAITING)
+        self.stall_detector.at(LoopPhase.WAITING)
         if not self._pool.inline:
-            enough, seconds = self._credit.batch(self.in_pool, self._stuck())
+            enough, seconds = self._prefetch.batch(self.in_pool, self._stuck())
             if enough > 1 and self._inbox.wait(seconds, enough):
                 return
         if len(self._inbox):
             return
         until, watches = [deadline or FOREVER, self._leave_at or FOREVER], False
         if self._pool.unstarted():
-            until.append(self._moved_at + self._credit.long)
+            until.append(self._moved_at + self._prefetch.long)
         if self._fetcher.resume_at > self._monotonic():
             until.append(self._fetcher.resume_at)
         else:
@@ -306,7 +306,7 @@ class Loop:
                 watches = True
         seconds = max(0.0, min(until) - self._monotonic())
         if watches:
-            self._lookout.watch()
+            self._wakeups.watch()
         self._inbox.wait(seconds)
 
     def _is_finished(self, until_idle: bool) -> bool:
@@ -327,26 +327,26 @@ class Loop:
         within, self._inbox.stop_within = self._inbox.stop_within, None
         if self._leave_at is None or within is not None:
             timeout = self._shutdown_timeout if within is None else within
-            leave_at = self._monotonic() + timeout - min(CLEARING_UP, timeout / 10)
+            leave_at = self._monotonic() + timeout - min(CLEANUP_TIME, timeout / 10)
             self._leave_at = min(leave_at, self._leave_at or FOREVER)
         self._release(self._pool.withdraw(), "the worker stops")
 
     def _interrupt(self, deliveries: list[Delivery]) -> None:
         self.interrupted = len(deliveries)
         self.in_pool -= len(deliveries)
-        self._fetcher.unsent += map(cut_short, deliveries)
+        self._fetcher.unsent += map(interrupted_settlement, deliveries)
         self._report_released(deliveries, CUT_SHORT)
 
     def _give_back(self) -> None:
         recalled = self._inbox.take_recalled()
         if recalled:
-            self._part_with(recalled)
+            self._handle_recalls(recalled)
         unstarted = self._pool.unstarted()
         if not unstarted or self._leave_at is not None:
             return
-        stalled = self._monotonic() - self._moved_at >= self._credit.long
+        stalled = self._monotonic() - self._moved_at >= self._prefetch.long
         self._stalled = self._stalled or stalled
-        surplus = self._credit.surplus(self.in_pool, unstarted, self._stuck())
+        surplus = self._prefetch.surplus(self.in_pool, unstarted, self._stuck())
         if surplus:
             held = self._pool.withdraw()
             kept = max(0, len(held) - surplus)
@@ -368,7 +368,7 @@ class Loop:
             self._lowest = kept[-1].priority
             self._pool.submit(kept)
 
-    def _part_with(self, recalled: Sequence[tuple[Delivery, Recall]]) -> None:
+    def _handle_recalls(self, recalled: Sequence[tuple[Delivery, Recall]]) -> None:
         """What has started meanwhile is not among what the pool gives back."""
         for delivery, reason in recalled:
             if reason is Recall.LOST:
@@ -389,7 +389,7 @@ class Loop:
         self._fetcher.unsent += map(Release, deliveries)
         self._report_released(deliveries, reason)
 
-    def _hear_of(self, withdrawn: list[Release], given_back: list[Release]) -> None:
+    def _record_withdrawn(self, withdrawn: list[Release], given_back: list[Release]) -> None:
         """What the watchdog took out of the pool while this thread was inside a job."""
         self.in_pool -= len(withdrawn) + len(given_back)
         self._fetcher.unsent += withdrawn
@@ -434,7 +434,7 @@ class Loop:
             return 0
         if self._stalled:
             return min(self._pool.slots, self.in_pool - self._pool.unstarted())
-        before = self._app.clock.now() - self._credit.long
+        before = self._app.clock.now() - self._prefetch.long
         # One bytecode copies the values, so that slots may come and go meanwhile.
         contexts = list(self._running.values())
         return sum([context.started_at < before for context in contexts])
@@ -447,7 +447,7 @@ class Loop:
         busy = processed != self._maintained_after
         self._maintained_after = processed
         interval = MAINTENANCE_INTERVAL if busy else IDLE_MAINTENANCE_INTERVAL
-        self.pulse.at(Place.STORE)
+        self.stall_detector.at(LoopPhase.STORE)
         try:
             report = self._app.transport.maintain()
             if report.dropped:
@@ -458,12 +458,12 @@ class Loop:
                 prune_progress(self._app.transport, self._app.clock.now())
             done = max(report.reclaimed, report.expired, report.purged, report.keys_purged)
             if max(done, self._prune_dead_letters(now)) >= 1000:
-                interval = AGAIN_AT_ONCE
+                interval = BACKLOG_INTERVAL
         except TransportError as error:
-            logger.debug("no maintenance: %s", error)
+            logger.debug("cannot run maintenance: %s", error)
         except Exception:
             logger.exception("maintenance failed")
-        self.pulse.at(Place.WORKING)
+        self.stall_detector.at(LoopPhase.WORKING)
         self._maintain_at = now + interval
         self._look = True
 

@@ -34,7 +34,7 @@ class Pauses:
             queues = {pause.queue for pause in self._transport.paused()}
             workflows = {pause.workflow for pause in paused_workflows(self._transport)}
         except TransportError as error:
-            logger.debug("cannot look what is paused: %s", error)
+            logger.debug("cannot read the paused queues and workflows: %s", error)
             return
         if queues:
             self._keeper.recall_unstarted(lambda delivery: delivery.queue in queues)

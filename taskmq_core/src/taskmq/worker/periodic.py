@@ -7,44 +7,44 @@ import threading
 import time
 from collections.abc import Callable
 
-__all__ = ["Ticker"]
+__all__ = ["PeriodicRunner"]
 
 logger = logging.getLogger("taskmq.worker")
 
 
-class Ticker:
+class PeriodicRunner:
     """Calls functions at intervals (real seconds) until it is stopped. None may hurt the others:
     an exception is logged, and the function is called again at its next time."""
 
     def __init__(self) -> None:
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, name="taskmq-ticker", daemon=True)
-        self._duties: list[tuple[float, Callable[[], None]]] = []
+        self._callbacks: list[tuple[float, Callable[[], None]]] = []
 
-    def every(self, interval: float, duty: Callable[[], None]) -> None:
-        """Before `start`: call ``duty`` every ``interval`` seconds, first after one of them."""
-        self._duties.append((interval, duty))
+    def every(self, interval: float, callback: Callable[[], None]) -> None:
+        """Before `start`: call ``callback`` every ``interval`` seconds, first after one of them."""
+        self._callbacks.append((interval, callback))
 
     def start(self) -> None:
         self._thread.start()
 
     def stop(self) -> None:
-        """End the thread; waits for the duty that is being done."""
+        """End the thread; waits for the callback that is being done."""
         self._stop.set()
         if self._thread.ident is not None:
             self._thread.join()
 
     def _run(self) -> None:
-        due = [time.monotonic() + interval for interval, _ in self._duties]
+        due = [time.monotonic() + interval for interval, _ in self._callbacks]
         while not self._stop.wait(max(0.0, min(due) - time.monotonic())):
-            for number, (interval, duty) in enumerate(self._duties):
+            for number, (interval, callback) in enumerate(self._callbacks):
                 if time.monotonic() >= due[number]:
-                    _attempt(duty)
+                    _attempt(callback)
                     due[number] = time.monotonic() + interval
 
 
-def _attempt(duty: Callable[[], None]) -> None:
+def _attempt(callback: Callable[[], None]) -> None:
     try:
-        duty()
+        callback()
     except Exception:
-        logger.exception("%s failed", getattr(duty, "__qualname__", duty))
+        logger.exception("%s failed", getattr(callback, "__qualname__", callback))

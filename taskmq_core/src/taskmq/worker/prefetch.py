@@ -11,7 +11,7 @@ from __future__ import annotations
 from taskmq.hooks import MOST_HELD
 from taskmq.pools.threads import SHORT
 
-__all__ = ["GATHER", "HORIZON", "Credit"]
+__all__ = ["GATHER", "HORIZON", "Prefetch"]
 
 HORIZON = 0.02
 """Seconds of work to hold in advance."""
@@ -27,7 +27,7 @@ WEIGHT = 0.02
 among short ones does not send them all back. (Slots that hold a long one are counted apart.)"""
 
 
-class Credit:
+class Prefetch:
     """The numbers for one worker. Durations are seconds.
 
     ``stuck`` is the number of slots whose job has run for longer than twice the horizon: they will

@@ -83,7 +83,7 @@ class Throttle:
                 self._charge(limits, now)
                 passed.append(delivery)
             else:
-                put_off.append((delivery, self._put_off(limits, now) - now))
+                put_off.append((delivery, self._deferral(limits, now) - now))
         self.extra = min(MOST_EXTRA, 2 * len(put_off))
         return passed, put_off
 
@@ -110,7 +110,7 @@ class Throttle:
         for limit in limits:
             self._until[limit.gate] = following(limit, self._until.get(limit.gate, 0.0), now)
 
-    def _put_off(self, limits: Iterable[Limit], now: float) -> float:
+    def _deferral(self, limits: Iterable[Limit], now: float) -> float:
         """Until all let it pass, behind those that were put off before."""
         at = now
         for limit in limits:

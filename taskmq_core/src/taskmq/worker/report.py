@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from taskmq.transport import Ack, DeadLetter, Release, RetryLater, Revoke, Settlement
 
-__all__ = ["Tally", "WorkerReport"]
+__all__ = ["SettlementCounts", "WorkerReport"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +45,7 @@ class WorkerReport:
         return f"{self.processed:,} {jobs} in {self.seconds:.1f} s" + (f": {told}" if told else "")
 
 
-class Tally:
+class SettlementCounts:
     """Counts settlements by kind."""
 
     def __init__(self) -> None:

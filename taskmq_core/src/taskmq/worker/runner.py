@@ -63,14 +63,16 @@ class Worker:
         self.name = name or f"{socket.gethostname()}-{os.getpid()}-{secrets.token_hex(2)}"
         self.queues = app.queues() if queues is None else tuple(dict.fromkeys(queues))
         if not self.queues or not all(self.queues):
-            raise ConfigError(f"a worker needs queues, each with a name; got {queues!r}")
+            raise ConfigError(
+                f"a worker needs at least one queue, and names must not be empty; got {queues!r}"
+            )
         self.started_at = 0.0
         """Epoch seconds; 0 before it ran."""
         self._hook = hook or WorkerHook()
         self._inbox = Inbox()
         self._session: Session | None = None  # the last one, if it left jobs running
         self._processed = 0
-        self._turnstile = threading.Lock()  # held while it runs
+        self._run_lock = threading.Lock()  # held while it runs
 
     # -- running -----------------------------------------------------------------------------
 
@@ -104,7 +106,7 @@ class Worker:
         if within is not None:
             self._inbox.stop_within = within
         self._inbox.stop = True
-        self._inbox.ring()
+        self._inbox.wake()
 
     def stop_now(self) -> None:
         """Ask for the end without waiting for what runs: that is left to its leases.
@@ -122,7 +124,7 @@ class Worker:
 
     def wake(self) -> None:
         """Look at the store and the clock now; needed only where a test moves the clock."""
-        self._inbox.ring()
+        self._inbox.wake()
 
     def grow(self, slots: int = 1) -> int:
         """Have so many slots more, now; how many there are then. From any thread.
@@ -147,7 +149,7 @@ class Worker:
         session = self._session
         if session is None:
             raise RuntimeError(
-                f"worker {self.name} does not run: its slots are in its configuration"
+                f"worker {self.name} is not running: set concurrency in its configuration instead"
             )
         session.resize(session.pool.slots + by)
         return session.pool.slots
@@ -161,7 +163,9 @@ class Worker:
         names = tuple(dict.fromkeys(queues))
         session = self._session
         if not all(names) or not (names or session):
-            raise ConfigError(f"a worker needs queues, each with a name; got {queues!r}")
+            raise ConfigError(
+                f"a worker needs at least one queue, and names must not be empty; got {queues!r}"
+            )
         self.queues = names
         if session is not None:
             session.consume(names)
@@ -174,7 +178,9 @@ class Worker:
         """
         session = self._session
         if session is None:
-            raise RuntimeError(f"worker {self.name} does not run: rates are those of the tasks")
+            raise RuntimeError(
+                f"worker {self.name} is not running: set the rate on the task instead"
+            )
         if rate is not None:
             check_rate("rate", rate)
         session.limit(task, None if rate is None else rate_of(rate))
@@ -190,7 +196,9 @@ class Worker:
         """
         session = self._session
         if session is None:
-            raise RuntimeError(f"worker {self.name} does not run: limits are those of the tasks")
+            raise RuntimeError(
+                f"worker {self.name} is not running: set the time limits on the task instead"
+            )
         limits_in_order(timeout, hard_timeout)
         session.fetcher.time_limits.keep(task, (timeout, hard_timeout))
 
@@ -252,12 +260,12 @@ class Worker:
     # -- one run -----------------------------------------------------------------------------
 
     def _run(self, work: Callable[[Loop], None]) -> WorkerReport:
-        if not self._turnstile.acquire(blocking=False):
-            raise RuntimeError(f"worker {self.name} runs already; make another one")
+        if not self._run_lock.acquire(blocking=False):
+            raise RuntimeError(f"worker {self.name} is already running; create another Worker")
         try:
             return self._run_once(work)
         finally:
-            self._turnstile.release()
+            self._run_lock.release()
 
     def _run_once(self, work: Callable[[Loop], None]) -> WorkerReport:
         self.app.load()
@@ -267,7 +275,7 @@ class Worker:
             name=self.name,
             queues=self.queues,
             inbox=self._inbox,
-            on_deliveries=self._told_of_deliveries if self._listens("on_deliveries") else None,
+            on_deliveries=self._refused_by_hooks if self._listens("on_deliveries") else None,
             on_settled=self._listener("on_settled"),
             on_dropped=self._listener("on_dropped"),
             on_leaving=self._on_leaving if self._listens("on_leaving") else None,
@@ -297,7 +305,7 @@ class Worker:
             abandoned=abandoned,
             interrupted=session.loop.interrupted,
         )
-        self._part(report)
+        self._report_stop(report)
         return report
 
     def _announce(self, session: Session) -> None:
@@ -320,7 +328,7 @@ class Worker:
             )
         self._call("on_ready")
 
-    def _part(self, report: WorkerReport) -> None:
+    def _report_stop(self, report: WorkerReport) -> None:
         if report.abandoned:
             logger.warning("%s leaves %d jobs running", self.name, report.abandoned)
         logger.info("%s stopped: %s", self.name, report)
@@ -350,7 +358,7 @@ class Worker:
     def _on_leaving(self) -> None:
         self._call("on_leaving")
 
-    def _told_of_deliveries(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
+    def _refused_by_hooks(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
         """Those that a hook does not let start."""
         answers = self._call("on_deliveries", deliveries)
         return [delivery for answer in answers for delivery in answer or ()]

@@ -25,20 +25,20 @@ from .autoscale import INTERVAL, Autoscale
 from .fetcher import Fetcher
 from .health import Health
 from .heartbeat import Heartbeat, describe_worker
-from .hook_deliveries import Take, Taken
+from .hook_deliveries import HookDeliveries, Take
 from .inbox import Inbox
-from .interrupt import cut_short
-from .lease_helper import LeaseSidecar
+from .interrupt import interrupted_settlement
+from .lease_helper import LeaseHelper
 from .lease_renewal import RENEW_EVERY, LeaseKeeper
-from .local_workers import Neighbours
+from .local_workers import LocalWorkers
 from .loop import Loop, Parts
 from .pauses import Pauses
-from .periodic import Ticker
-from .prefetch import Credit
+from .periodic import PeriodicRunner
+from .prefetch import Prefetch
 from .rate_limits import Throttle
 from .solo_watchdog import Watchdog
-from .timing import REAL, Pace
-from .wakeups import Lookout
+from .timing import REAL, Timing
+from .wakeups import WakeupWatcher
 from .withdrawal import Recall
 
 __all__ = ["Session"]
@@ -49,7 +49,7 @@ JOIN_TIMEOUT = 5.0
 """Seconds for slots that have nothing left to run; they need microseconds."""
 CHECK_INTERVAL = 0.5
 """Seconds between two looks whether what is held for longer than that was revoked, whether a queue
-was paused of which something waits for a slot, and whether a neighbour is gone."""
+was paused of which something waits for a slot, and whether a other is gone."""
 SPOOL_INTERVAL = 2.0
 """Seconds between two looks whether another process of this host has left jobs in the spool."""
 ABANDON_TIMEOUT = 0.05
@@ -74,7 +74,7 @@ class Session:
         take: Take | None = None,
         most_taken: int = 0,
         hooks: Sequence[WorkerHook] = (),
-        pace: Pace = REAL,
+        pace: Timing = REAL,
         pools: Callable[[str, int, Setting], Pool] = make_pool,
     ) -> None:
         """Raises `ConfigError` and `TransportError`; nothing has been started then."""
@@ -84,8 +84,10 @@ class Session:
         slots = config.concurrency if config.autoscale is None else config.autoscale[0]
         self.pool = pools(config.pool, slots, setting)
         if config.autoscale is not None and not _controls_slots(self.pool):
-            raise ConfigError(f"autoscale wants the processes pool: {config.pool!r} cannot change")
-        refuse_unsuited(app, self.pool, config)
+            raise ConfigError(
+                f"autoscale requires the processes pool: {config.pool!r} has a fixed size"
+            )
+        check_pool_supports_tasks(app, self.pool, config)
         app.check_needs()
         self._transport = transport = app.transport
         self._inbox = inbox
@@ -94,7 +96,7 @@ class Session:
         self._running: Mapping[str, RunningJob] = (
             self._executor.running if elsewhere is None else elsewhere
         )
-        self._sidecar = LeaseSidecar(transport, config.lease)
+        self._lease_helper = LeaseHelper(transport, config.lease)
         self.keeper = LeaseKeeper(
             transport,
             lease=config.lease,
@@ -102,7 +104,7 @@ class Session:
             running=self._running,
             recall=inbox.recall,
             terminate=self.pool.terminate if _controls_slots(self.pool) else None,
-            publish=None if self.pool.has_children else self._sidecar.publish,
+            publish=None if self.pool.has_children else self._lease_helper.publish,
         )
         self.fetcher = Fetcher(
             app,
@@ -114,12 +116,12 @@ class Session:
             on_settled=on_settled,
             on_dropped=on_dropped,
         )
-        self._lookout = Lookout(transport, queues, inbox.notice)
-        self._credit = credit = Credit(
+        self._wakeups = WakeupWatcher(transport, queues, inbox.notice)
+        self._prefetch = credit = Prefetch(
             self.pool.slots, config.prefetch, beside=self.pool.has_children
         )
         self._throttle = Throttle(app.tasks, config.queues, app.clock)
-        self.watchdog = Watchdog(self.pool, transport, self.keeper, inbox, patience=credit.long)
+        self.watchdog = Watchdog(self.pool, transport, self.keeper, inbox, long_job=credit.long)
         self.loop = Loop(
             app,
             Parts(
@@ -127,7 +129,7 @@ class Session:
                 inbox=inbox,
                 credit=credit,
                 fetcher=self.fetcher,
-                lookout=self._lookout,
+                wakeups=self._wakeups,
                 running=self._running,
                 throttle=self._throttle,
                 turn=self.watchdog.turn if self.pool.inline else self.pool.turn,
@@ -137,25 +139,25 @@ class Session:
             shutdown_timeout=config.shutdown_timeout,
             on_deliveries=on_deliveries,
             on_leaving=on_leaving,
-            taken=Taken(inbox, take, most_taken),
+            taken=HookDeliveries(inbox, take, most_taken),
         )
         record = describe_worker(
             app, config, name=name, queues=tuple(queues), slots=self.pool.slots
         )
         self.heartbeat = Heartbeat(app, record, self._load)
-        self._neighbours = Neighbours(transport, self.heartbeat, inbox.notice, inbox.drop)
-        self._ticker = Ticker()
-        self._ticker.every(config.lease * RENEW_EVERY, self.keeper.renew)
-        self._ticker.every(config.lease * RENEW_EVERY, self._sidecar.beat)
-        self._ticker.every(CHECK_INTERVAL, self.keeper.check)
-        self._ticker.every(CHECK_INTERVAL, Pauses(transport, self.pool, self.keeper).look)
-        self._ticker.every(CHECK_INTERVAL, self._neighbours.look)
-        self._ticker.every(config.heartbeat_interval, self.heartbeat.beat)
-        self._ticker.every(self._dedup.hold / 4, partial(self._dedup.renew, self._running))
+        self._local_workers = LocalWorkers(transport, self.heartbeat, inbox.notice, inbox.drop)
+        self._periodic = PeriodicRunner()
+        self._periodic.every(config.lease * RENEW_EVERY, self.keeper.renew)
+        self._periodic.every(config.lease * RENEW_EVERY, self._lease_helper.beat)
+        self._periodic.every(CHECK_INTERVAL, self.keeper.check)
+        self._periodic.every(CHECK_INTERVAL, Pauses(transport, self.pool, self.keeper).look)
+        self._periodic.every(CHECK_INTERVAL, self._local_workers.look)
+        self._periodic.every(config.heartbeat_interval, self.heartbeat.beat)
+        self._periodic.every(self._dedup.hold / 4, partial(self._dedup.renew, self._running))
         if app.spool is not None:
-            self._ticker.every(SPOOL_INTERVAL, app.spool.look)
+            self._periodic.every(SPOOL_INTERVAL, app.spool.look)
         if config.autoscale is not None:
-            self._ticker.every(INTERVAL, partial(self._scale, Autoscale(*config.autoscale)))
+            self._periodic.every(INTERVAL, partial(self._scale, Autoscale(*config.autoscale)))
 
     def resize(self, slots: int) -> None:
         """Have so many slots from now on. Raises `ConfigError` where the pool cannot."""
@@ -163,15 +165,15 @@ class Session:
             raise ConfigError(f"a worker needs at least 1 slot, got {slots}")
         before = self.pool.slots
         self.pool.resize(slots)
-        self._credit.resize(slots)
+        self._prefetch.resize(slots)
         self.heartbeat.resize(slots)
         self._inbox.notice()
-        logger.info("%d slots instead of %d", slots, before)
+        logger.info("concurrency changed to %d (was %d)", slots, before)
 
     def consume(self, queues: Sequence[str]) -> None:
         """Take jobs from these queues only, from now on."""
         self.fetcher.consume(self._weights(queues))
-        self._lookout.consume(queues)
+        self._wakeups.consume(queues)
         self.heartbeat.consume(queues)
         self.keeper.recall_unstarted(lambda delivery: delivery.queue not in queues)
         self._inbox.notice()
@@ -197,15 +199,15 @@ class Session:
     def start(self) -> None:
         """Register and start every thread. Raises `TransportError`."""
         self.pool.prepare()
-        self._lookout.start()
+        self._wakeups.start()
         if not self.pool.has_children:
             if isinstance(self._setting.app.clock, SystemClock):
-                self._sidecar.start()
+                self._lease_helper.start()
             reset_signals_in_forks(tasks_only=True)
             self._call("on_child_start")
-        self._neighbours.arrive()
+        self._local_workers.arrive()
         self.enter()
-        self._ticker.start()
+        self._periodic.start()
         if self.pool.inline:
             self.watchdog.start()
 
@@ -238,7 +240,7 @@ class Session:
         settled = {id(settlement.delivery) for settlement in done}
         running = [each for each in self.keeper.held() if id(each) not in settled]
         if done or running:
-            settlements = [*done, *map(cut_short, running)]
+            settlements = [*done, *map(interrupted_settlement, running)]
             self.keeper.let_go(settlements)
             self._transport.settle(settlements)
         return len(running) + self.loop.interrupted
@@ -249,7 +251,7 @@ class Session:
 
     def health(self, stuck_after: float) -> Health:
         """See `Worker.health`."""
-        stuck = self.loop.pulse.stuck(stuck_after)
+        stuck = self.loop.stall_detector.stuck(stuck_after)
         if stuck:
             return Health(live=False, ready=False, status=f"stuck: {stuck}")
         if (refusal := self.fetcher.refusal) is not None:
@@ -261,7 +263,7 @@ class Session:
         if not self.heartbeat.registered:
             return Health(live=True, ready=False, status="starting")
         if not self.fetcher.is_answered:
-            return Health(live=True, ready=False, status="the store does not answer")
+            return Health(live=True, ready=False, status="the store is unavailable")
         running, processed = self._load()
         return Health(live=True, ready=True, status=f"{running} jobs run, {processed} are done")
 
@@ -273,9 +275,9 @@ class Session:
     def _stop_threads(self, timeout: float) -> None:
         self.pool.stop(timeout)
         self.watchdog.stop()
-        self._ticker.stop()
-        self._sidecar.stop()
-        self._lookout.stop()
+        self._periodic.stop()
+        self._lease_helper.stop()
+        self._wakeups.stop()
 
     def _execute(self, delivery: Delivery) -> Outcome:
         # It may have been recalled since the loop last looked: in the solo pool the loop is inside
@@ -307,7 +309,7 @@ def _controls_slots(pool: Pool) -> bool:
     return pool.has_children or isinstance(pool, GreenPool)
 
 
-def refuse_unsuited(app: App, pool: Pool, config: Config) -> None:
+def check_pool_supports_tasks(app: App, pool: Pool, config: Config) -> None:
     """Raises `ConfigError` for a task that the pool cannot run, or whose limit it cannot keep."""
     unlimited = []
     shared = app.transport.capabilities.shared
@@ -319,8 +321,9 @@ def refuse_unsuited(app: App, pool: Pool, config: Config) -> None:
             )
         if task.policy.dedup is not None and pool.has_children and not shared:
             raise ConfigError(
-                f"task {task.name!r} has a dedup key, and the store {app.store_name} is of one "
-                f"process: children of the {config.pool} pool cannot ask it (use another store, "
+                f"task {task.name!r} has a dedup key, and the store {app.store_name} "
+                f"is local to one process: children of the {config.pool} pool cannot reach it"
+                f" (use another store, "
                 "e.g. sqlite:///jobs.db, or pool='threads')"
             )
         if task.policy.hard_timeout is not None and not _controls_slots(pool):
@@ -329,13 +332,14 @@ def refuse_unsuited(app: App, pool: Pool, config: Config) -> None:
         return
     if config.unsupported_limits == "refuse":
         raise ConfigError(
-            f"task {unlimited[0].name!r} has a hard_timeout, and the {config.pool} pool can kill "
-            "nothing: use pool='processes', or unsupported_limits='warn' to go without the limit"
+            f"task {unlimited[0].name!r} has a hard_timeout, and the {config.pool} "
+            f"pool cannot kill jobs: use"
+            " pool='processes', or unsupported_limits='warn' to go without the limit"
         )
     names = ", ".join(repr(task.name) for task in unlimited)
     logger.warning(
-        "hard_timeout has NO EFFECT in the %s pool, which can kill nothing: task %s may run for "
-        "ever (pool='processes' ends it)",
+        "hard_timeout has NO EFFECT in the %s pool, "
+        "which cannot kill jobs: task %s may run forever (use pool='processes' to enforce it)",
         config.pool,
         names,
     )

@@ -24,7 +24,7 @@ logger = logging.getLogger("taskmq.worker")
 
 
 class Watchdog:
-    """Guards the turns of ``pool``. ``patience``: seconds after which a job counts as long."""
+    """Guards the turns of ``pool``. ``long_job``: seconds after which a job counts as long."""
 
     def __init__(
         self,
@@ -33,15 +33,15 @@ class Watchdog:
         keeper: LeaseKeeper,
         inbox: Inbox,
         *,
-        patience: float,
+        long_job: float,
     ) -> None:
         self._pool = pool
         self._transport = transport
         self._keeper = keeper
         self._inbox = inbox
-        self._patience = patience
+        self._long_job = long_job
         self._stop = threading.Event()
-        self._orders: SimpleQueue[None] = SimpleQueue()
+        self._requests: SimpleQueue[None] = SimpleQueue()
         self._in_turn = False
         self._awake = False
         self._thread = threading.Thread(target=self._run, name="taskmq-watchdog", daemon=True)
@@ -51,7 +51,7 @@ class Watchdog:
 
     def stop(self) -> None:
         self._stop.set()
-        self._orders.put(None)
+        self._requests.put(None)
         if self._thread.ident is not None:
             self._thread.join()
 
@@ -61,7 +61,7 @@ class Watchdog:
             self._in_turn = True
             if not self._awake:
                 self._awake = True
-                self._orders.put(None)
+                self._requests.put(None)
         try:
             self._pool.turn()
         finally:
@@ -69,13 +69,13 @@ class Watchdog:
 
     def _run(self) -> None:
         while True:
-            self._orders.get()
+            self._requests.get()
             self._watch()
             self._awake = False
             if self._stop.is_set():
                 return
             if self._in_turn:  # began too late to be watched and too early to order a watch
-                self._orders.put(None)
+                self._requests.put(None)
 
     def _watch(self) -> None:
         unstarted = -1
@@ -83,7 +83,7 @@ class Watchdog:
             before, unstarted = unstarted, self._pool.unstarted()
             if unstarted and unstarted == before:
                 self.give_back()
-            self._stop.wait(self._patience)
+            self._stop.wait(self._long_job)
 
     def give_back(self) -> None:
         """Let other workers have what waits; the loop hears of it when it is back."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from enum import Enum
 
-__all__ = ["STUCK_AFTER", "Place", "Pulse"]
+__all__ = ["STUCK_AFTER", "LoopPhase", "StallDetector"]
 
 STUCK_AFTER = 30.0
 """Seconds that one step of the loop may take, by default. It takes milliseconds."""
@@ -16,27 +16,31 @@ LONGEST_CALL = 300.0
 one that has not come back after so long never will."""
 
 
-class Place(Enum):
+class LoopPhase(Enum):
     WORKING = "working"
     WAITING = "waiting"
     STORE = "in a call to the store"
     JOB = "running a job"  # in the loop's own thread
 
 
-class Pulse:
+class StallDetector:
     """The loop says where it is, any thread may ask how long it has been there."""
 
     def __init__(self) -> None:
-        self._last = (Place.WORKING, time.monotonic())  # one value: read without a lock
+        self._last = (LoopPhase.WORKING, time.monotonic())  # one value: read without a lock
 
-    def at(self, place: Place) -> None:
+    def at(self, place: LoopPhase) -> None:
         """From now on."""
         self._last = (place, time.monotonic())
 
     def stuck(self, after: float = STUCK_AFTER) -> str:
         """What the loop is stuck in, in words; empty while it moves. A job may take any time."""
         place, since = self._last
-        longest = {Place.WORKING: after, Place.WAITING: LONGEST_WAIT, Place.STORE: LONGEST_CALL}
+        longest = {
+            LoopPhase.WORKING: after,
+            LoopPhase.WAITING: LONGEST_WAIT,
+            LoopPhase.STORE: LONGEST_CALL,
+        }
         for_seconds = time.monotonic() - since
         if for_seconds <= longest.get(place, float("inf")):
             return ""

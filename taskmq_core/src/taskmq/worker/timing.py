@@ -7,15 +7,15 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-__all__ = ["REAL", "Pace"]
+__all__ = ["REAL", "Timing"]
 
 
 @dataclass(frozen=True, slots=True)
-class Pace:
+class Timing:
     """``monotonic`` in seconds; ``draw`` from 0 to 1. A simulation brings its own of both."""
 
     monotonic: Callable[[], float] = time.monotonic
     draw: Callable[[], float] = random.random
 
 
-REAL = Pace()
+REAL = Timing()

@@ -11,12 +11,12 @@ from taskmq.transport import Listener, Reserver
 
 from .backoff import Backoff
 
-__all__ = ["Lookout"]
+__all__ = ["WakeupWatcher"]
 
 logger = logging.getLogger("taskmq.worker")
 
 
-class Lookout:
+class WakeupWatcher:
     """Calls ``on_change`` once after each `watch`, when the store may have something new.
 
     A `Listener` wants clear, look, wait, in this order, from one thread at a time. The look is the
@@ -35,11 +35,11 @@ class Lookout:
         self._swap = threading.Lock()  # held while the listener is woken, or another one comes
         self._on_change = on_change
         self._listener: Listener | None = None
-        self._orders: SimpleQueue[None] = SimpleQueue()
+        self._requests: SimpleQueue[None] = SimpleQueue()
         self._stop = threading.Event()
         self._backoff = Backoff()
         self._waiting = False
-        self._thread = threading.Thread(target=self._run, name="taskmq-lookout", daemon=True)
+        self._thread = threading.Thread(target=self._run, name="taskmq-wakeups", daemon=True)
 
     def start(self) -> None:
         """Raises `TransportError`."""
@@ -67,10 +67,10 @@ class Lookout:
         calls_back = (
             listener is not None
             and self._listened is self._queues
-            and listener.call_back(self._tell)
+            and listener.call_back(self._notify)
         )
         if not calls_back:
-            self._orders.put(None)
+            self._requests.put(None)
 
     def stop(self) -> None:
         """End the thread and close the listener."""
@@ -79,29 +79,29 @@ class Lookout:
                 return
             self._stop.set()
             self._listener.wake()
-        self._orders.put(None)
+        self._requests.put(None)
         self._thread.join()
         self._listener.close()
         self._listener = None
 
     def _run(self) -> None:
         while True:
-            self._orders.get()
+            self._requests.get()
             if self._stop.is_set():
                 return
             if self._listened is self._queues:
                 self._wait(self._listener)
             if self._listened is not self._queues:
-                self._listen_anew()  # and look at once: nobody listened meanwhile
+                self._replace_listener()  # and look at once: nobody listened meanwhile
             if self._stop.is_set():
                 return
-            self._tell()
+            self._notify()
 
-    def _tell(self) -> None:
+    def _notify(self) -> None:
         self._waiting = False
         self._on_change()
 
-    def _listen_anew(self) -> None:
+    def _replace_listener(self) -> None:
         queues = self._queues
         try:
             listener = self._transport.listen(queues)
@@ -123,5 +123,5 @@ class Lookout:
         except Exception as error:
             # Look after a while instead of waiting for a signal; the look reports what is wrong.
             if not self._backoff.failures:
-                logger.warning("cannot listen to the store, looking instead: %s", error)
+                logger.warning("cannot listen for store notifications, polling instead: %s", error)
             self._stop.wait(self._backoff.next())

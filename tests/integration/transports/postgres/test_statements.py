@@ -50,7 +50,7 @@ def test_values_keep_their_types_before_and_after_preparation(database):
     wanted = (*given[:6], ["a", "b"], None)
     assert [database.call(query, given) for _ in range(4)] == [[wanted]] * 4
     larger_than_a_socket_buffer = bytes(range(256)) * (64 << 10)
-    rows = database.call("SELECT %s::bytea", (larger_than_a_socket_buffer,), patience=PATIENCE)
+    rows = database.call("SELECT %s::bytea", (larger_than_a_socket_buffer,), call_timeout=PATIENCE)
     assert rows == [(larger_than_a_socket_buffer,)]
 
 
@@ -76,7 +76,7 @@ def test_a_refused_statement_does_not_affect_the_next(database):
 
 def test_a_statement_that_times_out_is_cancelled(database):
     with pytest.raises(TransportUnavailable, match="no answer within"):
-        database.call("SELECT pg_sleep(600)", patience=0.05)
+        database.call("SELECT pg_sleep(600)", call_timeout=0.05)
     wait_for(lambda: database.call(SLEEPING) == [(0,)])
 
 

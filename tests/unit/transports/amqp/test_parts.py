@@ -11,11 +11,11 @@ from amqp import exceptions as said
 
 from taskmq.errors import SchemaMismatch, TransportError, TransportUnavailable
 from taskmq.transports.amqp.broker import Broker
+from taskmq.transports.amqp.buffer import Arrival, NoticeBuffer
 from taskmq.transports.amqp.early import MOST, Early
 from taskmq.transports.amqp.errors import translate
 from taskmq.transports.amqp.notice import Notice, dump, load
 from taskmq.transports.amqp.options import parse
-from taskmq.transports.amqp.shelf import Arrival, Shelf
 from taskmq.transports.amqp.tags import Tags
 from taskmq.transports.amqp.topology import LONGEST_DELAY, delay_step
 
@@ -156,47 +156,47 @@ def names(arrivals: list[Arrival]) -> list[str]:
 
 
 def test_the_shelf_gives_the_most_urgent_first() -> None:
-    shelf = Shelf()
+    buffer = NoticeBuffer()
     for each in (arrival("a"), arrival("b", priority=5), arrival("c", "other", 7), arrival("d")):
-        shelf.put(each)
-    assert names(shelf.take(["q"], 2)) == ["b", "a"]
-    assert names(shelf.take(["q", "other"], 10)) == ["c", "d"]
-    assert shelf.count(["q", "other"]) == 0
+        buffer.put(each)
+    assert names(buffer.take(["q"], 2)) == ["b", "a"]
+    assert names(buffer.take(["q", "other"], 10)) == ["c", "d"]
+    assert buffer.count(["q", "other"]) == 0
 
 
 def test_what_is_put_back_comes_first() -> None:
-    shelf = Shelf()
+    buffer = NoticeBuffer()
     for name in "abc":
-        shelf.put(arrival(name))
-    shelf.put_back(shelf.take(["q"], 2))
-    assert names(shelf.take(["q"], 3)) == ["a", "b", "c"]
+        buffer.put(arrival(name))
+    buffer.put_back(buffer.take(["q"], 2))
+    assert names(buffer.take(["q"], 3)) == ["a", "b", "c"]
 
 
-def wait(shelf: Shelf, count: int, *, first: float = 60.0, next_: float = 60.0) -> bool:
-    return shelf.wait(["q"], count, first=first, next_=next_, longest=60.0)
+def wait(buffer: NoticeBuffer, count: int, *, first: float = 60.0, next_: float = 60.0) -> bool:
+    return buffer.wait(["q"], count, first=first, next_=next_, longest=60.0)
 
 
 def test_waiting_ends_with_enough_arrivals() -> None:
-    shelf = Shelf()
-    shelf.put(arrival("a"))
-    assert wait(shelf, 1)
-    more = [threading.Timer(0.01, shelf.put, [arrival(name)]) for name in "bc"]
+    buffer = NoticeBuffer()
+    buffer.put(arrival("a"))
+    assert wait(buffer, 1)
+    more = [threading.Timer(0.01, buffer.put, [arrival(name)]) for name in "bc"]
     for timer in more:
         timer.start()
-    assert wait(shelf, 3)
+    assert wait(buffer, 3)
     for timer in more:
         timer.join()
-    assert shelf.count(["q"]) == 3
+    assert buffer.count(["q"]) == 3
 
 
 def test_waiting_ends_with_silence() -> None:
-    shelf = Shelf()
-    assert not wait(shelf, 1, first=0.01)
-    first = threading.Timer(0.01, lambda: shelf.put(arrival("a")))
+    buffer = NoticeBuffer()
+    assert not wait(buffer, 1, first=0.01)
+    first = threading.Timer(0.01, lambda: buffer.put(arrival("a")))
     first.start()
-    assert wait(shelf, 5, next_=0.01)
+    assert wait(buffer, 5, next_=0.01)
     first.join()
-    assert wait(shelf, 5, next_=0.01)
+    assert wait(buffer, 5, next_=0.01)
 
 
 def test_early_notices_come_when_they_are_due() -> None:

@@ -13,7 +13,7 @@ from taskmq.errors import (
     TransportError,
     TransportUnavailable,
 )
-from taskmq.transports.postgres.errors import is_conflict, spoils_connection, translate
+from taskmq.transports.postgres.errors import breaks_connection, is_conflict, translate
 from taskmq.transports.postgres.options import parse
 
 OPTIONS = parse("postgresql://app:secret@db/jobs")
@@ -57,10 +57,10 @@ def test_a_missing_schema_names_the_command() -> None:
 def test_conflicts_are_repeated_on_the_same_connection() -> None:
     deadlock = errors.DeadlockDetected("deadlock")
     assert is_conflict(deadlock)
-    assert not spoils_connection(deadlock)
+    assert not breaks_connection(deadlock)
 
 
 def test_a_read_only_server_is_left() -> None:
-    assert spoils_connection(errors.ReadOnlySqlTransaction("standby"))
-    assert spoils_connection(psycopg.OperationalError("lost"))
-    assert not spoils_connection(errors.UniqueViolation("twice"))
+    assert breaks_connection(errors.ReadOnlySqlTransaction("standby"))
+    assert breaks_connection(psycopg.OperationalError("lost"))
+    assert not breaks_connection(errors.UniqueViolation("twice"))

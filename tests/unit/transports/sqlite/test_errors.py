@@ -84,7 +84,7 @@ def test_the_texts_are_those_of_sqlite() -> None:
 
 
 def test_only_what_may_have_broken_it_costs_the_connection() -> None:
-    assert not errors.spoils_connection(raised("?", errors.BUSY))
-    assert not errors.spoils_connection(raised("?", errors.FULL))
-    assert errors.spoils_connection(raised("?", errors.CORRUPT))
-    assert errors.spoils_connection(raised("?", errors.IOERR))
+    assert not errors.breaks_connection(raised("?", errors.BUSY))
+    assert not errors.breaks_connection(raised("?", errors.FULL))
+    assert errors.breaks_connection(raised("?", errors.CORRUPT))
+    assert errors.breaks_connection(raised("?", errors.IOERR))

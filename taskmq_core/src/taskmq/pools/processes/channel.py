@@ -139,8 +139,8 @@ class Channel:
             if len(data) < CHUNK:
                 return reports
 
-    def tell(self, command: Command, number: int, value: int = 0) -> None:
-        """Interrupt the child with news of the delivery that it runs."""
+    def send_command(self, command: Command, number: int, value: int = 0) -> None:
+        """Interrupt the child with message of the delivery that it runs."""
         with contextlib.suppress(OSError):  # it has gone, or looks at nothing any more
             os.write(self._control, CONTROL.pack(command, number, value))
 

@@ -32,7 +32,7 @@ from taskmq.pools.base import run_one
 from taskmq.pools.forking import reset_signals_in_forks
 from taskmq.transport import Delivery
 
-from .child_settings import Site
+from .child_settings import ChildSettings
 from .control import CONTROL, Command
 from .forkserver import Fds, ignore_terminal_and_terminate
 from .limits import SoftLimit, resident_bytes
@@ -40,9 +40,9 @@ from .wire import (
     LENGTH,
     RELAYED,
     Ended,
-    Happened,
-    Leaving,
-    Progressed,
+    EventBatch,
+    Exiting,
+    ProgressUpdate,
     Ready,
     Report,
     Started,
@@ -62,28 +62,28 @@ TOKEN = struct.Struct("=I")
 class Child:
     """One child. ``live`` does not return."""
 
-    def __init__(self, fds: Fds, site: Site) -> None:
-        self._site = site
+    def __init__(self, fds: Fds, settings: ChildSettings) -> None:
+        self._settings = settings
         self._socket = socket.socket(fileno=fds.data)
         self._tokens = fds.tokens
         self._control = fds.control
         self._works: deque[Work] = deque()
         self._reports: list[Report] = []
         self._running: Work | None = None
-        self._leaving = ""
+        self._exit_reason = ""
         self._terminated = False
-        self._soft_limit = SoftLimit(site.app.soft_limit_error)
+        self._soft_limit = SoftLimit(settings.app.soft_limit_error)
         self._executor: Executor
 
-    def live(self) -> NoReturn:
+    def run(self) -> NoReturn:
         try:
             self._socket.setblocking(True)
             self._listen()
-            self._move_in()
+            self._initialize()
             self._report(Ready())
             self._work()
             self._call("on_child_stop")
-            self._report(Leaving(self._leaving or "retired"))
+            self._report(Exiting(self._exit_reason or "retired"))
             self._flush()
             logging.shutdown()
             sys.stdout.flush()
@@ -105,45 +105,45 @@ class Child:
         fcntl.fcntl(self._control, fcntl.F_SETOWN, os.getpid())
         flags = fcntl.fcntl(self._control, fcntl.F_GETFL)
         fcntl.fcntl(self._control, fcntl.F_SETFL, flags | os.O_ASYNC)
-        self._wake, wake_write = os.pipe()
-        os.set_blocking(self._wake, False)
+        self._wakeup_reader, wake_write = os.pipe()
+        os.set_blocking(self._wakeup_reader, False)
         os.set_blocking(wake_write, False)
         signal.set_wakeup_fd(wake_write, warn_on_full_buffer=False)
         reset_signals_in_forks(tasks_only=False)
         self._on_control(0, None)  # what came before
 
-    def _move_in(self) -> None:
-        site, app = self._site, self._site.app
-        app.emitter.redirect(self if site.events else None)
-        if not site.shared:
+    def _initialize(self) -> None:
+        settings, app = self._settings, self._settings.app
+        app.emitter.redirect(self if settings.events else None)
+        if not settings.shared:
             self._sending = threading.Lock()
             app.save_progress = self._send_progress
             app.deny_transport(
-                f"{site.config.transport} is of the worker's own process: a task in a child of the "
+                f"{settings.config.transport} is local to the worker's process: a task in a child of the "
                 "processes pool cannot reach it (use a store that processes can share)"
             )
         self._executor = Executor(
             app,
-            worker=site.worker,
+            worker=settings.worker,
             extend=self._still_held,
             interrupt=self._soft_limit,
-            dedup=Dedup(app, lease=site.config.lease, closes=False),
+            dedup=Dedup(app, lease=settings.config.lease, closes=False),
         )
         self._call("on_child_start")
 
     def _call(self, name: str) -> None:
-        for hook in self._site.hooks:
+        for hook in self._settings.hooks:
             try:
-                getattr(hook, name)(self._site.app)
+                getattr(hook, name)(self._settings.app)
             except Exception:
                 logger.exception("%s of the worker hook failed", name)
 
     # -- working -----------------------------------------------------------------------------
 
     def _work(self) -> None:
-        execute, config = self._executor.execute, self._site.config
+        execute, config = self._executor.execute, self._settings.config
         most, heaviest, done = config.max_jobs_per_child, config.max_memory_per_child, 0
-        while not self._leaving and (work := self._next()) is not None:
+        while not self._exit_reason and (work := self._next()) is not None:
             self._soft_limit.is_due, self._running = False, work
             self._reports.append(Started(work.seq, time.monotonic()))
             self._flush()
@@ -152,9 +152,9 @@ class Child:
             self._reports.append(Ended(work.seq, verdict_of(outcome.settlement), outcome.runtime))
             done += 1
             if most is not None and done >= most:
-                self._leaving = f"has run {done} jobs"
+                self._exit_reason = f"has run {done} jobs"
             elif heaviest is not None and (size := resident_bytes()) > heaviest:
-                self._leaving = f"has {size:,} bytes of memory"
+                self._exit_reason = f"has {size:,} bytes of memory"
 
     def _next(self) -> Work | None:
         """The next delivery that is ours to start; ``None`` to end."""
@@ -162,10 +162,10 @@ class Child:
             try:
                 token = os.read(self._tokens, TOKEN.size)
             except BlockingIOError:
-                if self._leaving:
+                if self._exit_reason:
                     return None
                 self._flush()
-                select.select([self._tokens, self._wake], [], [])
+                select.select([self._tokens, self._wakeup_reader], [], [])
                 self._drain_wake()
                 continue
             return self._fetch(TOKEN.unpack(token)[0]) if token else None
@@ -185,7 +185,7 @@ class Child:
 
     def _drain_wake(self) -> None:
         try:
-            while os.read(self._wake, 4096):
+            while os.read(self._wakeup_reader, 4096):
                 pass
         except BlockingIOError:
             pass
@@ -194,7 +194,7 @@ class Child:
 
     def handle(self, events: Sequence[Event]) -> None:
         """An event sink: they belong to the parent's."""
-        self._reports.append(Happened([event for event in events if type(event) in RELAYED]))  # type: ignore[misc]  # just checked
+        self._reports.append(EventBatch([event for event in events if type(event) in RELAYED]))  # type: ignore[misc]  # just checked
         if any(type(event) is JobStarted for event in events):
             self._flush()  # it would die with a task that is killed
 
@@ -204,7 +204,7 @@ class Child:
         try:
             signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGALRM, signal.SIGIO})
             with self._sending:
-                self._socket.sendall(encode([Progressed(report)]))
+                self._socket.sendall(encode([ProgressUpdate(report)]))
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
 
@@ -222,7 +222,7 @@ class Child:
         """Exit after the running job, or at once if that job is being terminated."""
         if self._terminated:
             sys.exit(128 + number)
-        self._leaving = "was told to end (SIGTERM)"
+        self._exit_reason = "was told to end (SIGTERM)"
 
     def _on_control(self, number: int, frame: FrameType | None) -> None:
         while True:
@@ -232,12 +232,12 @@ class Child:
                 return
             if not data:
                 os._exit(1)  # the worker is gone: nobody is there to tell what a task has done
-            self._obey(*CONTROL.unpack(data))
+            self._handle_command(*CONTROL.unpack(data))
 
-    def _obey(self, command: int, seq: int, value: int) -> None:
+    def _handle_command(self, command: int, seq: int, value: int) -> None:
         work = self._running
         if command == Command.SET_INDEX:
-            self._site.app.child_index = value
+            self._settings.app.child_index = value
         elif work is None or work.seq != seq:
             return
         elif command == Command.CANCEL:

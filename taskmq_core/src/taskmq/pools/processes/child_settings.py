@@ -17,11 +17,11 @@ from taskmq.hooks import WorkerHook
 
 from .wire import Hello
 
-__all__ = ["Site", "introduce", "settle", "spec_of"]
+__all__ = ["ChildSettings", "hello_for", "load_settings", "spec_of"]
 
 
 @dataclass(frozen=True, slots=True)
-class Site:
+class ChildSettings:
     """The same in every child of a worker."""
 
     app: App
@@ -59,24 +59,24 @@ def _importable(name: str) -> str:
     return spec.name if spec else Path(file).stem if file else name
 
 
-def introduce(site: Site) -> Hello:
+def hello_for(settings: ChildSettings) -> Hello:
     """What a new process is told. Raises `ConfigError`."""
-    factory = site.app.child_factory
-    spec, argument = factory() if factory else (spec_of(site.app), None)
+    factory = settings.app.child_factory
+    spec, argument = factory() if factory else (spec_of(settings.app), None)
     return Hello(
         spec=spec,
         factory_argument=argument,
         path=list(sys.path),
-        config=site.config,
-        worker=site.worker,
+        config=settings.config,
+        worker=settings.worker,
         log_level=logging.getLogger("taskmq").getEffectiveLevel(),
-        events=site.events,
-        shared=site.shared,
+        events=settings.events,
+        shared=settings.shared,
     )
 
 
-def settle(hello: Hello) -> Site:
-    """The site, in a new process: imports the app. Raises whatever its modules raise."""
+def load_settings(hello: Hello) -> ChildSettings:
+    """The settings, in a new process: imports the app. Raises whatever its modules raise."""
     sys.path[:] = hello.path
     module, _, attribute = hello.spec.partition(":")
     app = getattr(importlib.import_module(module), attribute)
@@ -87,7 +87,7 @@ def settle(hello: Hello) -> Site:
     if hello.factory_argument is None:  # a factory sets up logging itself
         level = logging.getLevelName(hello.log_level)
         logs.configure(level, format=hello.config.log_format, stream=sys.stderr)
-    return Site(
+    return ChildSettings(
         app=app,
         config=hello.config,
         worker=hello.worker,

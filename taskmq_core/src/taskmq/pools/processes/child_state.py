@@ -12,20 +12,20 @@ from taskmq.transport import Delivery
 from .channel import Channel
 from .wire import Work
 
-__all__ = ["Charge", "RemoteJob", "is_given_up_when_lost"]
+__all__ = ["ChildState", "RemoteJob", "is_given_up_when_lost"]
 
 
 class RemoteJob:
     """A job that runs in a child, to those who look after it: the part of a `TaskContext` that
     the worker uses. Setting ``cancelled`` tells the task."""
 
-    __slots__ = ("_cancelled", "_tell", "delivery", "lease_lost", "pid", "started_at")
+    __slots__ = ("_cancelled", "_on_cancel", "delivery", "lease_lost", "pid", "started_at")
 
     def __init__(
         self,
         delivery: Delivery,
         started_at: float,
-        tell: Callable[[RemoteJob], None],
+        on_cancel: Callable[[RemoteJob], None],
         pid: int = 0,
     ) -> None:
         self.delivery = delivery
@@ -33,7 +33,7 @@ class RemoteJob:
         self.pid = pid
         self.lease_lost = False
         self._cancelled = False
-        self._tell = tell
+        self._on_cancel = on_cancel
 
     @property
     def cancelled(self) -> bool:
@@ -43,7 +43,7 @@ class RemoteJob:
     def cancelled(self, value: bool) -> None:
         self._cancelled = value
         if value:
-            self._tell(self)
+            self._on_cancel(self)
 
     @property
     def task(self) -> str:
@@ -53,7 +53,7 @@ class RemoteJob:
             return ""
 
 
-class Charge:
+class ChildState:
     """One child. ``number`` is never used again; ``outstanding`` are the deliveries that it has
     and that have not ended, in the order in which it runs them."""
 
@@ -64,15 +64,15 @@ class Charge:
         self.pid = 0
         self.born_at = time.monotonic()
         self.ready = False
-        self.spent = False
+        self.retiring = False
         """Gets nothing more: it is to be replaced, or is one too many, or is dying."""
-        self.silent = False
+        self.disconnected = False
         """Its end of the socket is closed."""
-        self.leaving = ""
+        self.exit_reason = ""
         """Why it said that it goes."""
         self.outstanding: dict[int, Delivery] = {}
         self.weight = 0  # bytes of these
-        self.fed = 0
+        self.dispatched = 0
         self.finished = 0
         self.running: RemoteJob | None = None
         self.current = 0
@@ -83,13 +83,13 @@ class Charge:
         self.was_signalled = False
         self.grace_until: float | None = None
         """Set while a task that was sent a signal has time to clean up."""
-        self.condemned: int | None = None
+        self.killed_for: int | None = None
         """The delivery on whose account it is being killed; 0 for whatever it runs."""
         self.cause: HardTimeLimit | JobCancelled | None = None
 
     @property
     def takes_work(self) -> bool:
-        return self.ready and not self.spent
+        return self.ready and not self.retiring
 
     def give(self, works: list[Work]) -> None:
         """Send deliveries, which it has from now on."""
@@ -102,7 +102,7 @@ class Charge:
                     self.soft_limits[work.seq] = soft
                 if hard is not None:
                     self.limits[work.seq] = hard
-        self.fed += len(works)
+        self.dispatched += len(works)
         self.channel.send(works)
 
     def take(self, number: int) -> Delivery:
@@ -116,12 +116,12 @@ class Charge:
     def take_back(self) -> list[tuple[int, Delivery]]:
         """All that it has not started and will not start any more."""
         numbers = self.channel.take_back()
-        self.fed -= len(numbers)
+        self.dispatched -= len(numbers)
         return [(number, self.take(number)) for number in numbers]
 
     def kill_at(self) -> float | None:
         """When to send SIGKILL (monotonic clock)."""
-        if self.condemned is not None:
+        if self.killed_for is not None:
             return self.grace_until
         limit = self.limits.get(self.current)
         return None if limit is None else self.since + limit

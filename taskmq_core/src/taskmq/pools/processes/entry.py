@@ -1,6 +1,6 @@
 """Where a process of the pool begins that is an interpreter of its own.
 
-python -m taskmq.pools.processes.entry nursery METHOD PARENT SOCKET
+python -m taskmq.pools.processes.entry forkserver METHOD PARENT SOCKET
 python -m taskmq.pools.processes.entry child PARENT DATA TOKENS CONTROL
 """
 
@@ -11,14 +11,14 @@ import socket
 import sys
 
 from .child import Child, read_frame
-from .child_settings import settle
+from .child_settings import load_settings
 from .forks import forking
-from .forkserver import ANSWER, Fds, Spawn, Word, ignore_terminal_and_terminate, serve
+from .forkserver import ANSWER, Fds, Opcode, Spawn, ignore_terminal_and_terminate, serve
 from .parent_death import die_with_parent
 from .wire import Broken, decode_hello, encode
 
 
-def nursery(method: str, parent: int, descriptor: int) -> None:
+def fork_server(method: str, parent: int, descriptor: int) -> None:
     """Serve the worker at the other end. With ``forkserver`` the app is imported once, here."""
     ignore_terminal_and_terminate()
     die_with_parent(parent)
@@ -31,12 +31,12 @@ def nursery(method: str, parent: int, descriptor: int) -> None:
     if hello is None:
         return
     try:
-        site = settle(decode_hello(hello))
+        settings = load_settings(decode_hello(hello))
     except Exception as error:
         text = f"{type(error).__name__}: {error}".encode()
-        sock.sendall(ANSWER.pack(Word.BROKEN, 0, len(text)) + text)
+        sock.sendall(ANSWER.pack(Opcode.BROKEN, 0, len(text)) + text)
         return
-    serve(sock, forking(site))
+    serve(sock, forking(settings))
 
 
 def child(parent: int, fds: Fds) -> None:
@@ -50,17 +50,17 @@ def child(parent: int, fds: Fds) -> None:
     if hello is None:
         return
     try:
-        site = settle(decode_hello(hello))
+        settings = load_settings(decode_hello(hello))
     except Exception as error:
         sock.sendall(encode([Broken(f"{type(error).__name__}: {error}")]))
         return
     sock.close()
-    Child(fds, site).live()
+    Child(fds, settings).run()
 
 
 if __name__ == "__main__":
     kind, *rest = sys.argv[1:]
-    if kind == "nursery":
-        nursery(rest[0], int(rest[1]), int(rest[2]))
+    if kind == "forkserver":
+        fork_server(rest[0], int(rest[1]), int(rest[2]))
     else:
         child(int(rest[0]), Fds(*map(int, rest[1:])))

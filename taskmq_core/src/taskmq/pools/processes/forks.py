@@ -1,4 +1,4 @@
-"""Children that are forks of the nursery."""
+"""Children that are forks of the fork server."""
 
 from __future__ import annotations
 
@@ -6,19 +6,19 @@ import os
 from typing import NoReturn
 
 from .child import Child
-from .child_settings import Site
+from .child_settings import ChildSettings
 from .forkserver import Fds, Fork
 from .parent_death import die_with_parent
 
 __all__ = ["forking"]
 
 
-def forking(site: Site) -> Fork:
+def forking(settings: ChildSettings) -> Fork:
     """Makes children that are forks of this process."""
     parent = os.getpid()
 
     def live(fds: Fds) -> NoReturn:
         die_with_parent(parent)
-        Child(fds, site).live()
+        Child(fds, settings).run()
 
     return Fork(live)

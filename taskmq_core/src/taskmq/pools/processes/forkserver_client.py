@@ -1,4 +1,4 @@
-"""The worker's end of the nursery: asking for children, hearing of births and deaths."""
+"""The worker's end of the fork server: asking for children, hearing of fork_server and deaths."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from typing import Literal
 
 from taskmq.errors import ConfigError
 
-from .child_settings import Site, introduce
+from .child_settings import ChildSettings, hello_for
 from .forks import forking
-from .forkserver import ANSWER, ENTRY, REQUEST, Fds, Word, ignore_terminal_and_terminate, serve
+from .forkserver import ANSWER, ENTRY, REQUEST, Fds, Opcode, ignore_terminal_and_terminate, serve
 from .parent_death import die_with_parent
 from .wire import Hello, encode
 
-__all__ = ["Births", "NurseryLost", "Word", "choose_method", "manner_of_death"]
+__all__ = ["ForkServerClient", "ForkServerLost", "Opcode", "choose_method", "describe_exit"]
 
 logger = logging.getLogger("taskmq.pools")
 
@@ -30,18 +30,18 @@ Method = Literal["fork", "forkserver", "spawn"]
 END_TIMEOUT = 5.0
 
 
-class NurseryLost(Exception):
-    """The nursery is gone, and with it every child; or it cannot begin. The text says why."""
+class ForkServerLost(Exception):
+    """The fork server is gone, and with it every child; or it cannot begin. The text says why."""
 
 
 @dataclass(frozen=True, slots=True)
-class Birth:
+class ChildStarted:
     number: int
     pid: int
 
 
 @dataclass(frozen=True, slots=True)
-class Death:
+class ChildExited:
     number: int
     status: int
     """As of ``os.waitpid``; negative for a child that was never born."""
@@ -67,11 +67,11 @@ def _this_thread() -> threading.Thread:
     return threading.current_thread()
 
 
-class Births:
-    """Starts the nursery. To be called before the worker starts a thread. Raises `ConfigError`."""
+class ForkServerClient:
+    """Starts the fork server. To be called before the worker starts a thread. Raises `ConfigError`."""
 
-    def __init__(self, site: Site, method: Method) -> None:
-        self.hello: Hello | None = introduce(site) if method == "spawn" else None
+    def __init__(self, settings: ChildSettings, method: Method) -> None:
+        self.hello: Hello | None = hello_for(settings) if method == "spawn" else None
         """What every child must be told."""
         self.socket, far = socket.socketpair()
         self._buffer = b""
@@ -79,11 +79,11 @@ class Births:
         self.pid = 0
         try:
             if method == "fork":
-                self._fork(site, far)
+                self._fork(settings, far)
             else:
                 self._execute(method, far)
                 if method == "forkserver":
-                    self.socket.sendall(encode(introduce(site)))
+                    self.socket.sendall(encode(hello_for(settings)))
         except BaseException:
             self.close()
             raise
@@ -91,7 +91,7 @@ class Births:
             far.close()
         self.socket.setblocking(False)
 
-    def _fork(self, site: Site, far: socket.socket) -> None:
+    def _fork(self, settings: ChildSettings, far: socket.socket) -> None:
         parent = os.getpid()
         for stream in (sys.stdout, sys.stderr):
             stream.flush()  # or what waits in it now is written once more by every child
@@ -102,38 +102,38 @@ class Births:
             ignore_terminal_and_terminate()
             die_with_parent(parent)
             self.socket.close()
-            serve(far, forking(site))
+            serve(far, forking(settings))
         finally:
             os._exit(0)
 
     def _execute(self, method: Method, far: socket.socket) -> None:
-        command = [sys.executable, "-m", ENTRY, "nursery", method, str(os.getpid())]
+        command = [sys.executable, "-m", ENTRY, "forkserver", method, str(os.getpid())]
         descriptor = far.fileno()
         self._process = subprocess.Popen([*command, str(descriptor)], pass_fds=[descriptor])
         self.pid = self._process.pid
 
     # -- requests ----------------------------------------------------------------------------
 
-    def bear(self, number: int, fds: Fds) -> None:
+    def spawn(self, number: int, fds: Fds) -> None:
         """Ask for a child."""
-        self._request(Word.BEAR, number, fds)
+        self._request(Opcode.SPAWN, number, fds)
 
     def kill(self, number: int) -> None:
         """End a child by force, if it still lives."""
-        self._request(Word.KILL, number, ())
+        self._request(Opcode.KILL, number, ())
 
-    def _request(self, word: Word, number: int, fds: tuple[int, ...]) -> None:
+    def _request(self, opcode: Opcode, number: int, fds: tuple[int, ...]) -> None:
         try:
-            socket.send_fds(self.socket, [REQUEST.pack(word, number)], list(fds))
+            socket.send_fds(self.socket, [REQUEST.pack(opcode, number)], list(fds))
         except OSError as error:
-            raise NurseryLost(
-                f"the nursery (process {self.pid}) takes no requests: {error}"
+            raise ForkServerLost(
+                f"the fork server (process {self.pid}) does not accept requests: {error}"
             ) from None
 
     # -- answers -----------------------------------------------------------------------------
 
-    def hear(self) -> list[Birth | Death]:
-        """What has happened. Raises `NurseryLost`."""
+    def receive(self) -> list[ChildStarted | ChildExited]:
+        """What has happened. Raises `ForkServerLost`."""
         try:
             data = self.socket.recv(65536)
         except BlockingIOError:
@@ -141,16 +141,20 @@ class Births:
         except ConnectionError:
             data = b""
         if not data:
-            raise NurseryLost(f"the nursery (process {self.pid}) has died")
+            raise ForkServerLost(f"the fork server (process {self.pid}) has died")
         self._buffer += data
-        heard: list[Birth | Death] = []
+        messages: list[ChildStarted | ChildExited] = []
         while len(self._buffer) >= ANSWER.size:
-            word, number, value = ANSWER.unpack_from(self._buffer)
+            opcode, number, value = ANSWER.unpack_from(self._buffer)
             self._buffer = self._buffer[ANSWER.size :]
-            if word == Word.BROKEN:
-                raise ConfigError(f"no child can be made: {self._text(value)}")
-            heard.append(Birth(number, value) if word == Word.BORN else Death(number, value))
-        return heard
+            if opcode == Opcode.BROKEN:
+                raise ConfigError(f"cannot start child processes: {self._text(value)}")
+            messages.append(
+                ChildStarted(number, value)
+                if opcode == Opcode.STARTED
+                else ChildExited(number, value)
+            )
+        return messages
 
     def _text(self, size: int) -> str:
         self.socket.setblocking(True)
@@ -160,7 +164,7 @@ class Births:
         return self._buffer[:size].decode()
 
     def close(self) -> None:
-        """Let the nursery end, and wait for that."""
+        """Let the fork server end, and wait for that."""
         self.socket.close()
         if self._process is not None:
             try:
@@ -183,7 +187,7 @@ def _wait_for(pid: int) -> None:
             time.sleep(0.001)
 
 
-def manner_of_death(status: int) -> str:
+def describe_exit(status: int) -> str:
     """In words: ``was killed by signal 11 (SIGSEGV)``."""
     if status < 0:
         return "could not be started"

@@ -10,11 +10,11 @@ from taskmq.execution.executor import Executor
 from taskmq.pools.base import Done, Execute, Setting
 from taskmq.transport import Delivery
 
-from .child_settings import Site
+from .child_settings import ChildSettings
 from .child_state import RemoteJob
-from .forkserver_client import Births, choose_method
-from .lost_jobs import Aftermath
-from .supervisor import Feeder
+from .forkserver_client import ForkServerClient, choose_method
+from .lost_jobs import LostJobSettler
+from .supervisor import Supervisor
 
 __all__ = ["ProcessPool"]
 
@@ -30,7 +30,7 @@ class ProcessPool:
 
     A job that crashes, hangs or leaks does it in a process that can be spared. The children are
     forks of a small process of its own, or of an interpreter that imports the app anew; see
-    `nursery`. The store and the leases stay with the worker.
+    `forkserver`. The store and the leases stay with the worker.
     """
 
     runs_coroutines = False
@@ -40,30 +40,30 @@ class ProcessPool:
     def __init__(self, slots: int, setting: Setting) -> None:
         self._slots = slots
         self._setting = setting
-        self._feeder: Feeder | None = None
-        self._aftermath: Aftermath | None = None
+        self._supervisor: Supervisor | None = None
+        self._lost_jobs: LostJobSettler | None = None
         self.remote: dict[str, RemoteJob] = {}
         """What runs in the children, by job id."""
 
     @property
     def slots(self) -> int:
-        return self._feeder.slots if self._feeder else self._slots
+        return self._supervisor.slots if self._supervisor else self._slots
 
     @property
     def children(self) -> tuple[int, ...]:
         """Their process ids."""
-        return () if self._feeder is None else self._feeder.children()
+        return () if self._supervisor is None else self._supervisor.children()
 
     @property
-    def nursery(self) -> int:
-        """Process id of the nursery, whose children the children are."""
-        return self._started.nursery
+    def fork_server_pid(self) -> int:
+        """Process id of the fork server, whose children the children are."""
+        return self._started.fork_server_pid
 
     def prepare(self) -> None:
-        """Make the nursery. Before the worker starts threads. Raises `ConfigError`."""
+        """Make the fork server. Before the worker starts threads. Raises `ConfigError`."""
         setting = self._setting
         app, config = setting.app, setting.config
-        site = Site(
+        settings = ChildSettings(
             app=app,
             config=config,
             worker=setting.worker,
@@ -71,52 +71,56 @@ class ProcessPool:
             events=app.emitter.active,
             shared=app.transport.capabilities.shared,
         )
-        self._feeder = Feeder(
-            Births(site, choose_method(config.start_method)),
+        self._supervisor = Supervisor(
+            ForkServerClient(settings, choose_method(config.start_method)),
             slots=self._slots,
             running=self.remote,
-            most_jobs=config.max_jobs_per_child,
+            max_jobs=config.max_jobs_per_child,
             clock=app.clock,
             emit=app.emitter.emit,
             save_progress=app.save_progress,
             overlap=app.overlaps_children,
             hard_limit_grace=app.hard_limit_grace,
-            again=lambda: Births(site, "spawn" if config.start_method == "spawn" else "forkserver"),
+            new_fork_server=lambda: ForkServerClient(
+                settings, "spawn" if config.start_method == "spawn" else "forkserver"
+            ),
         )
 
     def start(self, execute: Execute, done: Done) -> None:
         """Make the children; returns when one is ready. Raises `ConfigError`. ``execute`` is not
         called: children have an executor of their own."""
-        if self._feeder is None:
+        if self._supervisor is None:
             self.prepare()
-        self._aftermath = Aftermath(Executor(self._setting.app, worker=self._setting.worker), done)
-        self._started.start(done, self._aftermath)
+        self._lost_jobs = LostJobSettler(
+            Executor(self._setting.app, worker=self._setting.worker), done
+        )
+        self._started.start(done, self._lost_jobs)
         self._started.wait_until_ready(START_TIMEOUT)
 
     def submit(self, deliveries: Sequence[Delivery]) -> None:
         self._started.pending.extend(deliveries)
-        self._started.rouse()
+        self._started.wake()
 
     def unstarted(self) -> int:
         return self._started.unstarted()
 
     def withdraw(self) -> list[Delivery]:
-        return [] if self._feeder is None else self._feeder.withdraw()
+        return [] if self._supervisor is None else self._supervisor.withdraw()
 
     def turn(self) -> None:
-        """Nothing but bad news: raises what ended the pool."""
+        """Nothing but bad message: raises what ended the pool."""
         if self._started.failure is not None:
             raise self._started.failure
 
     def stop(self, timeout: float) -> bool:
         """Every child is gone afterwards: what still runs then is killed."""
-        feeder = self._feeder
-        if feeder is None:
+        supervisor = self._supervisor
+        if supervisor is None:
             return True
-        if not feeder.stop(timeout):
-            feeder.abort(KILL_TIMEOUT)  # left to their leases, like all that nobody waits for
-            feeder.stop(KILL_TIMEOUT)
-        return self._aftermath is None or self._aftermath.stop(KILL_TIMEOUT)
+        if not supervisor.stop(timeout):
+            supervisor.abort(KILL_TIMEOUT)  # left to their leases, like all that nobody waits for
+            supervisor.stop(KILL_TIMEOUT)
+        return self._lost_jobs is None or self._lost_jobs.stop(KILL_TIMEOUT)
 
     def abort(self) -> list[Delivery]:
         """Kill the children that run something: these deliveries."""
@@ -137,7 +141,7 @@ class ProcessPool:
         self._started.resize(slots)
 
     @property
-    def _started(self) -> Feeder:
-        if self._feeder is None:
+    def _started(self) -> Supervisor:
+        if self._supervisor is None:
             raise RuntimeError("the pool is not prepared")
-        return self._feeder
+        return self._supervisor

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-__all__ = ["Measure"]
+__all__ = ["RuntimeAverage"]
 
 AHEAD = 0.004
 """Seconds of work to have in a child's pipe, beside the job that runs."""
@@ -12,7 +12,7 @@ LONG = 0.05
 """Longer than this is as good as this, and sooner forgotten."""
 
 
-class Measure:
+class RuntimeAverage:
     """A moving average of how long jobs take. Jobs of more than `AHEAD` wait in the parent, where
     whichever child is free first gets them; short ones must not wait for the parent."""
 

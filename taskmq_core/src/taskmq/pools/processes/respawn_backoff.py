@@ -5,16 +5,16 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
-__all__ = ["Brake"]
+__all__ = ["RespawnBackoff"]
 
 FIRST, LONGEST = 0.1, 5.0
 
 
-class Brake:
+class RespawnBackoff:
     """The first child that dies is replaced at once, and so is each that has run a job; the others
     wait, from 0.1 s to 5 s, until one lives."""
 
-    HOPELESS = 3
+    MAX_STARTUP_FAILURES = 3
     """So many in a row, and none before that ever lived: there is no point in going on."""
 
     def __init__(self, monotonic: Callable[[], float] = time.monotonic) -> None:
@@ -36,6 +36,6 @@ class Brake:
         self.failures = max(1, self.failures)
         return self.failed(lived=False)
 
-    def release(self) -> None:
+    def reset(self) -> None:
         """A child has run a job, or could be made."""
         self.failures, self.until = 0, 0.0

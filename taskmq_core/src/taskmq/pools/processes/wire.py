@@ -37,11 +37,11 @@ __all__ = [
     "RELAYED",
     "Broken",
     "Ended",
+    "EventBatch",
+    "Exiting",
     "Frames",
-    "Happened",
     "Hello",
-    "Leaving",
-    "Progressed",
+    "ProgressUpdate",
     "Ready",
     "Report",
     "Started",
@@ -109,7 +109,7 @@ class Nacked(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="nack")
     detail: str
 
 
-class Buried(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="dead"):
+class DeadLettered(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="dead"):
     reason: str
     failure: Failure
 
@@ -132,7 +132,9 @@ class Revoked(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="revok
     pass
 
 
-Verdict = Acked | Delegated | Retried | Nacked | Buried | Deferred | Released | Expired | Revoked
+Verdict = (
+    Acked | Delegated | Retried | Nacked | DeadLettered | Deferred | Released | Expired | Revoked
+)
 
 
 def verdict_of(settlement: Settlement) -> Verdict:
@@ -147,7 +149,7 @@ def verdict_of(settlement: Settlement) -> Verdict:
     if isinstance(settlement, Nack):
         return Nacked(settlement.delay, settlement.detail)
     if isinstance(settlement, DeadLetter):
-        return Buried(settlement.reason, settlement.failure)
+        return DeadLettered(settlement.reason, settlement.failure)
     if isinstance(settlement, Defer):
         return Deferred(settlement.delay, settlement.park, settlement.park_ttl)
     if isinstance(settlement, Release):
@@ -166,7 +168,7 @@ def settlement_of(verdict: Verdict, delivery: Delivery) -> Settlement:
         return RetryLater(delivery, verdict.delay, verdict.failure, sealed)
     if isinstance(verdict, Nacked):
         return Nack(delivery, verdict.delay, verdict.detail)
-    if isinstance(verdict, Buried):
+    if isinstance(verdict, DeadLettered):
         return DeadLetter(delivery, verdict.reason, verdict.failure)
     if isinstance(verdict, Deferred):
         return Defer(delivery, verdict.delay, verdict.park, verdict.park_ttl)
@@ -181,7 +183,7 @@ def _sealed(data: bytes) -> Sealed:
 
 # -- from a child: reports -------------------------------------------------------------------------
 
-Happening = (
+RelayedEvent = (
     events.JobSubmitted
     | events.JobStarted
     | events.JobSucceeded
@@ -193,7 +195,7 @@ Happening = (
     | events.JobDropped
     | events.TransportFailed
 )
-RELAYED = frozenset(Happening.__args__)
+RELAYED = frozenset(RelayedEvent.__args__)
 """The kinds of events that cross the pipe."""
 
 
@@ -220,25 +222,25 @@ class Ended(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="ended")
     runtime: float
 
 
-class Happened(msgspec.Struct, frozen=True, array_like=True, tag="events"):
+class EventBatch(msgspec.Struct, frozen=True, array_like=True, tag="events"):
     """Events for the parent's sinks."""
 
-    events: list[Happening]
+    events: list[RelayedEvent]
 
 
-class Progressed(msgspec.Struct, frozen=True, array_like=True, tag="progress"):
+class ProgressUpdate(msgspec.Struct, frozen=True, array_like=True, tag="progress"):
     """A progress report for the parent to store, from a child that cannot open the store."""
 
     report: progress.Report
 
 
-class Leaving(msgspec.Struct, frozen=True, array_like=True, tag="leaving"):
+class Exiting(msgspec.Struct, frozen=True, array_like=True, tag="leaving"):
     """It takes nothing more and ends now, in order. ``reason`` is for the log."""
 
     reason: str
 
 
-Report = Ready | Broken | Started | Ended | Happened | Progressed | Leaving
+Report = Ready | Broken | Started | Ended | EventBatch | ProgressUpdate | Exiting
 
 # -- frames ----------------------------------------------------------------------------------------
 

@@ -154,6 +154,6 @@ def enqueue_of_another_process_wakes(subject: Subject) -> None:
         for _ in range(10):
             listener.clear()
             enqueue_one()
-            holds(listener.wait(processes.PATIENCE), "the wait ends")
+            holds(listener.wait(processes.TIMEOUT), "the wait ends")
     listener.close()
     live.close()

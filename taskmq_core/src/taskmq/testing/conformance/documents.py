@@ -8,7 +8,7 @@ from taskmq.model.ids import new_id
 from .case import case
 from .checks import equal, holds
 from .subject import Subject
-from .threads import PATIENCE, together
+from .threads import TIMEOUT, together
 
 
 def change(
@@ -116,6 +116,6 @@ def written_document_wakes_who_listens(subject: Subject) -> None:
         try:
             listener.clear()
             subject.open().write([wanted])
-            holds(listener.wait(PATIENCE), "a wake-up by the write")
+            holds(listener.wait(TIMEOUT), "a wake-up by the write")
         finally:
             listener.close()

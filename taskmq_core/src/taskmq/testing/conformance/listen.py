@@ -11,7 +11,7 @@ from taskmq.transport import Ack, DeadLetter, Defer, Listener, Release, RetryLat
 from .case import case
 from .checks import equal, holds
 from .subject import FAILURE, Subject
-from .threads import PATIENCE, together
+from .threads import TIMEOUT, together
 
 ROUNDS = 1_000
 SHORT = 0.05
@@ -21,7 +21,7 @@ def _wakes(subject: Subject, listener: Listener, change: Callable[[], object], w
     """A change after a clear ends the wait, if it comes before the wait begins or after."""
     listener.clear()
     change()
-    holds(listener.wait(PATIENCE), f"{what} ends a wait")
+    holds(listener.wait(TIMEOUT), f"{what} ends a wait")
 
 
 @case()
@@ -42,8 +42,8 @@ def change_after_the_clear_is_not_missed(subject: Subject) -> None:
     listener = subject.transport.listen(["q"])
     listener.clear()
     subject.add()
-    equal(listener.wait(PATIENCE), True, "the first wait")
-    equal(listener.wait(PATIENCE), True, "a second wait without a clear")
+    equal(listener.wait(TIMEOUT), True, "the first wait")
+    equal(listener.wait(TIMEOUT), True, "a second wait without a clear")
     subject.take()
     listener.close()
 
@@ -60,19 +60,19 @@ def call_back_comes_once_for_what_would_end_a_wait(subject: Subject) -> None:
 
     listener.clear()
     other.enqueue([subject.job()])
-    holds(listener.wait(PATIENCE), "the change is known here")
+    holds(listener.wait(TIMEOUT), "the change is known here")
     if calls_back():
-        holds(called.acquire(timeout=PATIENCE), "a change before is told at once")
+        holds(called.acquire(timeout=TIMEOUT), "a change before is told at once")
         listener.clear()
         holds(calls_back(), "it calls back again")
         equal(called.acquire(timeout=SHORT), False, "called without news")
         other.enqueue([subject.job()])
-        holds(called.acquire(timeout=PATIENCE), "a change is told when it comes")
+        holds(called.acquire(timeout=TIMEOUT), "a change is told when it comes")
         other.enqueue([subject.job()])
-        holds(listener.wait(PATIENCE), "the wait is not disturbed")
+        holds(listener.wait(TIMEOUT), "the wait is not disturbed")
         equal(called.acquire(timeout=SHORT), False, "called for what nobody asked to hear")
         listener.wake()
-        holds(calls_back() and called.acquire(timeout=PATIENCE), "what was signalled stays so")
+        holds(calls_back() and called.acquire(timeout=TIMEOUT), "what was signalled stays so")
     listener.close()
 
 
@@ -87,9 +87,9 @@ def enqueue_elsewhere_wakes_a_waiting_thread(subject: Subject) -> None:
     def body(number: int) -> None:
         if number == 0:
             begun.set()
-            answers.append(listener.wait(PATIENCE))
+            answers.append(listener.wait(TIMEOUT))
         else:
-            begun.wait(PATIENCE)
+            begun.wait(TIMEOUT)
             other.enqueue([subject.job()])
 
     together(body, 2)
@@ -184,7 +184,7 @@ def wake_ends_a_wait(subject: Subject) -> None:
     listener.clear()
     listener.wake()
     listener.wake()
-    equal(listener.wait(PATIENCE), True, "a wait after wake")
+    equal(listener.wait(TIMEOUT), True, "a wait after wake")
     listener.clear()
     equal(listener.wait(0.0), False, "a wait after clear")
     begun = threading.Event()
@@ -195,7 +195,7 @@ def wake_ends_a_wait(subject: Subject) -> None:
             begun.set()
             answers.append(listener.wait(None))
         else:
-            begun.wait(PATIENCE)
+            begun.wait(TIMEOUT)
             listener.wake()
 
     together(body, 2)
@@ -218,7 +218,7 @@ def no_wake_up_is_lost(subject: Subject) -> None:
     """In a thousand rounds of clear, look and wait against enqueues on another handle, no wait
     sleeps through a job."""
     listener = subject.transport.listen(["q"])
-    _meet(subject, listener, ROUNDS, lambda: listener.wait(PATIENCE))
+    _meet(subject, listener, ROUNDS, lambda: listener.wait(TIMEOUT))
 
 
 @case("wakeups")
@@ -229,8 +229,8 @@ def no_call_back_is_lost(subject: Subject) -> None:
 
     def hears() -> bool:
         if listener.call_back(news.release):
-            return news.acquire(timeout=PATIENCE)
-        return listener.wait(PATIENCE)
+            return news.acquire(timeout=TIMEOUT)
+        return listener.wait(TIMEOUT)
 
     _meet(subject, listener, ROUNDS // 2, hears)
 
@@ -243,7 +243,7 @@ def _meet(subject: Subject, listener: Listener, rounds: int, hears: Callable[[],
             for _ in range(number % 7 * 200):
                 pass  # meet the consumer at another point in every round
             other.enqueue([subject.job()])
-            holds(taken.acquire(timeout=PATIENCE), "the consumer is alive")
+            holds(taken.acquire(timeout=TIMEOUT), "the consumer is alive")
 
     def consume() -> None:
         for number in range(rounds):

@@ -19,7 +19,7 @@ from .checks import BrokenPromise, holds, present
 from .subject import Subject
 
 __all__ = [
-    "PATIENCE",
+    "TIMEOUT",
     "Deadline",
     "Hold",
     "acknowledged_before_death",
@@ -30,7 +30,7 @@ __all__ = [
     "settle_and_die",
 ]
 
-PATIENCE = 60.0
+TIMEOUT = 60.0
 
 
 class Hold(msgspec.Struct, frozen=True):
@@ -45,7 +45,7 @@ class Hold(msgspec.Struct, frozen=True):
 class Deadline:
     """Bounds a loop that waits for other processes."""
 
-    def __init__(self, seconds: float = PATIENCE) -> None:
+    def __init__(self, seconds: float = TIMEOUT) -> None:
         self._ends = time.monotonic() + seconds
 
     def check(self, what: str) -> None:
@@ -129,7 +129,7 @@ def _next_line(child: subprocess.Popen[str]) -> str:
     stdout: IO[str] = present(child.stdout, "a pipe from the process")
     line = stdout.readline()
     if not line:
-        raise BrokenPromise(f"a process on the store ended early, status {child.wait(PATIENCE)}")
+        raise BrokenPromise(f"a process on the store ended early, status {child.wait(TIMEOUT)}")
     return line
 
 
@@ -141,10 +141,10 @@ def _go_on(child: subprocess.Popen[str]) -> None:
 
 def _output(child: subprocess.Popen[str]) -> str:
     try:
-        output, _ = child.communicate(timeout=PATIENCE)
+        output, _ = child.communicate(timeout=TIMEOUT)
     except subprocess.TimeoutExpired:
         _kill(child)
-        raise BrokenPromise(f"a process on the store was not done in {PATIENCE:g} s") from None
+        raise BrokenPromise(f"a process on the store was not done in {TIMEOUT:g} s") from None
     if child.returncode:
         raise BrokenPromise(f"a process on the store failed, status {child.returncode}")
     return output

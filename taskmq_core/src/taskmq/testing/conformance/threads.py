@@ -8,9 +8,9 @@ from collections.abc import Callable
 
 from .checks import BrokenPromise
 
-__all__ = ["PATIENCE", "together"]
+__all__ = ["TIMEOUT", "together"]
 
-PATIENCE = 30.0
+TIMEOUT = 30.0
 
 
 def together(body: Callable[[int], None], count: int) -> None:
@@ -27,10 +27,10 @@ def together(body: Callable[[int], None], count: int) -> None:
     threads = [threading.Thread(target=guarded, args=(n,), daemon=True) for n in range(count)]
     for thread in threads:
         thread.start()
-    deadline = time.monotonic() + PATIENCE
+    deadline = time.monotonic() + TIMEOUT
     for thread in threads:
         thread.join(max(0.0, deadline - time.monotonic()))
     if errors:
         raise errors[0]
     if any(thread.is_alive() for thread in threads):
-        raise BrokenPromise(f"a thread did not come back within {PATIENCE:g} seconds")
+        raise BrokenPromise(f"a thread did not come back within {TIMEOUT:g} seconds")

@@ -1,4 +1,4 @@
-"""As the asyncio pool: coroutines of the real executor, on the real leash, resumed by hand."""
+"""As the asyncio pool: coroutines of the real executor, on the real canceller, resumed by hand."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from taskmq.clock import Clock
 from taskmq.errors import JobCancelled, ReleaseJob
 from taskmq.execution.executor import Attempt, Executor, Outcome
 from taskmq.pools import Setting
-from taskmq.pools.cancellation import CoroutineLeash
+from taskmq.pools.cancellation import CoroutineCanceller
 from taskmq.transport import DeadLetter, Defer, Delivery, Nack, RetryLater, Revoke, Settlement
 
 from .slots import Script, SlotPool
 
-__all__ = ["CoroutinePool", "Standstill"]
+__all__ = ["CoroutinePool", "Suspended"]
 
 
-class Standstill:
+class Suspended:
     """Await it, and nothing goes on until the simulation says so."""
 
     def __await__(self) -> Generator[None, None, None]:
@@ -38,7 +38,7 @@ class Timer:
 
 
 class SteppedLoop:
-    """As much of an event loop as a leash needs, on the simulation's clock."""
+    """As much of an event loop as a canceller needs, on the simulation's clock."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -66,11 +66,11 @@ class SteppedLoop:
 
 
 class Strand:
-    """One coroutine, with what an ``asyncio.Task`` would be to its leash."""
+    """One coroutine, with what an ``asyncio.Task`` would be to its canceller."""
 
-    def __init__(self, delivery: Delivery, leash: CoroutineLeash) -> None:
+    def __init__(self, delivery: Delivery, canceller: CoroutineCanceller) -> None:
         self.delivery = delivery
-        self.leash = leash
+        self.canceller = canceller
         self.at_most_once = False
         self._to_cancel = False
         self._variables = Context()
@@ -78,10 +78,10 @@ class Strand:
 
     def begin(self, executor: Executor, attempt: Attempt) -> Outcome | None:
         self.at_most_once = attempt.envelope.ack == "on_completion"
-        self._coroutine = executor.run_async(attempt, self.leash)
+        self._coroutine = executor.run_async(attempt, self.canceller)
         outcome = self.resume()
         if outcome is None:
-            self.leash.tie(cast("asyncio.Task[None]", self))
+            self.canceller.attach(cast("asyncio.Task[None]", self))
         return outcome
 
     def cancel(self) -> None:
@@ -121,7 +121,7 @@ class CoroutinePool(SlotPool):
         """Cancel all; those that do not let themselves be cancelled are left."""
         given_back: list[Delivery] = []
         for strand in list(self._running):
-            strand.leash.give_back(given_back)
+            strand.canceller.give_back(given_back)
             self._resume(strand)
         return given_back
 
@@ -130,8 +130,8 @@ class CoroutinePool(SlotPool):
         if isinstance(attempt, Outcome):
             self._done(attempt)
             return
-        leash = CoroutineLeash(cast(asyncio.AbstractEventLoop, self._loop))
-        strand = Strand(delivery, leash)
+        canceller = CoroutineCanceller(cast(asyncio.AbstractEventLoop, self._loop))
+        strand = Strand(delivery, canceller)
         outcome = strand.begin(self._executor, attempt)
         if outcome is None:
             self._running.append(strand)
@@ -147,11 +147,11 @@ class CoroutinePool(SlotPool):
         if outcome is None:
             return
         self._running.remove(strand)
-        cause = strand.leash.ended_by
+        cause = strand.canceller.ended_by
         if cause is not None:
             self._script.ended(strand.delivery, *_settlements(cause, strand))
-        if isinstance(cause, ReleaseJob) and strand.leash.given_back is not None:
-            strand.leash.given_back.append(strand.delivery)
+        if isinstance(cause, ReleaseJob) and strand.canceller.given_back is not None:
+            strand.canceller.given_back.append(strand.delivery)
         else:
             self._done(outcome)
 

@@ -12,10 +12,10 @@ from taskmq.pools import Pool, Setting, SoloPool
 from taskmq.records import WorkerRecord
 from taskmq.retry import Retry
 from taskmq.testing.crash import WorkerCrashed
-from taskmq.worker.timing import Pace
+from taskmq.worker.timing import Timing
 
 from .coroutines import CoroutinePool
-from .people import People
+from .people import Clients
 from .profile import LEASE, QUEUES, PoolKind
 from .slots import ChildPool
 from .stepped import SteppedWorker
@@ -42,14 +42,14 @@ class SealedApp(App):
 class Crew:
     """Those that are alive, and what is left of those that are not."""
 
-    def __init__(self, world: World, people: People, interject: Callable[[], None]) -> None:
+    def __init__(self, world: World, people: Clients, interject: Callable[[], None]) -> None:
         self.alive: list[SteppedWorker] = []
         self.crashes = 0
         self._gone: dict[str, WorkerRecord] = {}
         self._world = world
         self._people = people
         self._interject = interject
-        self._pace = Pace(world.clock.monotonic, world.draw.random)
+        self._pace = Timing(world.clock.monotonic, world.draw.random)
         self._started = 0
 
     # -- coming and going ----------------------------------------------------------------------

@@ -12,10 +12,10 @@ from .profile import QUEUES
 from .workload import Workload
 from .world import World
 
-__all__ = ["People"]
+__all__ = ["Clients"]
 
 
-class People:
+class Clients:
     """Each method is something that one of them does. Raises `TransportError`."""
 
     def __init__(self, world: World) -> None:

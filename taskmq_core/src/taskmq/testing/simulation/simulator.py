@@ -19,7 +19,7 @@ from taskmq.testing.clock import FakeClock
 
 from .audit import Audit
 from .crew import Crew
-from .people import People
+from .people import Clients
 from .profile import LEASE, QUEUES, Profile
 from .schedule import Move, Schedule
 from .workload import TASKS
@@ -36,7 +36,7 @@ class Simulation:
 
     def __init__(self, profile: Profile, clock: FakeClock, open_handle: OpenHandle) -> None:
         self.world = World(profile, clock, open_handle)
-        self._people = People(self.world)
+        self._people = Clients(self.world)
         self.crew = Crew(self.world, self._people, self._interject)
         observer = self.world.observer
         self._audit = Audit(clock, observer.model, observer.findings)

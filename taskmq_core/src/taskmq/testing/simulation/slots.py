@@ -13,7 +13,7 @@ from typing import Protocol
 from taskmq.errors import ConfigError, HardTimeLimit, Interrupted, JobCancelled, WorkerLost
 from taskmq.execution.executor import Attempt, Executor, Outcome
 from taskmq.pools import Done, Execute, Setting
-from taskmq.pools.base import RunningJob, came_to_nothing
+from taskmq.pools.base import RunningJob, internal_error_outcome
 from taskmq.transport import Defer, Delivery, Nack, Settlement
 
 __all__ = ["ChildPool", "Script", "SlotPool"]
@@ -188,7 +188,7 @@ class ChildPool(SlotPool):
         try:
             return self._child.run(job.attempt)
         except Exception as error:
-            return came_to_nothing(job.delivery, error)
+            return internal_error_outcome(job.delivery, error)
 
     def discard(self) -> None:
         self._running.clear()

@@ -11,7 +11,7 @@ from taskmq.testing.crash import WorkerCrashed
 from taskmq.transport import Listener
 from taskmq.worker.inbox import Inbox
 from taskmq.worker.session import Session
-from taskmq.worker.timing import Pace
+from taskmq.worker.timing import Timing
 
 from .slots import SlotPool
 from .watch import WorkerSide
@@ -34,7 +34,7 @@ class SteppedWorker:
         app: App,
         name: str,
         queues: Sequence[str],
-        pace: Pace,
+        pace: Timing,
         side: WorkerSide,
         make_pool: MakePool,
     ) -> None:

@@ -32,8 +32,8 @@ from taskmq.transport import (
     Settlement,
 )
 
-from .coroutines import Standstill
-from .people import People
+from .coroutines import Suspended
+from .people import Clients
 from .profile import LEASE, PoolKind
 from .stepped import SteppedWorker
 from .world import World
@@ -59,7 +59,7 @@ class Tasks:
     with slots, between its start and its end."""
 
     def __init__(
-        self, world: World, people: People, kind: PoolKind, interject: Callable[[], None]
+        self, world: World, people: Clients, kind: PoolKind, interject: Callable[[], None]
     ) -> None:
         self.worker: SteppedWorker
         self._world = world
@@ -183,7 +183,7 @@ class Tasks:
 
     async def _is_interrupted(self) -> bool:
         try:
-            await Standstill()
+            await Suspended()
         except asyncio.CancelledError:
             return True
         return False

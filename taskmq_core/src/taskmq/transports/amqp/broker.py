@@ -239,8 +239,8 @@ class Link:
         """Handle one message or answer; raises ``TimeoutError`` where none comes."""
         self._transport.drain_events(self._raw, timeout=timeout)
 
-    def drain_all(self, bell: int, timeout: float) -> None:
-        """Handle what comes, at least until ``timeout`` or until ``bell`` can be read."""
+    def drain_all(self, wakeup: int, timeout: float) -> None:
+        """Handle what comes, at least until ``timeout`` or until ``wakeup`` can be read."""
         if not self._is_amqp:
             with contextlib.suppress(TimeoutError):
                 self.drain(min(timeout, STEP))
@@ -248,7 +248,7 @@ class Link:
                     self.drain(0.001)
             return
         waiter = new_poll()
-        waiter.register(bell, POLLIN)
+        waiter.register(wakeup, POLLIN)
         waiter.register(self._socket, POLLIN)
         if not self._has_pending() and not waiter.poll(timeout * 1000):
             return

@@ -19,12 +19,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from taskmq.errors import SchemaMismatch, TransportError
-from taskmq.transports._wakeups import Bell
+from taskmq.transports._wakeups import WakeupSocket
 
 from .broker import Broker, Link
+from .buffer import Arrival, NoticeBuffer
 from .errors import translate
 from .notice import load
-from .shelf import Arrival, Shelf
 from .tags import Tags
 from .topology import Declared, Topology
 
@@ -55,14 +55,14 @@ class Demand:
 
 
 class Consumer:
-    """Holds what has arrived on ``shelf``. ``on_arrival`` is called with the name of the queue."""
+    """Holds what has arrived on ``buffer``. ``on_arrival`` is called with the name of the queue."""
 
     def __init__(self, broker: Broker, on_arrival: Callable[[str], None]) -> None:
         self._broker = broker
         self._topology = Topology(broker)
         self._on_arrival = on_arrival
         self._link: Link | None = None
-        self._bell: Bell | None = None
+        self._wakeup: WakeupSocket | None = None
         self.renew()
 
     def renew(self) -> None:
@@ -70,7 +70,7 @@ class Consumer:
         if self._link is not None:
             self._link.abandon()
         self._close_bell()
-        self.shelf = Shelf()
+        self.buffer = NoticeBuffer()
         self.is_up = False
         self._link = None
         self._number = 0  # of the link
@@ -96,7 +96,7 @@ class Consumer:
         if room >= BATCH:
             credit *= 2
         is_new = False
-        with self.shelf.changed:
+        with self.buffer.changed:
             for queue in queues:
                 self._demand[queue] = Demand(credit)
                 consumed = self._consumed.get(queue, 0)
@@ -111,7 +111,7 @@ class Consumer:
     def satisfied(self, queues: Iterable[str]) -> None:
         """An exchange has got all it wanted."""
         at = time.monotonic() + LINGER
-        with self.shelf.changed:
+        with self.buffer.changed:
             for queue in queues:
                 if queue in self._demand:
                     self._demand[queue].stand_down_at = at
@@ -125,17 +125,17 @@ class Consumer:
     def await_arrivals(self, queues: Sequence[str], count: int, *, some: bool) -> bool:
         """The store has something: wait until the broker sends it, or is silent; whether anything
         is here. ``some``: other jobs are at hand and wait meanwhile."""
-        with self.shelf.changed:
+        with self.buffer.changed:
             longest = UNTIL_READY if self._starting else UNTIL_CONSUMED
-            self.shelf.changed.wait_for(lambda: self._is_ready(queues), longest)
+            self.buffer.changed.wait_for(lambda: self._is_ready(queues), longest)
             self._starting = False
         if not self.is_up or self._quiet:
-            return self.shelf.count(queues) > 0
+            return self.buffer.count(queues) > 0
         patience = self._broker.options.patience
         if not self._has_heard:  # of a new connection the first message takes longer
             patience *= FIRST
             self._has_heard = True
-        has_arrivals = self.shelf.wait(
+        has_arrivals = self.buffer.wait(
             queues,
             count,
             first=patience * AFTER_SOME if some else patience,
@@ -163,13 +163,13 @@ class Consumer:
     # -- the thread --------------------------------------------------------------------------
 
     def _start(self) -> None:
-        self._bell = Bell()
+        self._wakeup = WakeupSocket()
         self._thread = threading.Thread(target=self._run, name="taskmq-amqp", daemon=True)
         self._thread.start()
 
     def _ring(self) -> None:
-        if (bell := self._bell) is not None:
-            bell.ring()
+        if (wakeup := self._wakeup) is not None:
+            wakeup.wake()
 
     def _run(self) -> None:
         pause = FIRST_PAUSE
@@ -202,12 +202,14 @@ class Consumer:
             self._acknowledge(link)
             self._stand_down(link)
             self._consume(link)
-            link.drain_all(self._bell.fileno() if self._bell else -1, self._idle_time(heartbeat))
+            link.drain_all(
+                self._wakeup.fileno() if self._wakeup else -1, self._idle_time(heartbeat)
+            )
             if heartbeat and time.monotonic() >= beat_at:
                 link.heartbeat()
                 beat_at = time.monotonic() + heartbeat / 3
         self._acknowledge(link)
-        self._give_back(link, self.shelf.clear())
+        self._give_back(link, self.buffer.clear())
 
     def _failed(self, error: TransportError) -> None:
         self._wrong = error if isinstance(error, SchemaMismatch) else None
@@ -217,19 +219,19 @@ class Consumer:
     def _disconnect(self) -> None:
         """What had arrived comes again, to whoever is connected then."""
         link, self._link = self._link, None
-        with self.shelf.changed:
+        with self.buffer.changed:
             self.is_up = self._starting = self._quiet = self._has_heard = False
             self._consumed.clear()
             self._acks.clear()
-            self.shelf.clear()
-            self.shelf.changed.notify_all()
+            self.buffer.clear()
+            self.buffer.changed.notify_all()
         if link is not None:
             link.close()
 
     # -- one round ---------------------------------------------------------------------------
 
     def _consume(self, link: Link) -> None:
-        with self.shelf.changed:
+        with self.buffer.changed:
             wanted = {queue: demand.credit for queue, demand in self._demand.items()}
         has_changed = False
         for queue, credit in wanted.items():
@@ -246,27 +248,27 @@ class Consumer:
                 consumer_tag=queue,
                 callback=lambda message, queue=queue: self._receive(link, queue, message),
             )
-            with self.shelf.changed:
+            with self.buffer.changed:
                 self._consumed[queue] = credit
             has_changed = True
         if has_changed or not self.is_up:
-            with self.shelf.changed:
+            with self.buffer.changed:
                 self.is_up = True
                 self._wrong = None
-                self.shelf.changed.notify_all()
+                self.buffer.changed.notify_all()
 
     def _receive(self, link: Link, queue: str, message: Any) -> None:
         tag = message.delivery_tag
         notice = load(message.body)
         if notice is None or notice.queue != queue:
-            logger.warning("queue %s holds a message that is not ours; rejected", queue)
+            logger.warning("queue %s holds a message that taskmq did not send; rejected", queue)
             link.channel.basic_reject(tag, requeue=False)
             return
         if self._broker.is_amqp:
             self._tags.received(tag)
-        self.shelf.put(Arrival(notice, tag, self._number))
+        self.buffer.put(Arrival(notice, tag, self._number))
         self._quiet, self._has_heard = False, True
-        with self.shelf.changed:
+        with self.buffer.changed:
             demand = self._demand.get(queue)
             if demand is not None and demand.stand_down_at is None:
                 demand.stand_down_at = time.monotonic() + UNCLAIMED
@@ -289,7 +291,7 @@ class Consumer:
 
     def _stand_down(self, link: Link) -> None:
         now = time.monotonic()
-        with self.shelf.changed:
+        with self.buffer.changed:
             over = [
                 queue
                 for queue, demand in self._demand.items()
@@ -300,9 +302,9 @@ class Consumer:
         for queue in over:
             if self._consumed.get(queue):
                 link.channel.basic_cancel(queue)
-                with self.shelf.changed:
+                with self.buffer.changed:
                     self._consumed.pop(queue)
-            self._give_back(link, self.shelf.clear(queue))
+            self._give_back(link, self.buffer.clear(queue))
 
     def _give_back(self, link: Link, arrivals: Sequence[Arrival]) -> None:
         for arrival in arrivals:
@@ -313,7 +315,7 @@ class Consumer:
 
     def _idle_time(self, heartbeat: float) -> float:
         longest = heartbeat / 3 if heartbeat else 60.0
-        with self.shelf.changed:
+        with self.buffer.changed:
             instants = [
                 demand.stand_down_at
                 for demand in self._demand.values()
@@ -321,13 +323,13 @@ class Consumer:
             ]
         return max(0.0, min([longest, *(at - time.monotonic() for at in instants)]))
 
-    # -- the bell ----------------------------------------------------------------------------
+    # -- the wakeup ----------------------------------------------------------------------------
 
     def _hear_bell(self) -> None:
-        if (bell := self._bell) is not None:
-            bell.drain()
+        if (wakeup := self._wakeup) is not None:
+            wakeup.drain()
 
     def _close_bell(self) -> None:
-        bell, self._bell = self._bell, None
-        if bell is not None:
-            bell.close()
+        wakeup, self._wakeup = self._wakeup, None
+        if wakeup is not None:
+            wakeup.close()

@@ -32,11 +32,11 @@ from taskmq.transport import (
     Transport,
 )
 
+from .buffer import Arrival
 from .consumer import Consumer
 from .early import Early
 from .notice import Notice, notice_of
 from .publisher import Publisher
-from .shelf import Arrival
 from .sweep import Sweep
 from .topology import SHORTEST_DELAY
 
@@ -82,7 +82,7 @@ class Deliveries:
             while len(answer.deliveries) < reservation.limit:
                 rest = _rest(reservation, answer)
                 if answer.waiting_priority is None:
-                    if not self._consumer.shelf.count(queues):
+                    if not self._consumer.buffer.count(queues):
                         self._sweep.done(reservation.queues)
                         return answer
                 elif not self._consumer.await_arrivals(
@@ -92,7 +92,7 @@ class Deliveries:
                 answer = _together(answer, self._claim((), rest, queues))
         except TransportError as error:
             # What is settled and reserved already must be told; the next exchange has the error.
-            logger.debug("reserved less than there was: %s", error)
+            logger.debug("reserved only some of the available jobs: %s", error)
         if len(answer.deliveries) >= reservation.limit:
             self._consumer.satisfied(queues)
             if answer.waiting_priority is not None:
@@ -126,7 +126,7 @@ class Deliveries:
         made ready, without a message. So a chain costs its steps no way to the broker and back."""
         rest = _rest(wanted, answer)
         ready = [job for job in answer.readied if job.queue in queues]
-        if not ready or rest.limit < 1 or self._consumer.shelf.count(queues):
+        if not ready or rest.limit < 1 or self._consumer.buffer.count(queues):
             return answer
         ready.sort(key=lambda job: -job.priority)  # stable
         named = [job.job_id for job in ready[: rest.limit]]
@@ -136,14 +136,14 @@ class Deliveries:
         self, settlements: Sequence[Settlement], wanted: Reservation, queues: Sequence[str]
     ) -> Exchange:
         """Reserve those jobs whose messages are here."""
-        arrivals = self._consumer.shelf.take(queues, wanted.limit)
+        arrivals = self._consumer.buffer.take(queues, wanted.limit)
         names = [arrival.notice.job for arrival in self._keep_early(arrivals)]
         names += self._early.take(queues, self._clock.now(), wanted.limit)
         named = msgspec.structs.replace(wanted, jobs=names, limit=wanted.limit if names else 0)
         try:
             answer = self._state.exchange(settlements, named)
         except BaseException:
-            self._consumer.shelf.put_back(arrivals)
+            self._consumer.buffer.put_back(arrivals)
             raise
         self.by_message += len(answer.deliveries)
         if arrivals:
@@ -182,7 +182,7 @@ class Deliveries:
         ]
         keep = set(map(id, kept))
         self._consumer.done(each for each in arrivals if id(each) not in keep)
-        self._consumer.shelf.put_back(kept)
+        self._consumer.buffer.put_back(kept)
 
     # -- what settlements bring back ---------------------------------------------------------
 

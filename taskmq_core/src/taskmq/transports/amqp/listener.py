@@ -16,7 +16,7 @@ from taskmq.transport import Listener
 
 __all__ = ["AmqpListener"]
 
-PATIENCE = 0.02
+BROKER_WAIT = 0.02
 """Seconds in which the message should follow that belongs to a change of the store."""
 
 
@@ -41,7 +41,7 @@ class AmqpListener:
         ends = None if timeout is None else time.monotonic() + timeout
         if not self._inner.wait(timeout):
             return False
-        left = PATIENCE if ends is None else min(PATIENCE, ends - time.monotonic())
+        left = BROKER_WAIT if ends is None else min(BROKER_WAIT, ends - time.monotonic())
         if self._take(max(0.0, left)):
             self._news.put(None)  # it stays signalled until clear()
         return True

@@ -100,13 +100,13 @@ def parse(url: str) -> Options:
     for name in given:
         if name not in KNOWN:
             raise ConfigError(
-                f"{shown!r}: no option {name!r}{nearest(name, KNOWN)} (there are: "
-                f"{', '.join(KNOWN)}; what has a & or ? of its own is written with %26 and %3F)"
+                f"{shown!r}: unknown option {name!r}{nearest(name, KNOWN)} (available: "
+                f"{', '.join(KNOWN)}; inside a value, write & as %26 and ? as %3F)"
             )
     state = given.get("state", "")
     if "://" not in state:
         raise ConfigError(
-            f"{shown!r}: a broker only delivers; say where the jobs are kept: {EXAMPLE}"
+            f"{shown!r}: a broker only delivers jobs; add a state store to keep them: {EXAMPLE}"
         )
     if state.startswith((*(f"{scheme}://" for scheme in AMQP), GENERIC)):
         raise ConfigError(f"{shown!r}: state must be a store of its own, not a broker")
@@ -139,7 +139,7 @@ def _check_address(shown: str, broker: str) -> None:
         parts = urlsplit(broker)
         parts.port  # noqa: B018  # raises
     except ValueError as error:
-        raise ConfigError(f"{shown!r} is no URL: {error}; write e.g. {EXAMPLE}") from None
+        raise ConfigError(f"{shown!r} is not a valid URL: {error}; write e.g. {EXAMPLE}") from None
     if parts.scheme in AMQP and not parts.hostname:
         raise ConfigError(f"{shown!r} names no host; write e.g. {EXAMPLE}")
 

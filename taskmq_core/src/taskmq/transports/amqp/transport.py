@@ -168,7 +168,7 @@ class AmqpTransport:
 
     def has_arrived(self, queues: Sequence[str]) -> int:
         """How many messages for these queues are here and wait for an exchange."""
-        return self._consumer.shelf.count(queues)
+        return self._consumer.buffer.count(queues)
 
     def _left(self, listener: AmqpListener) -> None:
         with self._lock:

@@ -31,7 +31,7 @@ def link(store: Store, added: Iterable[Job], now: float) -> None:
     for job in waiting:
         # All of them, also once it is skipped because of one: it may wait again.
         for dependency in job.edges:
-            _tell(store, store.jobs[dependency], job, ended, now)
+            _update_dependent(store, store.jobs[dependency], job, ended, now)
         _walk(store, ended, now)
 
 
@@ -52,7 +52,7 @@ def restore(store: Store, job: Job, now: float) -> None:
             if dependent.state is JobState.WAITING and edge.loss is not None:
                 edge.met, edge.loss = False, None
                 dependent.pending += 1
-            if dependent.state is not JobState.SKIPPED or _is_hopeless(store, dependent):
+            if dependent.state is not JobState.SKIPPED or _can_never_run(store, dependent):
                 continue
             dependent.finished_at = None
             store.move(dependent, Event.DEPENDENCY_REPLAYED, now)
@@ -81,7 +81,7 @@ def join(store: Store, job: Job, spawned: Iterable[str], now: float) -> None:
     ended = _Ended()
     for dependent in joined:
         for job_id in ids:  # which may have ended: skipped as soon as it was stored, for instance
-            _tell(store, store.jobs[job_id], dependent, ended, now)
+            _update_dependent(store, store.jobs[job_id], dependent, ended, now)
     _walk(store, ended, now)
 
 
@@ -111,7 +111,7 @@ def _walk(store: Store, ended: _Ended, now: float) -> None:
             store.delete(job)
 
 
-def _tell(store: Store, job: Job, dependent: Job, ended: _Ended, now: float) -> None:
+def _update_dependent(store: Store, job: Job, dependent: Job, ended: _Ended, now: float) -> None:
     """A dependent is new: this one may have ended before."""
     if job.state in TERMINAL and not dependent.edges[job.id].met:
         _take(store, job, job.result, dependent, dependent.edges[job.id], ended, now)
@@ -172,7 +172,7 @@ def _has_lost(job: Job) -> bool:
     return any(edge.loss is not None for edge in job.edges.values())
 
 
-def _is_hopeless(store: Store, job: Job) -> bool:
+def _can_never_run(store: Store, job: Job) -> bool:
     """Whether something that a skipped job needs cannot come any more, or nothing is lost."""
     if job.run_if != "succeeded":
         return True

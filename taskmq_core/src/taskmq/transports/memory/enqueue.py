@@ -10,10 +10,10 @@ from taskmq.envelope import Envelope, Sealed, fingerprint
 from taskmq.errors import IdempotencyConflict, UnknownDependency
 from taskmq.transport import Enqueued
 from taskmq.transports._capacity import DROPPED, make_room
-from taskmq.transports._fair import Line, Turnstile
+from taskmq.transports._fair import FairScheduler, Line
 
 from . import dependencies, terminal_states
-from .fair import MemoryFairBooks
+from .fair import MemoryFairState
 from .gates import open_gates, refill
 from .job import Job
 from .store import Key, Store
@@ -82,13 +82,13 @@ class MemoryRoom:
 
 def _add(store: Store, batch: Iterable[Sealed], now: float) -> list[Job]:
     gates = open_gates(store, now)
-    turnstile = Turnstile(MemoryFairBooks(store))
+    fair_scheduler = FairScheduler(MemoryFairState(store))
     added: list[Job] = []
     for sealed in batch:
         envelope = sealed.envelope
         turn = None
         if envelope.fair is not None or store.fair.present:
-            turn = turnstile.enter(Line(envelope.queue, envelope.priority), envelope.fair)
+            turn = fair_scheduler.enter(Line(envelope.queue, envelope.priority), envelope.fair)
         eta, limits = envelope.eta, envelope.limits
         if not limits or envelope.after or (eta is not None and eta > now):
             added.append(store.add(sealed, now, turn=turn))
@@ -119,7 +119,7 @@ def _accept(store: Store, plan: _Plan, sealed: Sealed, now: float) -> Enqueued:
 def _refuse_another(envelope: Envelope, key: Key, held: Key) -> None:
     if key.fingerprint != held.fingerprint:
         raise IdempotencyConflict(
-            f"key {envelope.key!r} stands for job {held.job_id} with another task or other "
+            f"key {envelope.key!r} is in use by job {held.job_id} with another task or other "
             f"arguments than this call of {envelope.task}; nothing was stored",
             key=envelope.key or "",
             job_id=held.job_id,

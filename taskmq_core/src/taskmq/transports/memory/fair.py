@@ -13,7 +13,7 @@ from .job import Job
 if TYPE_CHECKING:
     from .store import Store
 
-__all__ = ["FairIndex", "MemoryFairBooks"]
+__all__ = ["FairIndex", "MemoryFairState"]
 
 
 class FairIndex:
@@ -41,8 +41,8 @@ class FairIndex:
                 self._forgotten[line] = present
 
 
-class MemoryFairBooks:
-    """A `taskmq.transports._fair.FairBooks`."""
+class MemoryFairState:
+    """A `taskmq.transports._fair.FairState`."""
 
     def __init__(self, store: Store) -> None:
         self._jobs = store.jobs

@@ -17,7 +17,7 @@ from .ordered import Ordered
 if TYPE_CHECKING:
     from .store import Store
 
-__all__ = ["Departure", "GateIndex", "MemoryBooks", "open_gates", "refill"]
+__all__ = ["Departure", "GateIndex", "MemoryGateState", "open_gates", "refill"]
 
 
 class Departure(NamedTuple):
@@ -80,8 +80,8 @@ class GateIndex:
                 del self.lanes[lane.gate]
 
 
-class MemoryBooks:
-    """A `taskmq.transports._gates.Books`."""
+class MemoryGateState:
+    """A `taskmq.transports._gates.GateState`."""
 
     def __init__(self, store: Store, now: float) -> None:
         self._store = store
@@ -123,7 +123,7 @@ class MemoryBooks:
 
 def open_gates(store: Store, now: float) -> Gates:
     """The gates of a store, for one operation."""
-    return Gates(MemoryBooks(store, now), now)
+    return Gates(MemoryGateState(store, now), now)
 
 
 def refill(store: Store, now: float) -> None:

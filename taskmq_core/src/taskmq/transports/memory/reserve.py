@@ -11,11 +11,11 @@ from taskmq.model.weighted_turns import Turns
 from taskmq.records import Dropped
 from taskmq.states import TERMINAL, Event, JobState
 from taskmq.transport import Delivery, Reservation
-from taskmq.transports._fair import Line, Turn, Turnstile
+from taskmq.transports._fair import FairScheduler, Line, Turn
 from taskmq.transports._gates import Gates, pause_gate
 
 from . import terminal_states
-from .fair import MemoryFairBooks
+from .fair import MemoryFairState
 from .gates import open_gates
 from .job import Job
 from .settle import lose
@@ -188,7 +188,7 @@ def _obstacle(store: Store, gates: Gates, job: Job) -> str | None:
 def _serve(store: Store, line: Line, turns: Iterable[Turn | None]) -> None:
     taken = [turn for turn in turns if turn is not None]
     if taken:
-        Turnstile(MemoryFairBooks(store)).serve(line, taken)
+        FairScheduler(MemoryFairState(store)).serve(line, taken)
 
 
 def quotas_left(wanted: Reservation, deliveries: Iterable[Delivery]) -> dict[str, int]:

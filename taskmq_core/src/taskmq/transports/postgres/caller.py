@@ -18,7 +18,7 @@ from .errors import translate
 __all__ = ["CallersConnection"]
 
 DRIVERS = ("psycopg", "psycopg2")
-ALONE = "the connection is in autocommit mode and in no transaction: begin one first"
+ALONE = "the connection is in autocommit mode with no open transaction: begin one first"
 
 
 class CallersConnection:
@@ -30,7 +30,7 @@ class CallersConnection:
         module = type(self._driver).__module__.partition(".")[0]
         if module not in DRIVERS or isinstance(self._driver, psycopg.AsyncConnection):
             raise ConfigError(
-                "connection= must lead to the store's database through psycopg (not its asyncio "
+                "connection= must connect to the store's database through psycopg (not its asyncio "
                 f"connections) or psycopg2, got one of {module}"
             )
         if _commits_by_itself(self._driver):

@@ -32,14 +32,14 @@ CHECK_INTERVAL = 0.1
 class Connection(psycopg.Connection[tuple[Any, ...]]):
     """A connection that raises ``psycopg.OperationalError`` when the server does not answer."""
 
-    patience = 5.0
+    call_timeout = 5.0
     """The timeout of each operation, in seconds. The connection is unusable after a timeout."""
     needs_begin = False
     """Whether each statement needs a transaction around it, to choose the isolation level."""
 
     def run(self, statement: str, values: Values, timeout: float) -> Rows:
         """Execute a statement and return its rows, if any. Raises ``psycopg.Error``."""
-        self.patience = timeout
+        self.call_timeout = timeout
         cursor = self._shared_cursor.execute(statement, values)
         return [] if cursor.rownumber is None else cursor.fetchall()
 
@@ -59,7 +59,7 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
         return poll
 
     def wait(self, gen: PQGen[R], *args: Any, **kwargs: Any) -> R:
-        gen = _with_timeout(gen, self.patience)
+        gen = _with_timeout(gen, self.call_timeout)
         if has_system_poll():
             return super().wait(gen, *args, **kwargs)
         # psycopg's default would block all greenlets under eventlet, and under gevent when the
@@ -90,5 +90,5 @@ def connect(options: Options) -> Connection:
         autocommit=True,
         prepare_threshold=None if options.pooler else PREPARE_THRESHOLD,
     )
-    connection.patience = options.timeout
+    connection.call_timeout = options.timeout
     return connection

@@ -25,7 +25,7 @@ from taskmq.support.deadlines import left
 
 from . import fork, schema
 from .connection import Connection, Rows, Values, connect
-from .errors import ONCE_MORE_ALONE, is_conflict, spoils_connection, translate
+from .errors import ONCE_MORE_ALONE, breaks_connection, is_conflict, translate
 from .options import Options
 
 __all__ = ["Database", "Rows"]
@@ -43,7 +43,7 @@ SECONDS_TO_MAKE = 60.0
 
 def _use_read_committed(connection: Connection, options: Options) -> None:
     """Our functions take a lock and then read, so each statement must see the latest commits."""
-    connection.patience = left(options.timeout)
+    connection.call_timeout = left(options.timeout)
     if not options.pooler:
         connection.execute("SET default_transaction_isolation = 'read committed'")
         return
@@ -82,14 +82,14 @@ class Database:
             self._named[statement] = schema.for_schema(statement, self.options.schema)
         return self._named[statement]
 
-    def call(self, query: str, values: Values = (), *, patience: float | None = None) -> Rows:
+    def call(self, query: str, values: Values = (), *, call_timeout: float | None = None) -> Rows:
         """The rows of one statement. It is repeated if it stood in another transaction's way.
 
         Raises a `taskmq.errors.TransportError`; then nothing has changed, or nobody knows
         (the connection was lost).
         """
         statement = self.named(query)
-        timeout = self.options.timeout if patience is None else patience
+        timeout = self.options.timeout if call_timeout is None else call_timeout
         for attempt in range(1, ATTEMPTS + 1):
             try:
                 return self._with_connection(_execute, statement, values, timeout)
@@ -143,7 +143,7 @@ class Database:
                 self.round_trips += 1
                 result = work(connection, *values)
             except BaseException as error:
-                if spoils_connection(error):
+                if breaks_connection(error):
                     self._discard(connection)
                     if isinstance(error, psycopg.OperationalError):
                         self._discard_idle()  # they may be half-open too: each would cost a timeout
@@ -180,11 +180,11 @@ class Database:
         with self._checking:
             if self._checked:
                 return
-            connection.patience = left(self.options.timeout)
+            connection.call_timeout = left(self.options.timeout)
             try:
                 schema.check(connection, replace(self.options, create=False))
             except SchemaMismatch:
-                connection.patience = max(SECONDS_TO_MAKE, self.options.timeout)
+                connection.call_timeout = max(SECONDS_TO_MAKE, self.options.timeout)
                 schema.check(connection, self.options)
             self._checked = True
 
@@ -237,11 +237,11 @@ def _close_all(idle: list[Connection]) -> None:
 def _execute(connection: Connection, query: str, values: Values, timeout: float) -> Rows:
     if not connection.needs_begin:
         return connection.run(query, values, left(timeout))
-    connection.patience = left(timeout)
+    connection.call_timeout = left(timeout)
     connection.execute("BEGIN ISOLATION LEVEL READ COMMITTED")
     try:
         return connection.run(query, values, left(timeout))
     finally:
         if connection.info.transaction_status in IN_TRANSACTION:
-            connection.patience = left(timeout)
+            connection.call_timeout = left(timeout)
             connection.execute("COMMIT")  # of a failed transaction, a rollback

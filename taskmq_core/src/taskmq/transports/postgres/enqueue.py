@@ -110,7 +110,7 @@ def refusal(sealed: Sequence[Sealed], code: str, why: list[Any]) -> TransportErr
         queue, depth, count, capacity = why
         more = "one more" if count == 1 else f"{count:,} more"
         return QueueFull(
-            f"queue {queue!r} holds {depth:,} jobs that wait, of {capacity:,} that may: there is "
+            f"queue {queue!r} holds {depth:,} waiting jobs and its capacity is {capacity:,}: there is "
             f"no room for {more}; nothing was stored",
             queue=queue,
             depth=depth,

@@ -14,7 +14,7 @@ from taskmq.errors import (
 
 from .options import Options
 
-__all__ = ["ONCE_MORE_ALONE", "is_conflict", "spoils_connection", "translate"]
+__all__ = ["ONCE_MORE_ALONE", "breaks_connection", "is_conflict", "translate"]
 
 ONCE_MORE_ALONE = "TQ000"
 """Of `sql/functions/base.sql`: the transaction needs the store for itself."""
@@ -27,7 +27,7 @@ EXPLANATIONS: dict[str, tuple[type[TransportError], str]] = {
               " and target_session_attrs=read-write"),
     "28": (TransportUnavailable, "refuses this user; check the name, the password and pg_hba.conf"),
     "3D000": (TransportUnavailable, "has no such database; create it first"),
-    "42501": (TransportUnavailable, "does not permit that to this user; docs/reference/postgres.md"
+    "42501": (TransportUnavailable, "denied permission to this user; docs/reference/postgres.md"
               " has the grants"),
     "53300": (TransportUnavailable, "has no connection left; raise max_connections or lower "
               "?connections="),
@@ -37,8 +37,8 @@ EXPLANATIONS: dict[str, tuple[type[TransportError], str]] = {
     "57014": (TransportUnavailable, "cancelled the statement (statement_timeout, or by hand)"),
     "57P": (TransportUnavailable, "is shutting down or starting up"),
     "08": (TransportUnavailable, "cannot be reached"),
-    "40": (TransportUnavailable, "had conflicts that did not end"),
-    "55": (TransportUnavailable, "has locked what is needed"),
+    "40": (TransportUnavailable, "reported transaction conflicts on every retry"),
+    "55": (TransportUnavailable, "could not acquire a lock"),
     "XX001": (StoreCorrupt, "has damaged data; restore it from a backup, or see pg_amcheck"),
     "XX002": (StoreCorrupt, "has a damaged index; run REINDEX"),
 }  # fmt: skip
@@ -70,7 +70,7 @@ def is_conflict(error: psycopg.Error) -> bool:
     return error.sqlstate in CONFLICTS
 
 
-def spoils_connection(error: BaseException) -> bool:
+def breaks_connection(error: BaseException) -> bool:
     """Whether the connection is better closed: it is broken, or leads to the wrong server."""
     if not isinstance(error, psycopg.Error):
         return True

@@ -20,7 +20,7 @@ import psycopg
 from taskmq.errors import TransportError
 from taskmq.transports._poll import POLLIN, new_poll
 from taskmq.transports._tokens import TokenListener
-from taskmq.transports._wakeups import Bell
+from taskmq.transports._wakeups import WakeupSocket
 
 from . import fork
 from .connection import Connection, connect
@@ -110,7 +110,7 @@ class Hub:
         self._topics: set[str] = set()
         self._heard = threading.Event()  # the thread has done what was asked last
         self._thread: threading.Thread | None = None
-        self._nudge: Bell | None = None
+        self._wakeup: WakeupSocket | None = None
         self._closed = False
         self.is_listening = False
 
@@ -157,44 +157,44 @@ class Hub:
         self._heard.clear()
         with self._lock:
             if self._thread is None:
-                self._nudge = Bell()
+                self._wakeup = WakeupSocket()
                 self._thread = threading.Thread(
-                    target=self._run, args=[self._nudge], name="taskmq-listen", daemon=True
+                    target=self._run, args=[self._wakeup], name="taskmq-listen", daemon=True
                 )
                 self._thread.start()
         self._poke()
         self._heard.wait(SECONDS_TO_SUBSCRIBE)
 
     def _poke(self) -> None:
-        if (bell := self._nudge) is not None:
-            bell.ring()
+        if (wakeup := self._wakeup) is not None:
+            wakeup.wake()
 
-    def _run(self, bell: Bell) -> None:
+    def _run(self, wakeup: WakeupSocket) -> None:
         pause = FIRST_PAUSE
         while not self._closed:
             try:
                 with connect(self._database.options) as connection:
                     connection.add_notify_handler(self._on_notify)
                     pause = FIRST_PAUSE
-                    self._serve(connection, bell)
+                    self._serve(connection, wakeup)
             except (psycopg.Error, OSError):
                 self.is_listening = False
                 self._heard.set()
                 self._wake_all()
                 if not self._closed:
-                    select.select([bell], [], [], pause)
-                    bell.drain()
+                    select.select([wakeup], [], [], pause)
+                    wakeup.drain()
                 pause = min(2 * pause, LONGEST_PAUSE)
-        self._nudge = None
-        bell.close()
+        self._wakeup = None
+        wakeup.close()
 
-    def _serve(self, connection: Connection, bell: Bell) -> None:
+    def _serve(self, connection: Connection, wakeup: WakeupSocket) -> None:
         heard: set[str] = set()
         poll = new_poll()
         poll.register(connection.fileno(), POLLIN)
-        poll.register(bell, POLLIN)
+        poll.register(wakeup, POLLIN)
         while not self._closed:
-            bell.drain()
+            wakeup.drain()
             for topic in self._topics - heard:
                 self._hear(connection, topic)
                 heard.add(topic)
@@ -204,7 +204,7 @@ class Hub:
                     self._wake_all()
                 self._heard.set()
             if not poll.poll(LOOK_EVERY * 1000):
-                connection.patience = LOOK_EVERY
+                connection.call_timeout = LOOK_EVERY
                 connection.execute(PROBE)
             connection.pgconn.consume_input()
             while notification := connection.pgconn.notifies():
@@ -246,7 +246,7 @@ class Hub:
     def after_fork_in_child(self) -> None:
         """The thread is the parent's, and so is its connection. A listener of the parent that is
         used here goes by looking, until a new one is made."""
-        nudge = self._nudge
+        nudge = self._wakeup
         self._begin()
         if nudge is not None:
             nudge.close()

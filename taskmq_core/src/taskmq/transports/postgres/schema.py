@@ -50,7 +50,7 @@ def check(connection: psycopg.Connection[tuple[int, int]], options: Options) -> 
         if not options.create:
             raise SchemaMismatch(
                 f"{options.where} has no schema {options.schema!r} of taskmq, and ?create=off "
-                "forbids to make it; run: taskmq migrate-schema"
+                "forbids creating it; run: taskmq migrate-schema"
             )
         migrate(connection, options)
         return
@@ -62,8 +62,9 @@ def check(connection: psycopg.Connection[tuple[int, int]], options: Options) -> 
         )
     if oldest_user > VERSION:
         raise SchemaMismatch(
-            f"{options.where}: schema {options.schema!r} has version {version}, which taskmq's of "
-            f"version {oldest_user} and later can use, and this one is {VERSION}; upgrade taskmq "
+            f"{options.where}: schema {options.schema!r} has version {version}, "
+            f"which needs a taskmq with schema version {oldest_user} or later, and this one has"
+            f" {VERSION}; upgrade taskmq "
             "here (taskmq migrate-schema was run by a later one)"
         )
 

@@ -58,7 +58,7 @@ BEHIND_A_POOLER = Capabilities(
     workflow_pauses=True,
     wakeups=False,
     limitations=(
-        "pooler=transaction: no LISTEN; who waits looks at growing intervals, up to a second",
+        "pooler=transaction: no LISTEN; waiting clients poll at growing intervals, up to a second",
     ),
 )
 LONG = 60.0
@@ -112,17 +112,17 @@ class PostgresTransport:
         return None if self._clock is None else self._clock.now()
 
     def _call(
-        self, function: str, casts: str, *values: object, patience: float | None = None
+        self, function: str, casts: str, *values: object, call_timeout: float | None = None
     ) -> Any:
         """The value of one function."""
         placeholders = ", ".join(f"%s::{cast}" for cast in casts.split())
         statement = f"SELECT taskmq.{function}({placeholders})"
-        return self.database.call(statement, values, patience=patience)[0][0]
+        return self.database.call(statement, values, call_timeout=call_timeout)[0][0]
 
     def _call_long(self, function: str, casts: str, *values: object) -> Any:
         """The same for one that people call, and that may take longer than a call of a worker."""
         return self._call(
-            function, casts, *values, patience=max(LONG, self.database.options.timeout)
+            function, casts, *values, call_timeout=max(LONG, self.database.options.timeout)
         )
 
     # -- producers ---------------------------------------------------------------------------

@@ -169,7 +169,7 @@ class Sentinels(Sentinel):
         try:
             found: Address = asked.discover_master(service_name)
         except MasterNotFoundError:  # with a text of some kilobytes
-            raise MasterNotFoundError("no sentinel that answers names a master") from None
+            raise MasterNotFoundError("no reachable sentinel reports a master") from None
         finally:
             for each in asked.sentinels:
                 each.close()

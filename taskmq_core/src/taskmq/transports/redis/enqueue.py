@@ -81,7 +81,7 @@ def refusal(data: bytes) -> TransportError:
 def _error(refusal: _Refusal) -> TransportError:
     if refusal.error == "conflict":
         return IdempotencyConflict(
-            f"key {refusal.key!r} stands for job {refusal.job} with another task or other "
+            f"key {refusal.key!r} is in use by job {refusal.job} with another task or other "
             f"arguments than this call of {refusal.task}; nothing was stored",
             key=refusal.key,
             job_id=refusal.job,
@@ -93,8 +93,9 @@ def _error(refusal: _Refusal) -> TransportError:
         )
     more = "one more" if refusal.count == 1 else f"{refusal.count:,} more"
     return QueueFull(
-        f"queue {refusal.queue!r} holds {refusal.depth:,} jobs that wait, of "
-        f"{refusal.capacity:,} that may: there is no room for {more}; nothing was stored",
+        f"queue {refusal.queue!r} holds {refusal.depth:,} "
+        f"waiting jobs and its capacity is {refusal.capacity:,}:"
+        f" there is no room for {more}; nothing was stored",
         queue=refusal.queue,
         depth=refusal.depth,
         capacity=refusal.capacity,

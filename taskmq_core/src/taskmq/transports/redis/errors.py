@@ -62,13 +62,13 @@ def translate(error: Exception, where: str, namespace: str) -> TransportError:
     if isinstance(error, driver.ResponseError):
         if "WRONGTYPE" in text:
             return StoreCorrupt(
-                f"{where}: a key of namespace {namespace!r} is not ours ({text}); give the store "
+                f"{where}: a key of namespace {namespace!r} was not written by taskmq ({text}); give the store "
                 "a namespace of its own (?namespace=NAME)"
             )
         return TransportError(f"{where}: unexpected answer: {text}")
     if isinstance(error, driver.TimeoutError):
         return TransportUnavailable(
-            f"{where} did not answer in time ({text or 'timeout'}); it may have done what was asked"
+            f"{where} did not answer in time ({text or 'timeout'}); the operation may have been applied"
         )
     return TransportUnavailable(f"{where} cannot be reached: {text or type(error).__name__}")
 
@@ -91,5 +91,5 @@ def _class_of(word: str, error: Exception) -> bool:
 def _forbidden(text: str, where: str, namespace: str) -> TransportError:
     needed = PERMISSIONS.format(namespace=f"{{{namespace}}}")
     return TransportError(
-        f"{where} does not permit this to the user in the URL ({text}); it needs: {needed}"
+        f"{where} denied permission to the user in the URL ({text}); it needs: {needed}"
     )

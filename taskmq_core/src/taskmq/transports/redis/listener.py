@@ -27,7 +27,7 @@ from taskmq.transports._tokens import TokenListener
 
 from .errors import FAILURES
 from .server import Server
-from .wire import record_told
+from .wire import record_from_reply
 
 __all__ = ["Hub", "RedisListener"]
 
@@ -223,7 +223,7 @@ class Hub:
         while not self._closed and self._pubsub is pubsub:
             message = pubsub.get_message(timeout=SILENCE if awaits_pong else QUIET)
             if message is None and awaits_pong:
-                raise TimeoutError("the server has gone silent")
+                raise TimeoutError("the server stopped responding")
             awaits_pong = message is None
             if message is not None and message["channel"] != self._private_channel:
                 self._dispatch(message)
@@ -255,7 +255,7 @@ class Hub:
 
     def _record(self, channel: bytes, data: bytes) -> JobRecord | None:
         try:
-            return record_told(channel.removeprefix(self._job_prefix).decode(), data)
+            return record_from_reply(channel.removeprefix(self._job_prefix).decode(), data)
         except (msgspec.DecodeError, ValueError):  # a foreign message: the caller reads the store
             return None
 

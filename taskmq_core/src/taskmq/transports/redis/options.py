@@ -93,13 +93,13 @@ def parse(url: str) -> Options:
     """
     scheme, _, _ = url.partition("://")
     if scheme not in SCHEMES:
-        raise ConfigError(f"{_shown(url)}: no Redis URL; write e.g. {EXAMPLE}")
+        raise ConfigError(f"{_shown(url)}: not a Redis URL; write e.g. {EXAMPLE}")
     parts = urlsplit(url)
     given = _options(url, parts.query)
     is_sentinel, is_unix = scheme.endswith("+sentinel"), scheme == "unix"
     cluster = _flag(url, given, "cluster")
     if cluster and (is_sentinel or is_unix):
-        raise ConfigError(f"{_shown(url)}: cluster=1 goes with redis:// and rediss:// only")
+        raise ConfigError(f"{_shown(url)}: cluster=1 requires redis:// or rediss://")
     login, _, places = parts.netloc.rpartition("@")
     username, _, password = login.partition(":")
     path = unquote(parts.path)
@@ -157,8 +157,8 @@ def _options(url: str, query: str) -> dict[str, str]:
     for name in given:
         if name not in KNOWN:
             raise ConfigError(
-                f"{_shown(url)}: no option {name!r}{nearest(name, KNOWN)} "
-                f"(there are: {', '.join(KNOWN)})"
+                f"{_shown(url)}: unknown option {name!r}{nearest(name, KNOWN)} "
+                f"(available: {', '.join(KNOWN)})"
             )
     return given
 

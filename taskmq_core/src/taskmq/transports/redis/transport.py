@@ -52,7 +52,7 @@ CAPABILITIES = Capabilities(
     shared=True,
     workflows=True,
     workflow_pauses=True,
-    limitations=("jobs cannot be stored within a transaction of the caller's",),
+    limitations=("jobs cannot be stored within the caller's transaction",),
 )
 STATUSES = (
     LeaseStatus.LOST,

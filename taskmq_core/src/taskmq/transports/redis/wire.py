@@ -28,7 +28,7 @@ __all__ = [
     "packed",
     "payload_of",
     "raw_bytes",
-    "record_told",
+    "record_from_reply",
     "records_of",
     "replacement_of",
     "run_of",
@@ -228,7 +228,7 @@ def _held(job: Stored, running: int) -> Held | None:
     return next((Held(limit=limit, running=running) for limit in own), None)
 
 
-def record_told(job_id: str, word: bytes) -> JobRecord | None:
+def record_from_reply(job_id: str, word: bytes) -> JobRecord | None:
     """The record of a job that has succeeded, as lua/lone.lua tells it; ``None``: it was told that
     it has ended, and no more."""
     if not word:

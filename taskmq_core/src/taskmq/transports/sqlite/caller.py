@@ -25,7 +25,7 @@ def callers_connection(connection: object, path: Path) -> Iterator[sqlite3.Conne
     driver = driver_connection(connection)
     if not isinstance(driver, sqlite3.Connection):
         raise ConfigError(
-            f"connection= must lead to the store's file {path}, got a connection of "
+            f"connection= must connect to the store's file {path}, got a connection of "
             f"{type(driver).__module__}"
         )
     made_rows, made_texts = driver.row_factory, driver.text_factory
@@ -35,7 +35,7 @@ def callers_connection(connection: object, path: Path) -> Iterator[sqlite3.Conne
         if not driver.in_transaction:
             if driver.isolation_level is None:
                 raise ConfigError(
-                    "connection=: it commits by itself and is in no transaction: BEGIN one first"
+                    "connection=: it is in autocommit mode with no open transaction: BEGIN one first"
                 )
             driver.execute("BEGIN IMMEDIATE")  # as its own first change would
         yield driver
@@ -49,6 +49,6 @@ def _check_file(driver: sqlite3.Connection, path: Path) -> None:
     names = {file for _, name, file in driver.execute("PRAGMA database_list") if name == "main"}
     if not any(file and Path(file).samefile(path) for file in names):
         raise ConfigError(
-            f"connection= must lead to the store's file {path}, got one to "
+            f"connection= must connect to the store's file {path}, got one to "
             f"{', '.join(filter(None, names)) or 'a database in memory'}"
         )

@@ -20,7 +20,7 @@ from taskmq.clock import Clock
 from taskmq.errors import ConfigError, TransportError, TransportUnavailable
 
 from . import fork, schema
-from .errors import is_busy, spoils_connection, translate
+from .errors import breaks_connection, is_busy, translate
 from .options import Options
 from .shared_database import prefixed
 
@@ -226,7 +226,7 @@ class _Slot:
                 schema.check_pages(connection, options.path)
             self.is_shared = schema.is_shared(connection, options.path)
             prepare = schema.prepare_shared if self.is_shared else schema.prepare
-            prepare(connection, options.path, patience=options.busy_timeout)
+            prepare(connection, options.path, busy_timeout=options.busy_timeout)
             for setting in (*SETTINGS, f"PRAGMA synchronous = {options.synchronous}"):
                 connection.execute(setting)
             for setting in self._settings:
@@ -259,7 +259,7 @@ class _Slot:
                 connection.execute("ROLLBACK")
         except sqlite3.Error:
             self._disconnect()
-        if isinstance(error, sqlite3.Error) and spoils_connection(error):
+        if isinstance(error, sqlite3.Error) and breaks_connection(error):
             self._disconnect()
 
     def _disconnect(self) -> None:
@@ -270,20 +270,20 @@ class _Slot:
 
 def _in_transaction(
     connection: sqlite3.Connection,
-    patience: float,
+    busy_timeout: float,
     work: Work[P, R],
     /,
     *args: P.args,
     **kwargs: P.kwargs,
 ) -> R:
-    _execute(connection, patience, "BEGIN IMMEDIATE")
+    _execute(connection, busy_timeout, "BEGIN IMMEDIATE")
     result = work(connection, *args, **kwargs)
     connection.execute("COMMIT")
     return result
 
 
 def _execute(
-    connection: sqlite3.Connection, patience: float, statement: str, values: Sequence[Any] = ()
+    connection: sqlite3.Connection, busy_timeout: float, statement: str, values: Sequence[Any] = ()
 ) -> sqlite3.Cursor:
     """Run a statement that begins a transaction which writes, when no other process is in one.
 
@@ -298,7 +298,7 @@ def _execute(
             return connection.execute(statement, values)
         except sqlite3.OperationalError as error:
             now = time.monotonic()
-            deadline = now + patience if deadline is None else deadline
+            deadline = now + busy_timeout if deadline is None else deadline
             if not is_busy(error) or now >= deadline:
                 raise
         time.sleep(pause)

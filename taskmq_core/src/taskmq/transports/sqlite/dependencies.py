@@ -27,7 +27,7 @@ __all__ = [
     "losses_of",
     "restore",
     "spread",
-    "tell",
+    "update_dependents",
 ]
 
 Results = Mapping[str, Payload | None]
@@ -89,7 +89,9 @@ def spread(connection: sqlite3.Connection, lost: Sequence[str], now: float) -> l
     return readied
 
 
-def tell(connection: sqlite3.Connection, parents: Iterable[str], now: float) -> list[Readied]:
+def update_dependents(
+    connection: sqlite3.Connection, parents: Iterable[str], now: float
+) -> list[Readied]:
     """Some jobs have just begun to wait for these, which may have ended before, or are not there;
     those that need not wait."""
     succeeded: dict[str, Payload | None] = {}

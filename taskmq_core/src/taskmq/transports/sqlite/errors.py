@@ -12,7 +12,7 @@ from taskmq.errors import (
     TransportUnavailable,
 )
 
-__all__ = ["is_busy", "salvage", "spoils_connection", "translate"]
+__all__ = ["breaks_connection", "is_busy", "salvage", "translate"]
 
 BUSY, LOCKED, READONLY, IOERR, CORRUPT, FULL, CANTOPEN, PROTOCOL, NOTADB = (
     5, 6, 8, 10, 11, 13, 14, 15, 26,
@@ -40,7 +40,7 @@ LOCK_HINT = (
 EXPLANATIONS: dict[int, tuple[type[TransportError], str]] = {
     BUSY: (TransportUnavailable, f"is locked by another process; {LOCK_HINT}"),
     LOCKED: (TransportUnavailable, f"is locked; {LOCK_HINT}"),
-    PROTOCOL: (TransportUnavailable, f"is locked by too many at once; {LOCK_HINT}"),
+    PROTOCOL: (TransportUnavailable, f"has too much lock contention; {LOCK_HINT}"),
     READONLY: (
         TransportUnavailable,
         "cannot be written; make the file, its -wal and -shm files and their directory writable "
@@ -78,7 +78,7 @@ def is_busy(error: sqlite3.Error) -> bool:
     return _primary_code(error) == BUSY
 
 
-def spoils_connection(error: sqlite3.Error) -> bool:
+def breaks_connection(error: sqlite3.Error) -> bool:
     """Whether the connection is better closed and opened anew, which also looks at the file."""
     return _primary_code(error) not in (BUSY, LOCKED, FULL)
 

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from taskmq.envelope import Envelope
-from taskmq.transports._fair import Line, Turn, Turnstile
+from taskmq.transports._fair import FairScheduler, Line, Turn
 
 from .rows import json_of_numbers
 from .statements import FAIR as SQL
@@ -15,8 +15,8 @@ from .statements import FAIR as SQL
 __all__ = ["any_lines", "enter", "forfeit", "leave", "serve"]
 
 
-class SqliteFairBooks:
-    """A `taskmq.transports._fair.FairBooks`."""
+class SqliteFairState:
+    """A `taskmq.transports._fair.FairState`."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._execute = connection.execute
@@ -47,11 +47,11 @@ def any_lines(connection: sqlite3.Connection) -> bool:
 
 def enter(connection: sqlite3.Connection, batch: Iterable[tuple[int, Envelope]]) -> None:
     """Give new jobs, by their place in the store, their turns."""
-    turnstile = Turnstile(SqliteFairBooks(connection))
+    fair_scheduler = FairScheduler(SqliteFairState(connection))
     entered = []
     for seq, envelope in batch:
         line = Line(envelope.queue, envelope.priority)
-        turn = turnstile.enter(line, envelope.fair)
+        turn = fair_scheduler.enter(line, envelope.fair)
         if turn is not None:
             entered.append((seq, *line, *turn))
     connection.executemany(SQL["enter"], entered)
@@ -75,6 +75,6 @@ def serve(connection: sqlite3.Connection, seqs: Iterable[int]) -> None:
     rows = connection.execute(SQL["turns"], (json_of_numbers(seqs),)).fetchall()
     for queue, priority, rank, key, length in rows:
         taken[Line(queue, priority)].append(Turn(rank, key, length))
-    turnstile = Turnstile(SqliteFairBooks(connection))
+    fair_scheduler = FairScheduler(SqliteFairState(connection))
     for line, turns in taken.items():
-        turnstile.serve(line, turns)
+        fair_scheduler.serve(line, turns)

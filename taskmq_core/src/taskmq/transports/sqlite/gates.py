@@ -35,8 +35,8 @@ class Departure(NamedTuple):
     refunded: bool = False
 
 
-class SqliteBooks:
-    """A `taskmq.transports._gates.Books`."""
+class SqliteGateState:
+    """A `taskmq.transports._gates.GateState`."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._execute = connection.execute
@@ -78,7 +78,7 @@ class SqliteBooks:
 
 def open_gates(connection: sqlite3.Connection, now: float) -> Gates:
     """The gates of a store, for one operation."""
-    return Gates(SqliteBooks(connection), now)
+    return Gates(SqliteGateState(connection), now)
 
 
 def refill(connection: sqlite3.Connection, departures: Iterable[Departure], now: float) -> None:

@@ -16,7 +16,7 @@ from collections.abc import Callable
 
 from taskmq.errors import TransportError
 from taskmq.transports._poll import POLLIN, new_poll
-from taskmq.transports._wakeups import Bell
+from taskmq.transports._wakeups import WakeupSocket
 
 from . import fork
 from .database import Database
@@ -132,11 +132,11 @@ class SqliteListener:
         self._woken = False
         self._closed = False
         self._version: Version | None = None
-        self._bell = Bell()
+        self._wakeup = WakeupSocket()
         self.waiting = False
 
     def clear(self) -> None:
-        self._bell.drain()
+        self._wakeup.drain()
         self._woken = False
         self._hub.collect(self)
         self._version = self._hub.version()
@@ -158,7 +158,7 @@ class SqliteListener:
 
     def nudge(self) -> None:
         """Have the waiting thread look again."""
-        self._bell.ring()
+        self._wakeup.wake()
 
     def close(self) -> None:
         if not self._closed:
@@ -169,10 +169,10 @@ class SqliteListener:
     def renew(self) -> None:
         """In a child process: a signal of its own."""
         self.close_signal()
-        self._bell = Bell()
+        self._wakeup = WakeupSocket()
 
     def close_signal(self) -> None:
-        self._bell.close()
+        self._wakeup.close()
 
     def _wait(self, deadline: float | None) -> bool:
         interval = FIRST_INTERVAL
@@ -197,13 +197,13 @@ class SqliteListener:
     def _poll(self, seconds: float) -> bool:
         """Wait for a hint or a nudge; whether there was one."""
         poll = new_poll()
-        poll.register(self._bell, POLLIN)
+        poll.register(self._wakeup, POLLIN)
         hints = self._hub.descriptor
         if hints is not None:
             poll.register(hints, POLLIN)
         ready = [descriptor for descriptor, _ in poll.poll(seconds * 1000)]
         if hints in ready:
             self._hub.collect(self)
-        if self._bell.fileno() in ready:
-            self._bell.drain()
+        if self._wakeup.fileno() in ready:
+            self._wakeup.drain()
         return bool(ready)

@@ -61,7 +61,7 @@ def maintain(connection: sqlite3.Connection, now: float, limit: int) -> Maintena
     for queue in _queues_in(connection, RUNNING):
         reclaimed += reclaim(connection, queue, now, limit - len(reclaimed))
     expired = drop_expired(connection, _expiring_queues(connection), now, limit)
-    forsaken = _give_up_forsaken(connection, now, limit)
+    forsaken = _give_up_abandoned(connection, now, limit)
     purged = 0
     connection.execute(SQL["retire_rates"], (now, limit))
     connection.execute(REGISTRY["retire_leases"], (now, limit))
@@ -80,7 +80,7 @@ def maintain(connection: sqlite3.Connection, now: float, limit: int) -> Maintena
     )
 
 
-def _give_up_forsaken(connection: sqlite3.Connection, now: float, limit: int) -> list[Row]:
+def _give_up_abandoned(connection: sqlite3.Connection, now: float, limit: int) -> list[Row]:
     seqs = [seq for (seq,) in connection.execute(SQL["forsaken"], (now, limit)).fetchall()]
     rows = list(load(connection, seqs).values())
     departures = departures_of(rows)

@@ -81,9 +81,11 @@ def _check_beginning(source: sqlite3.Connection, damaged: Path) -> None:
         source.execute("PRAGMA writable_schema = ON")  # tolerates damage in the schema
         tables = source.execute("SELECT name FROM sqlite_master WHERE name = 'jobs'").fetchall()
     except sqlite3.DatabaseError as error:
-        raise StoreCorrupt(f"{damaged}: not even its beginning is readable ({error})") from error
+        raise StoreCorrupt(f"{damaged}: its header is unreadable ({error})") from error
     if not tables:
-        raise StoreCorrupt(f"{damaged}: it has no jobs; it is no store, or its schema is lost")
+        raise StoreCorrupt(
+            f"{damaged}: it has no jobs; it is not a taskmq store, or its schema is lost"
+        )
 
 
 def _salvage(

@@ -127,7 +127,7 @@ def _refuse_emptied(path: Path) -> None:
     if log.exists() and log.stat().st_size > 0:
         raise StoreCorrupt(
             f"{path} is empty but its log {log.name} is not: the file was cut off; restore it "
-            "from a backup, or delete both to begin anew"
+            "from a backup, or delete both to start with an empty store"
         )
 
 
@@ -152,7 +152,7 @@ def _is_known(found: int, path: Path) -> bool:
     return found == VERSION
 
 
-def prepare(connection: sqlite3.Connection, path: Path, *, patience: float) -> None:
+def prepare(connection: sqlite3.Connection, path: Path, *, busy_timeout: float) -> None:
     """Create the schema, or bring it up to date. Several processes may do so at once.
 
     A new file is made in SQLite's rollback mode and only then switched to its write-ahead log: so
@@ -172,7 +172,7 @@ def prepare(connection: sqlite3.Connection, path: Path, *, patience: float) -> N
                 connection.execute("ROLLBACK")
             raise
         connection.execute("COMMIT")
-    _use_log(connection, path, patience)
+    _use_log(connection, path, busy_timeout)
 
 
 def _migrate(connection: sqlite3.Connection, path: Path) -> None:
@@ -198,11 +198,13 @@ def is_shared(connection: sqlite3.Connection, path: Path) -> bool:
         "count(*) FILTER (WHERE name IN ('jobs_resting', 'jobs_pattern')) FROM sqlite_master"
     ).fetchone()
     if mark != APPLICATION_ID and ours == 2:
-        raise StoreCorrupt(f"{path} has our tables but not our mark in its header; {salvage(path)}")
+        raise StoreCorrupt(
+            f"{path} has taskmq's tables but not its application id in the header; {salvage(path)}"
+        )
     return bool(mark != APPLICATION_ID and (mark or objects))
 
 
-def prepare_shared(connection: sqlite3.Connection, path: Path, *, patience: float) -> None:
+def prepare_shared(connection: sqlite3.Connection, path: Path, *, busy_timeout: float) -> None:
     """`prepare` for an application's database. Its tables, ``user_version`` and ``application_id``
     stay as they are: our version is in the table ``taskmq_meta``."""
     if not _is_known(_shared_version(connection), path):
@@ -212,7 +214,7 @@ def prepare_shared(connection: sqlite3.Connection, path: Path, *, patience: floa
                 _run_migrations(prefixed(connection), found)
                 connection.execute("CREATE TABLE IF NOT EXISTS taskmq_meta (version INTEGER)")
                 connection.execute("INSERT INTO taskmq_meta VALUES (?)", (VERSION,))
-    _use_log(connection, path, patience)
+    _use_log(connection, path, busy_timeout)
 
 
 def _shared_version(connection: sqlite3.Connection) -> int:
@@ -232,9 +234,9 @@ def statements(script: str) -> list[str]:
     return found
 
 
-def _use_log(connection: sqlite3.Connection, path: Path, patience: float) -> None:
+def _use_log(connection: sqlite3.Connection, path: Path, busy_timeout: float) -> None:
     # The switch needs the file for itself and, unlike transactions, does not wait for it.
-    deadline = time.monotonic() + patience
+    deadline = time.monotonic() + busy_timeout
     while True:
         try:
             (mode,) = connection.execute("PRAGMA journal_mode = WAL").fetchone()

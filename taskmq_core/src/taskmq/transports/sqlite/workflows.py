@@ -34,7 +34,7 @@ def spawn(
         return []
     more = [{"seq": seq, "count": count} for seq, count in waiting.items()]
     connection.executemany(SQL["count_up"], more)
-    return dependencies.tell(connection, spawned, now)
+    return dependencies.update_dependents(connection, spawned, now)
 
 
 def delegate(
@@ -47,4 +47,4 @@ def delegate(
     connection.execute(SQL["delegate"], (seq,))
     connection.execute(SQL["insert_delegate"], {"seq": seq, "to": to})
     connection.execute("INSERT INTO edges (parent, child, met) VALUES (?, ?, 0)", (to, seq))
-    return dependencies.tell(connection, [to], now)
+    return dependencies.update_dependents(connection, [to], now)

@@ -63,7 +63,7 @@ local function conclude(job, result, ended)
 end
 
 -- Tell a job that one it waits for has ended.
-local function tell(job, parent, result, ended)
+local function update_dependent(job, parent, result, ended)
   local is_waiting = job.state == 'WAITING'
   if not is_waiting and job.state ~= 'SKIPPED' then return end
   local value = edge(job, parent.id)
@@ -94,7 +94,7 @@ local function walk(ended)
   local index = 1
   while ended[index] do
     local job, result = ended[index][1], ended[index][2]
-    for _, dependent in ipairs(dependents(job)) do tell(dependent, job, result, ended) end
+    for _, dependent in ipairs(dependents(job)) do update_dependent(dependent, job, result, ended) end
     if job.state == 'SUCCEEDED' and job.result_ttl <= 0 then Endings.forget(job) end
     index = index + 1
   end
@@ -134,7 +134,7 @@ function Dependencies.link(waiting)
       local parent = Jobs.get(dependency) or {id = dependency}
       if not parent.state or Lanes.is_over(parent) then
         local result = parent.has_result and Store.ask('HGET', 'results', dependency)
-        tell(each[1], parent, result, ended)
+        update_dependent(each[1], parent, result, ended)
       end
     end
   end

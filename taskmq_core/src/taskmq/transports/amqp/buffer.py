@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from .notice import Notice
 
-__all__ = ["Arrival", "Shelf"]
+__all__ = ["Arrival", "NoticeBuffer"]
 
 
 class Arrival(NamedTuple):
@@ -21,7 +21,7 @@ class Arrival(NamedTuple):
     link: int
 
 
-class Shelf:
+class NoticeBuffer:
     """Filled by the consumer's thread, emptied by exchanges. Each arrival is with one of them."""
 
     def __init__(self) -> None:

@@ -1,0 +1,118 @@
+"""Assign pending deliveries to child processes, and take back those that have not started."""
+
+from __future__ import annotations
+
+import itertools
+import time
+from collections import deque
+from collections.abc import Iterable
+from typing import Any
+
+from taskmq.transport import Delivery
+
+from .child_state import ChildState
+from .prefetch import RuntimeAverage
+from .wire import (
+    Work,
+)
+
+__all__ = ["LONG_JOB", "Dispatcher"]
+
+LONG_JOB = 0.005
+"""Seconds after which a running job counts as long, so an idle child may take the jobs behind it."""
+MAX_BYTES = 256 * 1024
+"""Limit for the deliveries in a child's pipe. A single delivery may be larger."""
+
+
+class Dispatcher:
+    """Owns the pending deliveries. Callers hold the supervisor's lock, except to append to them."""
+
+    def __init__(self, children: dict[int, ChildState], max_jobs: int | None) -> None:
+        self.pending: deque[Delivery] = deque()
+        self.runtimes = RuntimeAverage()
+        self._children = children
+        self._max_jobs = max_jobs
+        self._seqs = itertools.count(1)
+
+    def dispatch(self, slots: int) -> None:
+        """One each in turn, so that they start in about the order in which they came."""
+        pending = self.pending
+        if not pending:
+            return
+        ahead = self.runtimes.ahead()
+        available = [c for c in self._children.values() if c.takes_work]
+        occupied = sum(bool(child.outstanding) for child in self._children.values())
+        batches: dict[int, list[Work]] = {}
+        rounds = sorted(available, key=lambda child: len(child.outstanding))
+        while pending and rounds:
+            still = []
+            for child in rounds:
+                batch = batches.get(child.number)
+                if batch is None:
+                    if not child.outstanding:
+                        if occupied >= slots:
+                            continue
+                        occupied += 1
+                    batch = batches.setdefault(child.number, [])
+                if not pending or not self._has_room(child, batch, ahead):
+                    continue
+                batch.append(Work(next(self._seqs), pending.popleft()))
+                still.append(child)
+            rounds = still
+        for child in available:
+            if batches.get(child.number):
+                self._give(child, batches[child.number])
+
+    def _has_room(self, child: ChildState, batch: list[Work], ahead: int) -> bool:
+        if self._max_jobs is not None and child.dispatched + len(batch) >= self._max_jobs:
+            return False
+        held = len(child.outstanding) + len(batch)
+        if not held:
+            return True
+        weight = child.weight + sum(len(work.delivery.envelope) for work in batch)
+        return held <= ahead and weight + len(self.pending[0].envelope) <= MAX_BYTES
+
+    def _give(self, child: ChildState, works: list[Work]) -> None:
+        child.give(works)
+        if self._max_jobs is not None and child.dispatched >= self._max_jobs:
+            child.retiring = True  # its successor may start meanwhile
+
+    def rebalance(self, slots: int) -> None:
+        """Let a child without work have what waits behind a long job."""
+        if self.pending or not any(
+            c.takes_work and not c.outstanding for c in self._children.values()
+        ):
+            return
+        before = time.monotonic() - LONG_JOB
+        for child in self._children.values():
+            if len(child.outstanding) > 1 and child.current and child.since < before:
+                self.recall(child)
+                self.dispatch(slots)
+
+    def retire(self, child: ChildState) -> None:
+        """Send the child no more work, and let it exit after its running job."""
+        child.retiring = True
+        self.recall(child)
+        child.channel.retire()
+
+    def recall(self, child: ChildState) -> None:
+        """Move a child's unstarted deliveries back to the front of ``pending``."""
+        self._put_back(self._recover(child))
+
+    def withdraw(self) -> list[Delivery]:
+        """Remove and return every unstarted delivery, in order."""
+        self._put_back([item for child in self._children.values() for item in self._recover(child)])
+        withdrawn = list(self.pending)
+        self.pending.clear()
+        return withdrawn
+
+    def _recover(self, child: ChildState) -> list[tuple[int, Delivery]]:
+        return child.take_back() if child.outstanding else []
+
+    def _put_back(self, items: Iterable[tuple[int, Delivery]]) -> None:
+        """In front: they were dealt before those that wait."""
+        self.pending.extendleft(d for _, d in sorted(items, reverse=True, key=_seq))
+
+
+def _seq(item: tuple[int, Any]) -> int:
+    return item[0]

@@ -1,0 +1,122 @@
+"""Read the reports of child processes: started and finished jobs, events and progress."""
+
+from __future__ import annotations
+
+import selectors
+import threading
+import time
+from collections.abc import Callable
+
+from taskmq.clock import Clock
+from taskmq.errors import ConfigError
+from taskmq.events import Event
+from taskmq.execution.executor import Outcome
+from taskmq.model.progress import Report
+from taskmq.transport import Ack
+
+from .child_state import ChildState, RemoteJob
+from .control import Command
+from .dispatcher import Dispatcher
+from .lost_jobs import LostJobSettler
+from .respawn_backoff import RespawnBackoff
+from .wire import (
+    Broken,
+    Ended,
+    EventBatch,
+    Exiting,
+    ProgressUpdate,
+    Ready,
+    Started,
+    settlement_of,
+)
+
+__all__ = ["ReplyReader"]
+
+
+class ReplyReader:
+    """Collects ``outcomes`` and ``events``, and keeps ``running`` up to date.
+
+    Callers hold the supervisor's lock, which is also the lock of ``changed``.
+    """
+
+    def __init__(
+        self,
+        dispatcher: Dispatcher,
+        crash_backoff: RespawnBackoff,
+        selector: selectors.BaseSelector,
+        changed: threading.Condition,
+        *,
+        running: dict[str, RemoteJob],
+        clock: Clock,
+        save_progress: Callable[[Report], None],
+    ) -> None:
+        self.outcomes: list[Outcome] = []
+        self.events: list[Event] = []
+        self.was_ready = False
+        """Whether any child has ever become ready."""
+        self.lost_jobs: LostJobSettler
+        self._dispatcher = dispatcher
+        self._crash_backoff = crash_backoff
+        self._selector = selector
+        self._changed = changed
+        self._running = running
+        self._clock = clock
+        self._save_progress = save_progress
+
+    def read(self, child: ChildState) -> None:
+        """Take what a child has to say."""
+        try:
+            reports = child.channel.receive()
+        except EOFError:
+            self._selector.unregister(child.channel.socket)
+            child.disconnected = child.retiring = True
+            return
+        for report in reports:
+            if isinstance(report, Started):
+                child.current, child.since = report.seq, report.at
+            elif isinstance(report, Ended):
+                delivery = child.take(report.seq)
+                child.current = 0
+                child.finished += 1
+                self._dispatcher.runtimes.add(report.runtime)
+                settlement = settlement_of(report.verdict, delivery)
+                was_signalled = child.was_signalled and child.killed_for == report.seq
+                if was_signalled and child.cause is not None and type(settlement) is not Ack:
+                    self.lost_jobs.settle(delivery, child.cause, report.runtime)
+                else:
+                    self.outcomes.append(Outcome(settlement, report.runtime))
+            elif isinstance(report, EventBatch):
+                self.events += report.events
+            elif isinstance(report, ProgressUpdate):
+                self._save_progress(report.report)
+            else:
+                self._handle_status(child, report)
+        self.update_running(child)
+
+    def _handle_status(self, child: ChildState, report: Ready | Broken | Exiting) -> None:
+        if isinstance(report, Broken):
+            raise ConfigError(f"cannot start child processes: {report.text}")
+        if isinstance(report, Ready):
+            child.ready = self.was_ready = True
+            self._changed.notify_all()
+        else:
+            child.exit_reason, child.retiring = report.reason, True
+            self._dispatcher.recall(child)
+
+    def update_running(self, child: ChildState) -> None:
+        """Keep ``running`` true."""
+        delivery = child.outstanding.get(child.current)
+        if child.running is not None and child.running.delivery is not delivery:
+            self._running.pop(child.running.delivery.job_id, None)
+            child.running = None
+        if delivery is not None and child.running is None:
+            started_at = self._clock.now() - (time.monotonic() - child.since)
+            number = child.current
+
+            def on_cancel(job: RemoteJob) -> None:
+                child.channel.send_command(Command.CANCEL, number, job.lease_lost)
+
+            child.running = RemoteJob(delivery, started_at, on_cancel, child.pid)
+            self._running[delivery.job_id] = child.running
+        if child.finished:
+            self._crash_backoff.reset()

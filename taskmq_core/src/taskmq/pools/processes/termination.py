@@ -1,0 +1,90 @@
+"""Enforce time limits and revocations by signalling and killing child processes."""
+
+from __future__ import annotations
+
+import contextlib
+import signal
+import time
+from collections.abc import Callable
+
+from taskmq.errors import HardTimeLimit, JobCancelled
+
+from .child_state import ChildState
+from .control import Command
+from .dispatcher import Dispatcher
+from .forkserver_client import (
+    ForkServerLost,
+)
+
+__all__ = ["ABORTED", "Terminator"]
+
+GRACE = 10.0
+"""Seconds that a terminated task has to clean up."""
+ABORTED = 0
+"""The sequence number recorded when a child is killed at shutdown, not because of one delivery."""
+
+
+class Terminator:
+    """``kill`` sends SIGKILL to a child by its number. Callers hold the supervisor's lock."""
+
+    def __init__(
+        self,
+        children: dict[int, ChildState],
+        dispatcher: Dispatcher,
+        kill: Callable[[int], None],
+        hard_limit_grace: float,
+    ) -> None:
+        self._children = children
+        self._dispatcher = dispatcher
+        self._kill = kill
+        self._hard_limit_grace = hard_limit_grace
+
+    def terminate(self, job_id: str, signum: int) -> None:
+        """Signal the child that runs this job, and kill it after `GRACE`. The job is revoked."""
+        cause = JobCancelled(f"job {job_id} was revoked")
+        for child in self._children.values():
+            if child.running is None or child.running.delivery.job_id != job_id:
+                continue
+            if signum == signal.SIGKILL:
+                self.kill(child, child.current, cause)
+            elif child.killed_for is None:
+                self._kill_later(child, cause, GRACE)
+                child.channel.send_command(Command.SIGNAL, child.current, signum)
+
+    def enforce_time_limits(self) -> None:
+        """Interrupt jobs past their soft limit, and kill those past their hard limit."""
+        now = time.monotonic()
+        for child in self._children.values():
+            at = child.interrupt_at()
+            if at is not None and now >= at:
+                del child.soft_limits[child.current]
+                child.channel.send_command(Command.SOFT_LIMIT, child.current)
+            at = child.kill_at()
+            if at is None or now < at:
+                continue
+            if child.killed_for is not None:
+                self.kill(child, child.killed_for, child.cause)
+            else:
+                limit = child.limits[child.current]
+                cause = HardTimeLimit(f"hard_timeout of {limit:g} s is over", limit)
+                if self._hard_limit_grace:
+                    self._kill_later(child, cause, self._hard_limit_grace)
+                    child.channel.send_command(Command.SIGNAL_GROUP, child.current, signal.SIGTERM)
+                else:
+                    self.kill(child, child.current, cause)
+
+    def _kill_later(
+        self, child: ChildState, cause: HardTimeLimit | JobCancelled, grace: float
+    ) -> None:
+        child.killed_for, child.cause = child.current, cause
+        child.was_signalled, child.grace_until = True, time.monotonic() + grace
+        self._dispatcher.retire(child)
+
+    def kill(
+        self, child: ChildState, number: int, cause: HardTimeLimit | JobCancelled | None
+    ) -> None:
+        if child.killed_for is None:
+            child.killed_for, child.cause, child.retiring = number, cause, True
+        child.grace_until = None
+        with contextlib.suppress(ForkServerLost):  # the child dies with the fork server
+            self._kill(child.number)
