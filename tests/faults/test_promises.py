@@ -170,7 +170,7 @@ def test_a_worker_is_gone_when_the_grace_is_over_and_long_jobs_run_elsewhere_at_
     fleet.start(*options)
     first.send(signal.SIGTERM)
     stopped_at = time.monotonic()
-    first.wait_for_log(f"stops; waits up to {GRACE:g} s for 2 jobs: fleet_app.hold")
+    first.wait_for_log(f"is stopping; waiting up to {GRACE:g} s for 2 jobs: fleet_app.hold")
     fleet.touch("short.go")
     assert first.wait() == 0
     gone_at = time.monotonic()
@@ -230,7 +230,7 @@ def test_a_killed_worker_s_neighbour_has_its_job_at_once(fleet: Any, measured: M
     fleet.touch("a.go")
     assert job.get(PATIENCE) == neighbour.pid
     assert job.info["reclaims"] == 1
-    assert f"(pid {victim.pid}) is gone: took back 1 jobs" in neighbour.err
+    assert f"(pid {victim.pid}) has exited: reclaimed 1 jobs" in neighbour.err
     assert [entry.pid for entry in fleet.app.transport.workers()] == [neighbour.pid]
     measured(took=took)
     assert took < 1.0 + SLACK

@@ -46,7 +46,7 @@ def test_a_worker_in_another_container_is_not_mistaken_for_a_dead_one(
     fleet.wait_until("plain", "started", times=2)
     assert contained.info["reclaims"] == 0
     assert len(fleet.pids("contained", "started")) == 1
-    assert neighbour.err.count("is gone") == 1
+    assert neighbour.err.count("has exited: reclaimed") == 1
 
 
 def test_a_task_may_hold_the_interpreter_for_half_a_lease(fleet: Any) -> None:

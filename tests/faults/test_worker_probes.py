@@ -33,11 +33,11 @@ def test_probes_through_an_outage_and_a_loop_that_is_stuck(fleet: Any) -> None:
 
     outage = fleet.touch("outage")
     fleet.wake()
-    worker.wait_for_log("the store does not answer")
+    worker.wait_for_log("the store is unavailable")
     assert health(path)[0] == 0
-    assert health(path, "--ready") == (1, "not ready: the store does not answer\n")
+    assert health(path, "--ready") == (1, "not ready: the store is unavailable\n")
     outage.unlink()
-    worker.wait_for_log("the store answers again")
+    worker.wait_for_log("the store is available again")
     assert health(path, "--ready")[0] == 0
 
     fleet.touch("stuck")

@@ -88,7 +88,7 @@ def test_a_database_that_is_locked_for_long(fleet: Any, pool: str, measured: Mea
     holder = sqlite3.connect(fleet.folder / "jobs.db", isolation_level=None)
     holder.execute("BEGIN IMMEDIATE")
     fleet.wait_until("a", "ended")
-    worker.wait_for_log("the store does not answer")
+    worker.wait_for_log("the store is unavailable")
     time.sleep(LOCKED)
     assert worker.popen.poll() is None
     holder.execute("ROLLBACK")
@@ -114,7 +114,7 @@ def test_files_that_may_not_grow(fleet: Any, pool: str, measured: Measured) -> N
     resource.prlimit(worker.pid, resource.RLIMIT_FSIZE, (4096, unlimited))
     waiting = [fleet.submit("add", 1, number) for number in range(20)]
     fleet.touch("a.go")
-    worker.wait_for_log("the store does not answer")
+    worker.wait_for_log("the store is unavailable")
     time.sleep(0.5)
     assert worker.popen.poll() is None
     resource.prlimit(worker.pid, resource.RLIMIT_FSIZE, (unlimited, unlimited))
@@ -155,7 +155,7 @@ class TestFullDisk:
         waiting = fleet.task("swell").submit_many([(100_000,)] * 20)
         fill(small_disk / "ballast")
         fleet.touch("a.go")
-        worker.wait_for_log("the store does not answer")
+        worker.wait_for_log("the store is unavailable")
         time.sleep(0.5)
         assert worker.popen.poll() is None
         (small_disk / "ballast").unlink()

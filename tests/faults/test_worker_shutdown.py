@@ -40,7 +40,7 @@ def test_a_second_signal_ends_it_at_once(fleet: Any, pool: str, number: signal.S
     job = fleet.submit("hold", "a", 60)
     fleet.wait_until("a", "started")
     worker.send(number)
-    worker.wait_for_log("stops; waits up to 60 s for 1 job:")
+    worker.wait_for_log("is stopping; waiting up to 60 s for 1 job:")
     again_at = time.monotonic()
     worker.send(number)
     assert worker.wait() == 130
@@ -89,7 +89,10 @@ def test_ctrl_c_at_a_terminal_says_what_it_waits_for(fleet: Any) -> None:
     said = b""
     while b"(Ctrl-C again: stop now)" not in said:
         said += os.read(terminal, 4096)
-    assert b"taskmq: stops; waits up to 30 s for 1 job: fleet_app.hold " + job.id.encode() in said
+    assert (
+        b"taskmq: is stopping; waiting up to 30 s for 1 job: fleet_app.hold " + job.id.encode()
+        in said
+    )
     worker.send_signal(signal.SIGINT)
     assert worker.wait(PATIENCE) == 130
     os.close(terminal)

@@ -402,7 +402,7 @@ def test_a_task_cannot_reach_a_store_that_lives_in_the_worker(bench: MakeBench) 
     b.run(submit)
     failed = b.settled(1)[0]
     assert isinstance(failed, DeadLetter)
-    assert "memory:// is of the worker's own process" in failed.failure.message
+    assert "memory:// is local to the worker's process" in failed.failure.message
 
 
 def test_slots_can_be_added_and_taken_away(bench: MakeBench) -> None:

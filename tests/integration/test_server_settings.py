@@ -170,5 +170,5 @@ def test_a_store_that_lost_its_mark_is_not_taken_for_an_applications_database(tm
         app.transport.stats()
     with contextlib.closing(sqlite3.connect(tmp_path / "jobs.db")) as connection:
         connection.execute("PRAGMA application_id = 0")
-    with pytest.raises(StoreCorrupt, match="not our mark"):
+    with pytest.raises(StoreCorrupt, match="not its application id"):
         App(config).transport.stats()

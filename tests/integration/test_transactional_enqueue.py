@@ -203,7 +203,7 @@ def test_connection_that_commits_by_itself(app: App, url: str) -> None:
     else:
         opened = psycopg.connect(url, autocommit=True)
     with closing(opened) as connection:
-        with pytest.raises(ConfigError, match="in no transaction"):
+        with pytest.raises(ConfigError, match="no open transaction"):
             app.tasks["demo.note"].submit(1, connection=connection)
         connection.execute("BEGIN")
         app.tasks["demo.note"].submit(2, connection=connection)

@@ -281,7 +281,7 @@ def test_what_is_installed_may_be_broken(
         App(Config(events="plugin:gon"))
     with pytest.raises(ConfigError, match="the codec for 'c' cannot be loaded: AttributeError"):
         Plugins().make_codec("c")
-    with pytest.raises(ConfigError, match="pool 'plugin:p' cannot be made: TypeError"):
+    with pytest.raises(ConfigError, match="pool 'plugin:p' cannot be created: TypeError"):
         Worker(App(Config(pool="plugin:p"))).run_until_idle(5)
     with pytest.raises(ConfigError, match="no plugin offers the pool 'x'"):
         Worker(App(Config(pool="plugin:x"))).run_until_idle(5)

@@ -130,7 +130,9 @@ def test_events_and_logs_as_json_lines_on_their_own_streams(project: Project) ->
     ]
     assert events[1]["job_id"] == job_id
     lines = ran.stderr.splitlines()
-    assert lines[0].startswith("taskmq: warning: tasks.send has queue 'email', which nobody serves")
+    assert lines[0].startswith(
+        "taskmq: warning: tasks.send has queue 'email', which this worker does not consume"
+    )
     logs = [json.loads(line) for line in lines[1:]]
     (done,) = [each for each in logs if each["event"] == "task.succeeded"]
     assert (done["job_id"], done["level"], done["queue"]) == (job_id, "info", "default")

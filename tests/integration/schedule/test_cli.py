@@ -87,7 +87,7 @@ def test_list_says_when_and_why_not(run: Run) -> None:
     assert f"paused by {whoami()} " in states["nightly"]
     assert states["past"].endswith("over")
     assert "OVERDUE for 6" in states["late"]
-    assert "is there a scheduler?" in states["overdue:"]
+    assert "no scheduler may be running" in states["overdue:"]
 
 
 def test_json_has_everything(run: Run) -> None:
@@ -150,13 +150,13 @@ def test_add_stores_all_that_was_said(run: Run) -> None:
         (("add", "nightly", "tasks.send", "--every", "9"), 2, "defined by tasks:app"),
         (("add", "x", "tasks.sned", "--every", "9"), 6, "did you mean 'tasks.send'"),
         (("add", "x", "tasks.send", "--every", "0"), 2, "must be"),
-        (("add", "x", "tasks.send", "--at", "noon"), 2, "--at wants seconds or an instant"),
+        (("add", "x", "tasks.send", "--at", "noon"), 2, "--at must be seconds or a time"),
         (("add", "x", "tasks.send", "--every", "9", "--tz", "UTC"), 2, "--tz requires --cron"),
         (("add", "x", "tasks.send", "--cron", "* * *"), 2, "expected 5 fields"),
         (("add", "x", "tasks.send", "--cron", "@daily", "--tz", "Mars"), 2, "'Mars' is not known"),
         (("add", "x", "tasks.send", "--every", "9", "--args", "{}"), 2, "--args must look like"),
         (("add", "x", "tasks.send", "--every", "9", "--kwargs", '{"no": 1}'), 2, "do not fit"),
-        (("next",), 2, "which schedule?"),
+        (("next",), 2, "no schedule given:"),
         (("next", "nightly", "--cron", "@daily"), 2, "not both"),
         (("next", "--cron", "0 0 30 2 *"), 2, "it matches no date"),
     ],
@@ -187,7 +187,7 @@ def test_replace_and_remove(run: Run) -> None:
     assert "there is a schedule 'x' already" in again.err
     assert run("schedule", "add", "x", "tasks.send", "--every", "90", "--replace").code == 0
     assert run("schedule", "show", "x", "--json").json["rule"]["seconds"] == 90
-    assert run("schedule", "remove", "x").out == "schedule 'x' is taken out\n"
+    assert run("schedule", "remove", "x").out == "schedule 'x' was removed\n"
     assert run("schedule", "remove", "x").code == 6
 
 

@@ -165,7 +165,7 @@ def test_a_hard_timeout_is_refused_where_nothing_can_be_killed(pool: str) -> Non
     with pytest.raises(ConfigError) as caught:
         Worker(limited(pool)).run_until_idle(PATIENCE)
     assert str(caught.value) == (
-        f"task 'mine.killable' has a hard_timeout, and the {pool} pool can kill nothing: "
+        f"task 'mine.killable' has a hard_timeout, and the {pool} pool cannot kill jobs: "
         "use pool='processes', or unsupported_limits='warn' to go without the limit"
     )
 

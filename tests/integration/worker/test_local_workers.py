@@ -63,7 +63,7 @@ def test_what_a_dead_neighbour_held_is_taken_back(
     assert bench.reclaimed()
     assert bench.noticed == [None]
     assert "worker other" in caplog.text
-    assert "took back 1 jobs" in caplog.text
+    assert "reclaimed 1 jobs" in caplog.text
     assert bench.store.workers() == []
 
 
@@ -127,7 +127,7 @@ def test_two_that_share_a_name_are_anonymous_and_warned(
     bench.heartbeat.beat()
     (entry,) = bench.store.workers()
     assert entry.process is None
-    assert "another worker is called me as well" in caplog.text
+    assert "another worker is also named me" in caplog.text
     bench.neighbours._read()  # its own anonymous entry does not frighten it
     bench.neighbours._shared_until = 0.0
     bench.neighbours._read()

@@ -86,9 +86,9 @@ def test_an_outage_is_logged_once_and_reported_at_every_attempt(
     failures = [event for event in sink.events if isinstance(event, TransportFailed)]
     assert len(failures) >= 3
     assert 0.025 <= failures[0].retry_in <= 0.05
-    assert caplog.text.count("the store does not answer") == 1
+    assert caplog.text.count("the store is unavailable") == 1
     assert caplog.text.count("connection refused") == 1
-    assert caplog.text.count("the store answers again") == 1
+    assert caplog.text.count("the store is available again") == 1
 
 
 def test_an_answer_that_was_lost_settles_nothing_twice() -> None:

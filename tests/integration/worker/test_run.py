@@ -126,7 +126,7 @@ def test_interrupting_a_solo_worker_leaves_the_job_to_its_lease() -> None:
 
 def test_a_worker_runs_once_at_a_time(app: App, run_worker: Callable[..., Any]) -> None:
     running = run_worker(app)
-    with pytest.raises(RuntimeError, match="runs already"):
+    with pytest.raises(RuntimeError, match="is already running"):
         running.worker.run()
 
 
@@ -219,5 +219,5 @@ def test_default_queues_are_the_default_one_and_those_declared() -> None:
         Config(transport="memory://", default_queue="main", queues={"mail": QueueConfig(weight=2)})
     )
     assert Worker(app).queues == ("main", "mail")
-    with pytest.raises(ConfigError, match="a worker needs queues"):
+    with pytest.raises(ConfigError, match="a worker needs at least one queue"):
         Worker(app, queues=[])

@@ -51,7 +51,7 @@ def test_a_job_without_limits_has_those_of_its_task(
 
 
 def test_they_may_be_taken_back_and_have_to_fit(app: App, run_worker: Callable[..., Any]) -> None:
-    with pytest.raises(RuntimeError, match="does not run"):
+    with pytest.raises(RuntimeError, match="is not running"):
         Worker(app).limit_time("limits", 1.0)
     worker = run_worker(app).worker
     worker.limit_time("limits", 1.0)

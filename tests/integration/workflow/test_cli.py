@@ -281,7 +281,7 @@ def test_retry(run: Run) -> None:
     again = run("retry", flow.id)
     assert (again.code, again.err) == (
         1,
-        f"taskmq: error: nothing of workflow {flow.id} is dead\n",
+        f"taskmq: error: workflow {flow.id} has no dead letters\n",
     )
 
 

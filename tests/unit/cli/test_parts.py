@@ -170,11 +170,11 @@ def test_json_arguments() -> None:
 @pytest.mark.parametrize(
     ("text", "kind", "message"),
     [
-        ("[1,", list, r"--x is no JSON .*got '\[1,'"),
+        ("[1,", list, r"--x is not valid JSON .*got '\[1,'"),
         ('{"a": 1}', list, r"--x must look like \[1, \"a\"\], got"),
         ("[1]", dict, r"--x must look like \{\"name\": 1\}, got"),
         ("null", list, "--x must look like"),
-        ("", dict, "--x is no JSON"),
+        ("", dict, "--x is not valid JSON"),
     ],
 )
 def test_json_of_the_wrong_kind_is_refused_with_an_example(

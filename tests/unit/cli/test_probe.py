@@ -88,6 +88,6 @@ def test_something_else_at_the_socket_is_no_worker(tmp_path: Path) -> None:
 
         thread = threading.Thread(target=answer)
         thread.start()
-        with pytest.raises(OSError, match="something else"):
+        with pytest.raises(OSError, match="is not a taskmq worker"):
             ask(tmp_path / "other", "live", 5.0)
         thread.join()

@@ -47,7 +47,7 @@ def test_a_full_queue_refuses_by_name_and_depth() -> None:
     app = an_app("reject")
     app.tasks["work"].submit_many([(1,), (2,)])
     with pytest.raises(
-        QueueFull, match="queue 'q' holds 2 jobs that wait, of 2 that may"
+        QueueFull, match="queue 'q' holds 2 waiting jobs and its capacity is 2"
     ) as caught:
         app.tasks["work"].delay(3)
     assert isinstance(caught.value, TransportError)

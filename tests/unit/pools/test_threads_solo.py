@@ -316,5 +316,5 @@ def test_solo_has_one_slot_whatever_the_concurrency() -> None:
 
 
 def test_unknown_pool_is_a_config_error() -> None:
-    with pytest.raises(ConfigError, match="no pool 'fibres'"):
+    with pytest.raises(ConfigError, match="unknown pool 'fibres'"):
         make_pool("fibres", 1)

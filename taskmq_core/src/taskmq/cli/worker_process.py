@@ -245,7 +245,8 @@ class WorkerProcess(WorkerHook):
             count = self._worker.hand_over()
         except TransportError as error:
             logger.warning(
-                "cannot release the running jobs; they are redelivered when their leases expire: %s",
+                "cannot release the running jobs; they are redelivered when their "
+                "leases expire: %s",
                 error,
             )
             return False

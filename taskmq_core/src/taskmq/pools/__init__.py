@@ -1,4 +1,4 @@
-"""How many jobs run at once, and in what: the concurrency strategies of a worker."""
+"""Worker pools: run jobs inline, or in threads, processes, coroutines or greenlets."""
 
 from __future__ import annotations
 

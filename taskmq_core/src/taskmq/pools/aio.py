@@ -1,4 +1,4 @@
-"""One event loop, in a thread of its own: for tasks that are ``async def``, hundreds at once.
+"""The asyncio pool: runs ``async def`` tasks on one event loop in its own thread.
 
 Waiting deliveries are taken by *runners*: each is an ``asyncio.Task``, and has a slot. It runs one
 job after the other as long as none waits for anything; from the first ``await`` at which a job
@@ -44,8 +44,8 @@ TURN = 0.001
 """Seconds of work that a runner does before others get to run in the loop."""
 
 REFERENCE = b'"codec":"offloaded"'
-"""Is in every envelope whose arguments are in a payload store. One that has it elsewhere loses a
-few microseconds."""
+"""Occurs in every envelope whose arguments are in a payload store. One that has it elsewhere loses
+a few microseconds."""
 
 LoopFactory = Callable[[], asyncio.AbstractEventLoop]
 
@@ -307,7 +307,7 @@ class AsyncioPool(InProcess):
 
 
 class Suspended:
-    """A coroutine, and what it waits for."""
+    """A suspended coroutine and the object that it awaits."""
 
     __slots__ = ("awaited", "coroutine", "delivery")
 

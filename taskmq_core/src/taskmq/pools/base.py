@@ -1,4 +1,4 @@
-"""The pool port: runs deliveries, knows nothing of stores, leases or settlements."""
+"""The `Pool` protocol, and helpers that all pools share."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ Done = Callable[[Outcome], None]
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """Whose jobs a pool runs, for one that has to explain it to other processes.
+    """The app, configuration and hooks that a pool needs to run jobs.
 
     ``executor`` runs them in this process.
     """
@@ -53,7 +53,7 @@ class Setting:
 
 
 class RunningJob(Protocol):
-    """What looks after a running job sees of it: a `taskmq.TaskContext`, or as much of it."""
+    """The part of a `taskmq.TaskContext` that the worker uses to monitor a running job."""
 
     started_at: float
     """Epoch seconds."""
@@ -124,8 +124,9 @@ class Pool(Protocol):
         """Let the pool use the calling thread; returns when there are outcomes to see to."""
 
     def abort(self) -> list[Delivery]:
-        """End what runs, now and for good, where that is possible: these deliveries, of which
-        ``done`` will not hear. Where slots cannot be ended, none: what runs goes on."""
+        """Kill running jobs, if the pool can, and return their deliveries. ``done`` is not
+        called for them.
+        """
 
     def terminate(self, job_id: str) -> None:
         """End what runs of this job by force, where that is possible; its outcome is a
@@ -176,6 +177,6 @@ def run_one(execute: Execute, delivery: Delivery) -> Outcome:
 
 
 def internal_error_outcome(delivery: Delivery, error: BaseException) -> Outcome:
-    """The outcome of a run that ended in no outcome."""
+    """Log an error raised outside the task, and nack the delivery."""
     logger.error("job %s was interrupted by an internal error", delivery.job_id, exc_info=error)
     return Outcome(Nack(delivery, detail=f"{type(error).__name__}: {error}"))

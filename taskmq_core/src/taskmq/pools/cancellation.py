@@ -1,7 +1,7 @@
-"""How a coroutine of the asyncio pool is interrupted.
+"""Cancel a coroutine of the asyncio pool on timeout, revocation or shutdown.
 
 Most short jobs never wait for anything, and what never stands still cannot be interrupted by
-asyncio: so a canceller is tied to a task, with a timer and all, only where its coroutine first waits.
+asyncio: so a canceller is attached to a task, with its timer, only when its coroutine first waits.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Threads beside an event loop, for what would hold it up."""
+"""Run blocking work for the asyncio pool in helper threads."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One slot, in the worker's own thread: for debugging, and for code that wants the main thread."""
+"""The solo pool: runs one job at a time in the worker's own thread."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Threads: for work that waits more than it computes. The default.
+"""The threads pool, the default: suited to I/O-bound tasks.
 
 Waiting deliveries are in one deque. Taking one out of it is atomic, which is what makes `withdraw`
 safe: a slot and the owner cannot both get the same delivery. A slot that finds the deque empty
@@ -64,8 +64,8 @@ class ThreadPool(InProcess):
         self._stopping = False
         self._short_jobs = ShortJobDetector()
         self._lead: threading.Lock | None = None
-        """The wakeup of the slot that takes short jobs while the others sleep: it is awake, and looks
-        once more before it falls asleep."""
+        """The wakeup of the slot that takes short jobs while the others sleep: it is awake, and
+        looks once more before it falls asleep."""
         self._last: Outcome | None = None
         self._monitor = LongJobMonitor(self._pending, self._progress, self._wake_all)
         self._execute: Execute
@@ -174,8 +174,10 @@ class ThreadPool(InProcess):
 
 
 class ShortJobDetector:
-    """Whether the jobs of late were so short that one slot is enough. What slots say at the same
-    time may get lost, which changes little."""
+    """Detects when recent jobs are so short that one thread is enough.
+
+    It takes no lock: losing a concurrent update is harmless.
+    """
 
     __slots__ = ("_needed", "_short", "is_certain")
 

@@ -41,6 +41,7 @@ def _of_django(connection: Any) -> Any:
     connection.ensure_connection()
     if not connection.in_atomic_block:
         raise ConfigError(
-            "connection= is a Django connection outside a transaction: submit within transaction.atomic()"
+            "connection= is a Django connection outside a transaction: submit within "
+            "transaction.atomic()"
         )
     return connection.connection

@@ -1,5 +1,4 @@
-"""The worker: takes jobs from a store, runs them in a pool, and tells the store what became of
-them. ``docs/explanation/worker.md`` is the story of a job in it."""
+"""The worker: reserves jobs from a store, runs them in a pool and stores their outcomes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""As many slots as the load wants. Pure arithmetic."""
+"""Decide how many slots a worker needs for its load."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ than a lull is known to be one."""
 
 
 class Autoscale:
-    """Grows by half as long as every slot is taken, shrinks to what was used after a while."""
+    """Grows by half while all slots are busy; shrinks to the recent peak after an idle period."""
 
     def __init__(self, least: int, most: int) -> None:
         self._least = least

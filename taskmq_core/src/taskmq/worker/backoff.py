@@ -1,4 +1,4 @@
-"""How long to leave a store alone that does not answer."""
+"""Exponential backoff with jitter for an unavailable store."""
 
 from __future__ import annotations
 

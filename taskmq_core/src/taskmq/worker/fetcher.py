@@ -1,4 +1,4 @@
-"""The exchange with the store: everything that is settled or reserved goes through here."""
+"""Settle finished jobs and reserve new ones, in one call to the store."""
 
 from __future__ import annotations
 
@@ -45,10 +45,10 @@ logger = logging.getLogger("taskmq.worker")
 
 
 class Fetcher:
-    """Settles the finished and reserves the next, in one call, for one worker.
+    """Makes every settle and reserve call of one worker.
 
-    A store that does not answer costs nothing but time: settlements stay in ``unsent``, and
-    ``resume_at`` (``pace.monotonic()``) says when to try again.
+    During an outage, settlements stay in ``unsent`` and ``resume_at`` (monotonic) is the time of
+    the next attempt.
     """
 
     def __init__(
@@ -138,8 +138,11 @@ class Fetcher:
         return answer
 
     def revoke_unstarted(self, delivery: Delivery) -> Revoke:
-        """The settlement of a delivery that was revoked before it started. Once the store has it,
-        whoever listens is told: no attempt can. Safe from any thread."""
+        """Build the settlement of a delivery revoked before it started. Thread-safe.
+
+        No attempt runs that could report it, so it is reported as dropped once the store accepts
+        it.
+        """
         self._unstarted.add(id(delivery))
         return Revoke(delivery)
 
@@ -185,7 +188,7 @@ class Fetcher:
     def _account_unstarted(
         self, settlements: Sequence[Settlement], done: Sequence[Settlement]
     ) -> Sequence[Settlement]:
-        """Tell of what was revoked before it started; the others that are done."""
+        """Report jobs revoked before they started; return the other accepted settlements."""
         unstarted = {id(each.delivery) for each in settlements} & self._unstarted
         self._unstarted -= unstarted
         over = [each.delivery for each in done if id(each.delivery) in unstarted]
@@ -194,7 +197,7 @@ class Fetcher:
         return [each for each in done if id(each.delivery) not in unstarted]
 
     def report_dropped(self, dropped: Sequence[Dropped]) -> None:
-        """Tell whoever listens of jobs that ended in the store."""
+        """Log, emit events and call hooks for jobs that ended without running."""
         for job in dropped:
             logger.info("job %s of task %s dropped: %s", job.job_id, job.task, job.reason)
         if self._app.emitter.active:
@@ -216,7 +219,7 @@ class Fetcher:
     # -- a store that does not answer --------------------------------------------------------
 
     def _keep(self, settlements: list[Settlement]) -> None:
-        """Nothing happened: hold on to the leases and say it all again next time."""
+        """Keep the leases and resend these settlements in the next exchange."""
         self.unsent = settlements + self.unsent
         self._keeper.hold(settlement.delivery for settlement in settlements)
         self._quotas.hold(settlement.delivery for settlement in settlements)
@@ -250,7 +253,7 @@ class Fetcher:
         self.resume_at = 0.0
 
     def _isolate(self, settlements: list[Settlement], error: Exception, began: float) -> None:
-        """After an error that is no outage: one settlement must not hold up the others."""
+        """Settle one by one after an error other than an outage, so one cannot block the rest."""
         isolated = settle_separately(self._transport, settlements)
         if isolated.done:
             self._account(isolated.done, isolated.answers)
@@ -263,7 +266,7 @@ class Fetcher:
 
 
 def dropped_by(settlement: Settlement) -> Dropped | None:
-    """What a settlement means for `WorkerHook.on_dropped`: something, if no attempt was made."""
+    """The record for `WorkerHook.on_dropped`, or ``None`` if the job was attempted."""
     if isinstance(settlement, Expire):
         return about(settlement.delivery, "expired")
     if isinstance(settlement, DeadLetter) and never_ran(settlement):
@@ -272,7 +275,7 @@ def dropped_by(settlement: Settlement) -> Dropped | None:
 
 
 def about(delivery: Delivery, reason: str) -> Dropped:
-    """Of a job that ended unstarted."""
+    """Build the `Dropped` record of a job that never started."""
     try:
         task = load(delivery.envelope).task
     except (MalformedEnvelope, UnsupportedVersion):

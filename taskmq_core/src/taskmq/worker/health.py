@@ -1,4 +1,4 @@
-"""What probes want to know of a worker."""
+"""The liveness and readiness of a worker, for health probes."""
 
 from __future__ import annotations
 
@@ -9,10 +9,13 @@ __all__ = ["Health"]
 
 @dataclass(frozen=True, slots=True)
 class Health:
-    """``live``: restarting it would not help. ``ready``: it takes jobs. ``status``: both in words.
+    """The result of a health check.
 
-    A worker whose store does not answer is live and not ready; one that stops as well. One whose
-    store answers but refuses its settlements is not ready, and after a while not live.
+    ``live`` is false when a restart would help. ``ready`` is true while the worker accepts jobs.
+    ``status`` describes both in words.
+
+    A worker that is stopping, or whose store is unavailable, is live but not ready. If a
+    reachable store refuses its settlements, it is not ready, and after a while not live.
     """
 
     live: bool

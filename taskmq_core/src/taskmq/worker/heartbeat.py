@@ -1,4 +1,4 @@
-"""What a worker tells the registry, and those who watch events, about itself."""
+"""Register a worker in the store and send its heartbeats."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a hook has taken of the deliveries of a worker: held here, out of the pool's way."""
+"""Track the deliveries that a hook has taken instead of the pool."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class HookDeliveries:
         return max(0, min(wanted, self._most - len(self._held))) if self._held else wanted
 
     def sift(self, deliveries: Sequence[Delivery]) -> Sequence[Delivery]:
-        """Those that nobody takes."""
+        """Offer deliveries to the hooks; return those that no hook takes."""
         taken = self._take(deliveries) if self._take else ()
         if not taken:
             return deliveries
@@ -41,11 +41,11 @@ class HookDeliveries:
         return [delivery for delivery in deliveries if id(delivery) not in theirs]
 
     def settled(self) -> list[Settlement]:
-        """What was said of some, which are not held any more; of those that got lost, nothing."""
+        """Remove and return the hooks' settlements, except those whose lease was lost."""
         return [one for one in self._inbox.take_settled() if self.drop(one.delivery)]
 
     def started(self) -> list[Delivery]:
-        """Those that are to run after all, which are not held any more."""
+        """Remove and return the deliveries that a hook handed back to run."""
         return [one for one in self._inbox.take_started() if self.drop(one)]
 
     def drop(self, delivery: Delivery) -> bool:
@@ -53,6 +53,6 @@ class HookDeliveries:
         return self._held.pop(id(delivery), None) is not None
 
     def drop_all(self) -> list[Delivery]:
-        """All that are held, which they are not any more."""
+        """Remove and return all held deliveries."""
         held, self._held = list(self._held.values()), {}
         return held

@@ -1,4 +1,4 @@
-"""What other threads have for the worker's loop: outcomes, wake-ups, requests to stop.
+"""Pass outcomes, wake-ups and stop requests from other threads to the worker loop.
 
 The loop is woken for a batch of outcomes rather than for each one. It says how many are worth
 waking up for, and the slot whose outcome completes the batch rings. Per job that is an append and
@@ -27,9 +27,9 @@ NEVER = sys.maxsize
 
 
 class Inbox:
-    """Any thread puts, one thread waits and takes.
+    """Written by any thread, read by the loop's thread.
 
-    The flags are set before the bell rings and stay set, so whoever waits sees them afterwards.
+    Flags are set before the wake-up and stay set, so the waiting thread always sees them.
     """
 
     def __init__(self) -> None:
@@ -60,7 +60,7 @@ class Inbox:
         """Add an outcome; ends the wait if there are enough of them now."""
         self._outcomes.append(outcome)
         if len(self._outcomes) >= self._enough:
-            self._enough = NEVER  # the others need not ring as well
+            self._enough = NEVER  # the others need not wake the loop again
             self.wake()
 
     def wake(self) -> None:
@@ -109,10 +109,9 @@ class Inbox:
     # -- the loop ----------------------------------------------------------------------------
 
     def wait(self, timeout: float, enough: int = 1) -> bool:
-        """Block until ``enough`` outcomes are there or somebody rings; false if it took
-        ``timeout`` seconds."""
-        # First say what is enough, then count: an outcome in between may ring for nothing, but
-        # one that is not counted here does ring.
+        """Block until ``enough`` outcomes arrive or `wake` is called. False on timeout."""
+        # First say what is enough, then count: an outcome in between may wake it needlessly, but
+        # one that is not counted here does wake it.
         self._enough = enough
         if len(self._outcomes) >= enough:
             self._enough = NEVER

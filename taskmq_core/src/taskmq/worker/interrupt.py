@@ -1,4 +1,4 @@
-"""What to tell the store of a job that is cut short because its process ends."""
+"""Settle a job that is interrupted because its worker is exiting."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keeping the leases of everything that a worker holds, started or not."""
+"""Renew the leases of all deliveries that a worker holds, started or not."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ to run, so that it may be held up for two thirds of a lease at any moment."""
 
 
 class LeaseKeeper:
-    """Knows what is held, and renews it from a thread that no task can hold up.
+    """Tracks held deliveries and renews their leases from a background thread.
 
     ``running`` are the contexts of what runs now, by job id: a task whose lease is lost or whose
     job was revoked finds ``context.cancelled`` true (and ``context.lease_lost``, if it is that).
@@ -70,8 +70,9 @@ class LeaseKeeper:
                 self._publish(self._held.values())
 
     def let_go(self, settlements: Iterable[Settlement]) -> None:
-        """Keep these no longer. To be called before they are settled: a renewal that comes too
-        late for one is then known to be no loss."""
+        """Stop renewing these leases. Call it before settling, so that a late renewal is not
+        mistaken for a lost lease.
+        """
         with self._lock:
             gone = [id(settlement.delivery) for settlement in settlements]
             for key in gone:
@@ -139,10 +140,11 @@ class LeaseKeeper:
         return [one for one, since in held if since <= old or one.lease_until <= ending]
 
     def check(self) -> None:
-        """Find out what was revoked, or lost, of what is held for some time: since the last call.
+        """Detect revoked or lost deliveries among those held since the previous call.
 
-        A renewal finds out as well, but comes late: a job that was revoked should stop within a
-        second. Short jobs, however many, cost nothing here."""
+        Renewal detects them too, but too late to stop a revoked job within a second. Short jobs
+        are never checked.
+        """
         before = self._checked
         with self._lock:
             self._checked = dict(self._held)
@@ -158,7 +160,7 @@ class LeaseKeeper:
         self._handle_recalls(zip(suspects, statuses, strict=True))
 
     def _knows(self, delivery: Delivery) -> bool:
-        """Whether there is nothing more that its task could be told, or be made to do."""
+        """Whether the task is already cancelled and no further action is possible."""
         context = self._context(delivery)
         if context is None or not context.cancelled:
             return False

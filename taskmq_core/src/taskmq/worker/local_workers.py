@@ -1,4 +1,4 @@
-"""Other workers on this machine: what they hold is taken back as soon as their process is gone.
+"""Reclaim the jobs of other workers on this host as soon as their process exits.
 
 Whether it is gone costs no look at the store, so it is asked often. The registry, which says who
 there is, is read every few seconds. A worker elsewhere, or in another container, cannot be seen
@@ -29,9 +29,11 @@ that many workers together do not read more than few."""
 
 
 class LocalWorkers:
-    """The neighbours of the worker that ``heartbeat`` describes. ``on_reclaim`` is called when
-    there is something to reserve because of one, ``on_dropped`` with the jobs for which that was
-    once too often, whose task has no attempt left that could tell."""
+    """Watches the workers on the same host as the one that ``heartbeat`` describes.
+
+    ``on_reclaim`` is called after jobs are reclaimed. ``on_dropped`` receives the jobs that
+    ended because they were reclaimed too often.
+    """
 
     def __init__(
         self,
@@ -56,7 +58,7 @@ class LocalWorkers:
         self._warned = False  # whoever had the name may just have left it, elsewhere
 
     def look(self) -> None:
-        """Take back what those hold that are gone. To be called once or twice a second."""
+        """Reclaim the jobs of workers that have exited. Call it once or twice a second."""
         try:
             self._look()
         except TransportError as error:
@@ -81,8 +83,9 @@ class LocalWorkers:
         self._check_duplicate_name(entry for entry in others if entry.id == mine.id)
 
     def _check_duplicate_name(self, duplicates: Iterable[WorkerRecord]) -> None:
-        """While another worker goes by the same name, its jobs cannot be told from ours: nobody
-        may take back what one of us holds when the other is gone."""
+        """Disable early reclaiming while two workers share a name, because their jobs cannot be
+        told apart.
+        """
         now = time.monotonic()
         for other in duplicates:
             if other in self._known and _is_gone(other):
@@ -92,7 +95,8 @@ class LocalWorkers:
                 self._warned = True
                 logger.warning(
                     "another worker "
-                    "is also named %s (host %s, pid %d): give each a unique name, or the jobs of a crashed worker wait until their leases expire",
+                    "is also named %s (host %s, pid %d): give each a unique name, or "
+                    "the jobs of a crashed worker wait until their leases expire",
                     other.id,
                     other.host,
                     other.pid,

@@ -1,4 +1,4 @@
-"""The worker's loop: between store and pool, in the thread that called `Worker.run`.
+"""The worker's main loop: moves deliveries and outcomes between the store and the pool.
 
 One round: take the outcomes that have come in, decide what to give back, exchange with the store,
 hand the pool what came, wait. The loop waits for nothing but its inbox, and for no longer than
@@ -153,7 +153,7 @@ class Loop:
         return False
 
     def leave(self) -> int:
-        """Say the last to the store; the number of jobs that are still running."""
+        """Send the final settlements; return the number of jobs still running."""
         self.stall_detector.at(LoopPhase.WORKING)
         self._collect()
         if self.in_pool:
@@ -252,7 +252,7 @@ class Loop:
         return passed[:limit]
 
     def _passed(self, deliveries: Sequence[Delivery]) -> Sequence[Delivery]:
-        """Those that no hook refuses or takes."""
+        """The deliveries that no hook refuses or takes."""
         if self._on_deliveries:
             refused = self._on_deliveries(deliveries)
             if refused:

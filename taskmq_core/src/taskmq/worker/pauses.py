@@ -1,4 +1,4 @@
-"""Queues and workflows that are paused while a worker holds jobs of them that have not started."""
+"""Release held, unstarted jobs when their queue or workflow is paused."""
 
 from __future__ import annotations
 

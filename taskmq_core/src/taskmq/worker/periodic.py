@@ -1,4 +1,4 @@
-"""Things to do every so often beside the loop, in one thread."""
+"""Run the worker's periodic callbacks in one background thread."""
 
 from __future__ import annotations
 

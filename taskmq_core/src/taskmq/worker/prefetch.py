@@ -1,4 +1,4 @@
-"""Adaptive credit: how many deliveries a worker should hold. Pure arithmetic.
+"""Adaptive prefetch: compute how many deliveries a worker should hold.
 
 Holding much makes batches, and batches make throughput. Holding little keeps jobs available to
 other workers and urgent ones in front. Both at once: hold what the slots will have finished

@@ -1,4 +1,4 @@
-"""Whether a process is still there, known for certain or not at all.
+"""Detect whether a local process has exited, with no false positives.
 
 A number alone says nothing: numbers are used again, and mean different processes in different
 containers. So a process is marked by the start of its machine, its namespaces and its own start,

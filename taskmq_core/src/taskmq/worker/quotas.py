@@ -1,4 +1,4 @@
-"""How many deliveries of each queue a worker may hold, where that is declared."""
+"""Enforce each queue's ``max_running`` limit within one worker."""
 
 from __future__ import annotations
 

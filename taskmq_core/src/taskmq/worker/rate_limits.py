@@ -1,4 +1,4 @@
-"""Rates that one worker keeps by itself: of tasks and queues with ``rate_scope="worker"``.
+"""Enforce per-worker rate limits (``rate_scope="worker"``) of tasks and queues.
 
 The store knows nothing of them. What comes too early is put off: given back as deferred, until the
 moment at which this worker can run it if nothing else comes. So each job that waits costs the store

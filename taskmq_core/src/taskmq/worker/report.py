@@ -1,4 +1,4 @@
-"""What a worker did: counted as it is settled, reported when it ends."""
+"""Count a worker's settlements and summarize them when it stops."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ __all__ = ["SettlementCounts", "WorkerReport"]
 
 @dataclass(frozen=True, slots=True)
 class WorkerReport:
-    """Counts of settlements that the store accepted, over one run of a worker.
+    """Counts of the settlements that the store accepted during one run of a worker.
 
-    ``processed`` are the jobs that ran, however they ended. ``released`` were given back
-    unstarted. ``interrupted`` were running when the time for the stop was over: they were ended
-    and given back, and run again elsewhere. ``abandoned`` still run, in a pool that cannot end
-    them: they run again elsewhere once their leases have run out, or after `Worker.hand_over`.
+    ``processed`` jobs ran, with any outcome. ``released`` jobs were returned unstarted.
+    ``interrupted`` jobs were stopped at the shutdown timeout and returned to run again.
+    ``abandoned`` jobs are still running in a pool that cannot stop them; they are redelivered
+    when their leases expire, or after `Worker.hand_over`.
     """
 
     processed: int = 0

@@ -1,4 +1,4 @@
-"""The worker as its users see it: build it, run it, stop it."""
+"""The public `Worker` class: run, control and stop a worker."""
 
 from __future__ import annotations
 
@@ -77,31 +77,35 @@ class Worker:
     # -- running -----------------------------------------------------------------------------
 
     def run(self) -> WorkerReport:
-        """Run jobs until stopped; blocks. What a worker does with the store, it does in this
-        thread, apart from renewing leases and its heartbeat.
+        """Run jobs until the worker is stopped. Blocks.
 
-        Raises `ConfigError` if a task does not suit the pool, and `TransportError` if the store
-        cannot be opened: nothing was reserved then.
+        Jobs are reserved and settled in the calling thread; lease renewals and heartbeats use
+        another.
+
+        Raises `ConfigError` if the pool cannot run a task, and `TransportError` if the store
+        cannot be opened. In both cases no job was reserved.
         """
         return self._run(lambda loop: loop.run())
 
     def run_until_idle(self, timeout: float | None = None) -> WorkerReport:
-        """Run until nothing is ready and nothing runs here any more. For tests and batches.
+        """Run until no job is ready or running. For tests and batch runs.
 
-        Housekeeping is done once at least: ended leases, expired and long parked jobs of any queue
-        are seen to. Jobs that are due later are left alone: time passes only by itself, or by the
-        clock that a test moves. Raises ``TimeoutError`` after ``timeout`` (real) seconds, and as
-        `run` does.
+        Maintenance runs at least once, for expired leases and for expired or long-parked jobs of
+        every queue. Jobs that are due later are not waited for.
+
+        Raises ``TimeoutError`` after ``timeout`` real seconds, and the errors of `run`.
         """
         deadline = None if timeout is None else time.monotonic() + timeout
         return self._run(lambda loop: loop.run(until_idle=True, deadline=deadline))
 
     def stop(self, within: float | None = None) -> None:
-        """Ask for a graceful end: nothing more is reserved, what has not started goes back at
-        once, what runs has ``shutdown_timeout`` seconds, or ``within`` seconds from now.
+        """Request a graceful shutdown and return immediately.
 
-        Returns at once. May be repeated, and called from any thread or signal handler: of several
-        times the shortest holds.
+        The worker stops reserving and releases unstarted jobs. Running jobs get
+        ``shutdown_timeout`` seconds to finish, or ``within`` seconds from now.
+
+        Safe to call repeatedly, from any thread or signal handler. The earliest deadline
+        applies.
         """
         if within is not None:
             self._inbox.stop_within = within
@@ -109,10 +113,10 @@ class Worker:
         self._inbox.wake()
 
     def stop_now(self) -> None:
-        """Ask for the end without waiting for what runs: that is left to its leases.
+        """Request a shutdown that does not wait for running jobs, and return immediately.
 
-        Returns at once; callable like `stop`. With the solo pool the running job is finished
-        first: it has the thread.
+        Those jobs are redelivered when their leases expire. The solo pool finishes its running
+        job first. Safe to call wherever `stop` is.
         """
         self._inbox.stop_now = True
         self.stop()
@@ -123,20 +127,22 @@ class Worker:
         return self._inbox.stop
 
     def wake(self) -> None:
-        """Look at the store and the clock now; needed only where a test moves the clock."""
+        """Check the store and the clock now. Needed only after a test moves the clock."""
         self._inbox.wake()
 
     def grow(self, slots: int = 1) -> int:
-        """Have so many slots more, now; how many there are then. From any thread.
+        """Add ``slots`` slots and return the new total. Thread-safe.
 
-        Raises `ConfigError` for a pool whose slots are fixed, and ``RuntimeError`` while the worker
-        does not run.
+        Raises `ConfigError` if the pool has a fixed size, and ``RuntimeError`` if the worker is
+        not running.
         """
         return self._resize(slots)
 
     def shrink(self, slots: int = 1) -> int:
-        """Have so many slots less; what runs in them is finished first. At least one is left
-        (`ConfigError`). Like `grow`."""
+        """Remove ``slots`` slots once their jobs finish, and return the new total.
+
+        Raises `ConfigError` if no slot would remain, and the errors of `grow`.
+        """
         return self._resize(-slots)
 
     def restart_pool(self) -> None:
@@ -155,10 +161,10 @@ class Worker:
         return session.pool.slots
 
     def consume(self, queues: Sequence[str]) -> None:
-        """Take jobs from these queues from now on, and no more from others: what has not started
-        of those goes back. None at all is possible while it runs. From any thread.
+        """Replace the queues that the worker consumes. Thread-safe.
 
-        Raises `ConfigError` for a queue without a name.
+        Unstarted jobs of other queues are released. A running worker accepts an empty list.
+        Raises `ConfigError` for an empty queue name.
         """
         names = tuple(dict.fromkeys(queues))
         session = self._session
@@ -171,10 +177,10 @@ class Worker:
             session.consume(names)
 
     def limit(self, task: str, rate: str | Rate | None) -> None:
-        """Start a task so often at most from now on, in this worker and until it stops; ``None``:
-        as often as it comes. Limits of the fleet stay as they are. From any thread.
+        """Set a task's rate limit in this worker until it stops; ``None`` removes it.
 
-        Raises `ConfigError` for what is no rate, and ``RuntimeError`` while it does not run.
+        Fleet-wide limits are unaffected. Thread-safe. Raises `ConfigError` for an invalid rate,
+        and ``RuntimeError`` if the worker is not running.
         """
         session = self._session
         if session is None:
@@ -188,11 +194,10 @@ class Worker:
     def limit_time(
         self, task: str, timeout: float | None = None, hard_timeout: float | None = None
     ) -> None:
-        """Let jobs of a task that come without limits of their own take so many seconds at most,
-        from now on, in this worker and until it stops. From any thread.
+        """Set a task's default time limits, in seconds, in this worker until it stops.
 
-        Raises `ConfigError` for limits that contradict each other, and ``RuntimeError`` while it
-        does not run.
+        A job's own limits take precedence. Thread-safe. Raises `ConfigError` if the limits
+        conflict, and ``RuntimeError`` if the worker is not running.
         """
         session = self._session
         if session is None:
@@ -203,22 +208,24 @@ class Worker:
         session.fetcher.time_limits.keep(task, (timeout, hard_timeout))
 
     def settle(self, settlements: Sequence[Settlement]) -> None:
-        """Say what became of deliveries that a hook has taken (`WorkerHook.take`). They are sent
-        to the store with the next exchange, which comes at once; of one whose lease got lost
-        nothing is sent. Returns at once; from any thread."""
+        """Settle deliveries that a hook has taken (`WorkerHook.take`).
+
+        Returns immediately and triggers an exchange with the store. Settlements whose lease was
+        lost are discarded. Thread-safe.
+        """
         self._inbox.settle(settlements)
 
     def start(self, deliveries: Sequence[Delivery]) -> None:
-        """Run deliveries that a hook has taken, after those that wait for a slot. Like `settle`."""
+        """Submit deliveries that a hook has taken to the pool, behind waiting jobs. Thread-safe."""
         self._inbox.start(deliveries)
 
     # -- from other threads ------------------------------------------------------------------
 
     def health(self, stuck_after: float = STUCK_AFTER) -> Health:
-        """How it is, for probes: from any thread, at once, without a look at the store.
+        """Return liveness and readiness without calling the store. Thread-safe.
 
-        A step of its loop that takes more than ``stuck_after`` seconds makes it not live. What a
-        task or the store takes does not count.
+        The worker is not live if one step of its loop takes more than ``stuck_after`` seconds.
+        Time spent in a task or in the store does not count.
         """
         session = self._session
         if session is None:
@@ -226,33 +233,33 @@ class Worker:
         return session.health(stuck_after)
 
     def in_flight(self) -> list[Delivery]:
-        """What it holds now: running, waiting for a slot, or about to be settled."""
+        """The deliveries held now: running, waiting for a slot, or about to be settled."""
         session = self._session
         return [] if session is None else session.keeper.held()
 
     def running(self) -> list[RunningJob]:
-        """What runs in it now, in no order. From any thread, at once."""
+        """The jobs running now, in no particular order. Thread-safe."""
         session = self._session
         return [] if session is None else session.running()
 
     def processed(self) -> int:
-        """How many jobs have run in it since it was started last, however they ended. Like
-        `running`, and after its end as well."""
+        """The number of jobs run in the current or last run, with any outcome. Thread-safe."""
         session = self._session
         return self._processed if session is None else session.fetcher.tally.processed
 
     def children(self) -> tuple[int, ...]:
-        """Ids of the processes that run its jobs, if those are not its own. Like `running`."""
+        """The process ids of the pool's child processes, if it has any. Thread-safe."""
         session = self._session
         return () if session is None else session.pool.children
 
     def hand_over(self) -> int:
-        """Give back what still runs, so that it runs elsewhere at once instead of when its lease
-        ends; how many jobs. Only for a process that ends right afterwards, by ``os._exit``: until
-        then the job may run twice at a time.
+        """Release running jobs for immediate redelivery, and return their number.
 
-        After `run`, or instead of its end, from another thread, where a job has the thread of the
-        loop. What has ended meanwhile is settled. Raises `TransportError`: the leases hold then.
+        Call it only just before ``os._exit``: until the process exits, a job may run in two
+        places. Call it after `run` returns, or from another thread if a job is blocking the
+        loop. Jobs that have finished are settled.
+
+        Raises `TransportError`, in which case the leases stay in force.
         """
         session, self._session = self._session, None
         return 0 if session is None else session.hand_over()
@@ -344,7 +351,7 @@ class Worker:
         self._call("on_stop", report)
 
     def _listener(self, name: str) -> Callable[[Sequence[Any]], None] | None:
-        """Nothing where nobody listens: no call per batch then."""
+        """A callback for this hook method, or ``None`` if no hook overrides it."""
 
         def tell(batch: Sequence[Any]) -> None:
             self._call(name, batch)

@@ -1,4 +1,4 @@
-"""One run of a worker: its parts, put together, started and ended in order."""
+"""Build, start and stop the components of one run of a worker."""
 
 from __future__ import annotations
 
@@ -219,8 +219,9 @@ class Session:
         self.heartbeat.register()
 
     def end(self) -> int:
-        """After the loop: say the last to the store, leave it, end the threads. The number of
-        jobs that still run."""
+        """Send final settlements, stop the threads and deregister. Returns the number of jobs
+        still running.
+        """
         abandoned = self.loop.leave()
         self._stop_threads(ABANDON_TIMEOUT if abandoned else JOIN_TIMEOUT)
         self.heartbeat.deregister()
@@ -268,7 +269,7 @@ class Session:
         return Health(live=True, ready=True, status=f"{running} jobs run, {processed} are done")
 
     def crash(self) -> None:
-        """After an error in the loop: end the threads without another word to the store."""
+        """Stop the threads after an error in the loop, without calling the store."""
         self.pool.withdraw()
         self._stop_threads(ABANDON_TIMEOUT)
 
@@ -293,7 +294,7 @@ class Session:
         return self.keeper.extend(delivery)
 
     def _call(self, name: str) -> None:
-        """Here, what is a child's elsewhere."""
+        """Call a child-process hook in this process, for pools without children."""
         for hook in self._setting.hooks:
             try:
                 getattr(hook, name)(self._setting.app)

@@ -1,4 +1,4 @@
-"""From operating system signals to a worker's stop."""
+"""Stop a worker on SIGTERM and SIGINT."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ __all__ = ["handle_signals"]
 def handle_signals(worker: Worker) -> Iterator[None]:
     """While inside, SIGTERM and SIGINT stop the worker: the first gracefully, a second at once.
 
-    Only in the main thread, where Python runs signal handlers. The trap sets a flag and rings a
-    bell; everything else happens in the worker's loop. The previous handlers are put back.
+    Only in the main thread, where Python runs signal handlers. The trap sets a flag and wakes the
+    worker's loop, which does everything else. The previous handlers are put back.
 
     >>> with handle_signals(worker):
     ...     report = worker.run()

@@ -1,4 +1,4 @@
-"""Giving back what waits behind a long job, for a pool that runs jobs in the loop's own thread.
+"""Release jobs that wait behind a long job in the solo pool.
 
 The loop does this itself where the pool has threads. Here it is inside the job, so a thread looks
 on: while a turn of the pool lasts and deliveries wait behind it, it checks now and then whether
@@ -86,7 +86,7 @@ class Watchdog:
             self._stop.wait(self._long_job)
 
     def give_back(self) -> None:
-        """Let other workers have what waits; the loop hears of it when it is back."""
+        """Release the waiting deliveries, and tell the loop through its inbox."""
         held = self._pool.withdraw()
         kept = [delivery for delivery in held if delivery.yields >= MAX_YIELDS]
         releases = [Release(delivery) for delivery in held if delivery.yields < MAX_YIELDS]

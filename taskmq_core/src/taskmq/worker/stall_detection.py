@@ -1,4 +1,4 @@
-"""Where the loop is, so that others can tell whether it is stuck."""
+"""Track the phase of the worker loop, so health checks can detect a stall."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Time limits of tasks, for jobs that have none: whoever submitted them knew only a name."""
+"""Apply a task's time limits to jobs that were submitted without any."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ __all__ = ["TimeLimits"]
 
 
 class TimeLimits:
-    """A job's own limits go first, each by itself. Kept by any thread, applied by the loop's."""
+    """Each of a job's own limits takes precedence. Set by any thread, applied by the loop."""
 
     def __init__(self) -> None:
         self._of: dict[str, Limits] = {}
 
     def keep(self, task: str, limits: Limits) -> None:
-        """From now on; limits that are none end what was kept."""
+        """Set a task's limits, or remove them if both are ``None``."""
         if any(limits):
             self._of[task] = limits
         else:

@@ -1,4 +1,4 @@
-"""What a worker's own pacing depends on: waits, backoff and deadlines take real time and chance."""
+"""The monotonic clock and random source of a worker, replaceable in simulations."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Hearing of the store's wake-ups: from whoever brings them, or else in a thread that waits."""
+"""Wake the worker loop when the store signals new work."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Why a delivery that a worker holds must not start any more."""
+"""The reasons why a held delivery must not start."""
 
 from __future__ import annotations
 

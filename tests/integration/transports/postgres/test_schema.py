@@ -62,7 +62,7 @@ def test_command_makes_it_and_checks(postgres_url: str, capsys: pytest.CaptureFi
     assert main(["migrate-schema", "--check", "--transport", url]) == 1
     assert "to run: 0001_tables.sql" in capsys.readouterr().out
     assert main(["migrate-schema", "--transport", url]) == 0
-    assert f"now there is version {VERSION}" in capsys.readouterr().out
+    assert f"to version {VERSION}" in capsys.readouterr().out
     assert main(["migrate-schema", "--check", "--transport", url]) == 0
     first_call(url)
 
@@ -116,7 +116,7 @@ def test_user_with_the_documented_grants_can_do_everything(postgres_url: str) ->
     store.close()
     execute(postgres_url, f"REVOKE INSERT ON taskmq.jobs FROM {name}")
     store = from_url(postgres_url.replace("postgres@", f"{name}@"), clock=SystemClock())
-    with pytest.raises(TransportUnavailable, match="does not permit"):
+    with pytest.raises(TransportUnavailable, match="denied permission"):
         store.enqueue([seal(Envelope(v=1, id="b", task="t", queue="q"), limit=1000)])
     store.close()
     execute(postgres_url, f"DROP OWNED BY {name}; DROP ROLE {name}")

@@ -56,8 +56,8 @@ def test_quorum_queues_have_no_priorities() -> None:
 @pytest.mark.parametrize(
     ("url", "message"),
     [
-        ("amqp://host/", "say where the jobs are kept"),
-        ("amqp://host/?state=jobs.db", "say where the jobs are kept"),
+        ("amqp://host/", "add a state store to keep them"),
+        ("amqp://host/?state=jobs.db", "add a state store to keep them"),
         ("amqp://host/?state=amqp://other", "a store of its own"),
         ("amqp://host/?state=kombu%2Bredis://x", "a store of its own"),
         (f"amqp://host/?{STATE}&queue_typ=quorum", "did you mean 'queue_type'"),
@@ -70,7 +70,7 @@ def test_quorum_queues_have_no_priorities() -> None:
         (f"amqp://host/?{STATE}&namespace=a/b", "letters, digits"),
         (f"amqp://host/?{STATE}&without_broker=spool", "refuse or store"),
         (f"amqp:///?{STATE}", "names no host"),
-        (f"amqp://host:port/?{STATE}", "is no URL"),
+        (f"amqp://host:port/?{STATE}", "is not a valid URL"),
     ],
 )
 def test_wrong_urls_say_what_to_write(url: str, message: str) -> None:

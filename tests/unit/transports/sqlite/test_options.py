@@ -38,7 +38,7 @@ def test_options_are_read() -> None:
         ("sqlite:///:memory:", "memory://"),
         ("sqlite://jobs.db", "three slashes: sqlite:///jobs.db"),
         ("sqlite:///x.db?sychronous=full", "did you mean 'synchronous'?"),
-        ("sqlite:///x.db?mode=ro", "there are: synchronous, busy_timeout"),
+        ("sqlite:///x.db?mode=ro", "available: synchronous, busy_timeout"),
         ("sqlite:///x.db?synchronous=of", "must be normal or full"),
         ("sqlite:///x.db?busy_timeout=soon", "0 to 3600 seconds, got 'soon'"),
         ("sqlite:///x.db?busy_timeout=-1", "0 to 3600 seconds"),

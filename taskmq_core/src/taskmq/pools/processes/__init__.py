@@ -1,7 +1,7 @@
-"""Child processes: for work that computes, crashes, leaks, or has to be killed.
+"""The processes pool: for tasks that are CPU-bound, crash, leak memory or must be killable.
 
-`pool` is what the worker sees, `supervisor` the thread that runs it; `forkserver` makes the children, and
-`child` is the life of one. ``docs/explanation/processes.md`` is the story.
+`pool` is the worker's interface. The `supervisor` thread drives `dispatcher`, `replies`,
+`termination` and `respawn`. `forkserver` starts the children, which run `child`.
 """
 
 from __future__ import annotations

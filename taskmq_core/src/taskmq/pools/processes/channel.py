@@ -1,4 +1,4 @@
-"""A worker's ends of what connects it with one child. Nothing here ever blocks.
+"""The worker's non-blocking socket and pipes to one child process.
 
 * A socket for deliveries and reports, whose bytes wait here for as long as the child has no room.
 * A pipe with one token for each delivery that has not started. Parent and child read the same pipe,

@@ -1,4 +1,4 @@
-"""The life of a child: it runs jobs, one after the other, in its main thread, and has no other.
+"""The main loop of a child process: runs one job at a time in its only thread.
 
 * A delivery may be started by whoever takes its token, four bytes in a pipe that parent and child
   both read. Reading them is atomic, so one of the two gets it, even while the other is busy.
@@ -119,7 +119,8 @@ class Child:
             self._sending = threading.Lock()
             app.save_progress = self._send_progress
             app.deny_transport(
-                f"{settings.config.transport} is local to the worker's process: a task in a child of the "
+                f"{settings.config.transport} is local to the worker's process: a task "
+                f"in a child of the "
                 "processes pool cannot reach it (use a store that processes can share)"
             )
         self._executor = Executor(

@@ -1,4 +1,4 @@
-"""What a child works on: the app and the settings that it shares with its worker."""
+"""Pass the app and the worker's settings to a child process."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def _importable(name: str) -> str:
 
 
 def hello_for(settings: ChildSettings) -> Hello:
-    """What a new process is told. Raises `ConfigError`."""
+    """Build the first message for a new process. Raises `ConfigError`."""
     factory = settings.app.child_factory
     spec, argument = factory() if factory else (spec_of(settings.app), None)
     return Hello(
@@ -76,7 +76,7 @@ def hello_for(settings: ChildSettings) -> Hello:
 
 
 def load_settings(hello: Hello) -> ChildSettings:
-    """The settings, in a new process: imports the app. Raises whatever its modules raise."""
+    """Import the app in a new process and rebuild the settings. Import errors propagate."""
     sys.path[:] = hello.path
     module, _, attribute = hello.spec.partition(":")
     app = getattr(importlib.import_module(module), attribute)

@@ -1,4 +1,4 @@
-"""What a worker knows of one child, and of the job that runs there."""
+"""The worker's record of one child process and its running job."""
 
 from __future__ import annotations
 

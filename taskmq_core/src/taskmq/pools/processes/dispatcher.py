@@ -19,7 +19,8 @@ from .wire import (
 __all__ = ["LONG_JOB", "Dispatcher"]
 
 LONG_JOB = 0.005
-"""Seconds after which a running job counts as long, so an idle child may take the jobs behind it."""
+"""Seconds after which a running job counts as long, so an idle child may take the jobs behind
+it."""
 MAX_BYTES = 256 * 1024
 """Limit for the deliveries in a child's pipe. A single delivery may be larger."""
 
@@ -35,7 +36,7 @@ class Dispatcher:
         self._seqs = itertools.count(1)
 
     def dispatch(self, slots: int) -> None:
-        """One each in turn, so that they start in about the order in which they came."""
+        """Assign pending deliveries round-robin, so they start roughly in order."""
         pending = self.pending
         if not pending:
             return
@@ -78,7 +79,7 @@ class Dispatcher:
             child.retiring = True  # its successor may start meanwhile
 
     def rebalance(self, slots: int) -> None:
-        """Let a child without work have what waits behind a long job."""
+        """Move deliveries that wait behind a long job to an idle child."""
         if self.pending or not any(
             c.takes_work and not c.outstanding for c in self._children.values()
         ):
@@ -110,7 +111,7 @@ class Dispatcher:
         return child.take_back() if child.outstanding else []
 
     def _put_back(self, items: Iterable[tuple[int, Delivery]]) -> None:
-        """In front: they were dealt before those that wait."""
+        """Prepend deliveries to ``pending``: they are older than those already there."""
         self.pending.extendleft(d for _, d in sorted(items, reverse=True, key=_seq))
 
 

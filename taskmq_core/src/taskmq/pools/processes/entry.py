@@ -1,4 +1,4 @@
-"""Where a process of the pool begins that is an interpreter of its own.
+"""Entry point of a fork server or child that starts as a new interpreter.
 
 python -m taskmq.pools.processes.entry forkserver METHOD PARENT SOCKET
 python -m taskmq.pools.processes.entry child PARENT DATA TOKENS CONTROL

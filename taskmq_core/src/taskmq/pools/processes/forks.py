@@ -1,4 +1,4 @@
-"""Children that are forks of the fork server."""
+"""Create child processes by forking the fork server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The fork server: a small process that does nothing but make children, wait for their ends, and kill.
+"""The fork server: a single-threaded process that starts, reaps and kills children.
 
 Forking a process that runs several threads copies their locks in whatever state they are. A worker
 has threads by the time a child has to be replaced, hence this: one process without any thread, made
@@ -8,7 +8,7 @@ imports the app once (``forkserver``) or never (``spawn``).
 It is also what makes killing safe. It alone waits for the children, so the process of a child that
 it has not seen end cannot be a stranger's that got the number again.
 
-Requests are one operation and a child's number, and with a birth its descriptors. Answers are
+Requests are one operation and a child's number, and for a spawn its descriptors. Answers are
 `fork_server`' to read. The end of the socket is the end of the fork server and of its children.
 """
 

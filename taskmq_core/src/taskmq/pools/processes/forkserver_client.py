@@ -1,4 +1,4 @@
-"""The worker's end of the fork server: asking for children, hearing of fork_server and deaths."""
+"""Start the fork server, send it requests, and read its reports of child starts and exits."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ END_TIMEOUT = 5.0
 
 
 class ForkServerLost(Exception):
-    """The fork server is gone, and with it every child; or it cannot begin. The text says why."""
+    """The fork server, and with it every child, has died or could not start."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,8 @@ def _this_thread() -> threading.Thread:
 
 
 class ForkServerClient:
-    """Starts the fork server. To be called before the worker starts a thread. Raises `ConfigError`."""
+    """Starts the fork server. To be called before the worker starts a thread. Raises
+    `ConfigError`."""
 
     def __init__(self, settings: ChildSettings, method: Method) -> None:
         self.hello: Hello | None = hello_for(settings) if method == "spawn" else None

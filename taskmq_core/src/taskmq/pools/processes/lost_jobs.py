@@ -1,6 +1,6 @@
-"""Settling jobs whose child is no more. Their task's hooks run here, in the worker's process.
+"""Settle jobs whose child process died, and run their task's hooks in the worker.
 
-They are user code and may take their time, so they have a thread of their own: the one that feeds
+They are user code and may take their time, so they have a thread of their own: the supervisor of
 the children must not wait for them.
 """
 

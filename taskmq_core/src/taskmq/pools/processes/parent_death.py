@@ -1,4 +1,4 @@
-"""Not outliving a parent, where the operating system helps with it."""
+"""Kill a process when its parent exits (Linux only)."""
 
 from __future__ import annotations
 

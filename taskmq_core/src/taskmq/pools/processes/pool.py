@@ -1,4 +1,4 @@
-"""The processes pool, as the worker sees it."""
+"""The processes pool's implementation of the `Pool` protocol."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ class ProcessPool:
         return [] if self._supervisor is None else self._supervisor.withdraw()
 
     def turn(self) -> None:
-        """Nothing but bad message: raises what ended the pool."""
+        """Raise the error that stopped the pool, if any."""
         if self._started.failure is not None:
             raise self._started.failure
 

@@ -1,4 +1,4 @@
-"""How many deliveries a child should have in advance."""
+"""Compute how many deliveries to send to a child in advance."""
 
 from __future__ import annotations
 

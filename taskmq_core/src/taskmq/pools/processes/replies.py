@@ -64,7 +64,7 @@ class ReplyReader:
         self._save_progress = save_progress
 
     def read(self, child: ChildState) -> None:
-        """Take what a child has to say."""
+        """Process all reports that a child has sent."""
         try:
             reports = child.channel.receive()
         except EOFError:
@@ -104,7 +104,7 @@ class ReplyReader:
             self._dispatcher.recall(child)
 
     def update_running(self, child: ChildState) -> None:
-        """Keep ``running`` true."""
+        """Update the table of running jobs from the child's state."""
         delivery = child.outstanding.get(child.current)
         if child.running is not None and child.running.delivery is not delivery:
             self._running.pop(child.running.delivery.job_id, None)

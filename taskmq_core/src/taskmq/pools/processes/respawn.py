@@ -54,7 +54,7 @@ class Respawner:
         self._numbers = itertools.count(1)
 
     def adjust(self) -> None:
-        """As many children as slots."""
+        """Start or retire children until there is one for each slot."""
         missing = self.slots - self.active_count()
         if missing > 0 and time.monotonic() >= self.next_spawn_at():
             for index in self._free_indexes()[:missing]:
@@ -66,7 +66,7 @@ class Respawner:
                 self._dispatcher.retire(child)
 
     def record_crash(self, child: ChildState, exited: ChildExited, *, was_ready: bool) -> None:
-        """It died by itself."""
+        """Log an unexpected exit and back off. Raises `ConfigError` if no child can start."""
         job = child.running
         doing = f"while it ran job {job.delivery.job_id} of task {job.task}" if job else "idle"
         logger.error("child %d %s, %s", child.pid, describe_exit(exited.status), doing)

@@ -1,4 +1,4 @@
-"""Not making children as fast as they die."""
+"""Back off when child processes crash repeatedly."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""The thread that feeds the children, hears them, kills them and replaces them.
+"""The thread that supervises child processes and settles the jobs of those that exit.
 
-It alone talks with children and fork server, and it never blocks but in one `select`. What the pool's
-owner may do meanwhile (submit, withdraw, count) takes the lock that this thread holds while it
-works, which is never for long.
+It alone talks with children and fork server, and it never blocks but in one `select`. What the
+pool's owner may do meanwhile (submit, withdraw, count) takes the lock that this thread holds while
+it works, which is never for long.
 """
 
 from __future__ import annotations
@@ -44,9 +44,10 @@ logger = logging.getLogger("taskmq.pools")
 
 
 class Supervisor:
-    """``slots`` children at work.
+    """Runs the `Dispatcher`, `ReplyReader`, `Terminator` and `Respawner` in one thread.
 
-    ``running`` is kept up to date, ``emit`` takes their events, ``again`` makes another fork server.
+    ``running`` is kept up to date, ``emit`` receives the children's events, and
+    ``new_fork_server`` replaces a fork server that died.
     """
 
     def __init__(
@@ -134,8 +135,8 @@ class Supervisor:
         return tuple(child.pid for child in list(self._children.values()) if child.pid)
 
     def wake(self) -> None:
-        """There is something to do."""
-        with contextlib.suppress(OSError):  # it has been told enough, or is no more
+        """Wake the supervisor thread."""
+        with contextlib.suppress(OSError):  # a wake-up is already pending, or the socket is closed
             self._wakeup_writer.send(b".")
 
     def unstarted(self) -> int:
@@ -166,7 +167,7 @@ class Supervisor:
         self.wake()
 
     def abort(self, timeout: float) -> list[Delivery]:
-        """Kill every child that has something to do; what they ran."""
+        """Kill every busy child; return the deliveries that they were running."""
         with self.changed:
             self._stopping = True
             for child in self._children.values():
@@ -228,7 +229,7 @@ class Supervisor:
         self._publish()
 
     def _publish(self) -> None:
-        """What came, to others: without the lock, for they may call back."""
+        """Pass on events and outcomes. The lock is not held, because receivers may call back."""
         self._emit_events()
         if self._replies.outcomes:
             outcomes, self._replies.outcomes = self._replies.outcomes, []
@@ -297,7 +298,7 @@ class Supervisor:
         self._respawner.fork_server.kill(number)
 
     def _reap(self, child: ChildState, exited: ChildExited) -> None:
-        """Everything that it had gets a fate: what it reported, what it ran, what waited."""
+        """Handle a child's exit: read its last reports, requeue unstarted jobs, settle the rest."""
         while not child.disconnected:
             before = (child.finished, child.current)
             self._replies.read(child)
@@ -316,7 +317,7 @@ class Supervisor:
         self.changed.notify_all()
 
     def _settle_lost(self, child: ChildState, number: int, exited: ChildExited) -> None:
-        """It had started this one."""
+        """Settle a delivery that the child had started when it exited."""
         runtime = time.monotonic() - child.since if number == child.current else 0.0
         delivery = child.take(number)
         if child.killed_for == ABORTED:
@@ -337,7 +338,7 @@ class Supervisor:
     # -- shutdown -----------------------------------------------------------------------------
 
     def _restart_fork_server(self, error: ForkServerLost) -> None:
-        """Without the fork server nobody says what becomes of children: they must be gone with it."""
+        """Kill all children, whose exits can no longer be observed, and start a new fork server."""
         logger.error("%s, and its children with it; starting a new one", error)
         self._selector.unregister(self._respawner.fork_server.socket)
         self._respawner.fork_server.close()

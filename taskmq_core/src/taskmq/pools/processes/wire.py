@@ -1,4 +1,4 @@
-"""What crosses the pipes between a worker and its children: msgpack in frames, and no pickle.
+"""The messages between a worker and its children: length-prefixed msgpack, never pickle.
 
 A frame is a length and a list of messages, so that what comes together costs one decode. To a child
 go `Work`, each delivery with a number; from it come reports, which name a delivery by its number:

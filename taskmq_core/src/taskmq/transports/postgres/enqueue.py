@@ -110,7 +110,8 @@ def refusal(sealed: Sequence[Sealed], code: str, why: list[Any]) -> TransportErr
         queue, depth, count, capacity = why
         more = "one more" if count == 1 else f"{count:,} more"
         return QueueFull(
-            f"queue {queue!r} holds {depth:,} waiting jobs and its capacity is {capacity:,}: there is "
+            f"queue {queue!r} holds {depth:,} waiting jobs and its capacity is "
+            f"{capacity:,}: there is "
             f"no room for {more}; nothing was stored",
             queue=queue,
             depth=depth,

@@ -65,7 +65,8 @@ def parse(url: str) -> Options:
     for name in given:
         if name not in known:
             raise ConfigError(
-                f"postgresql:// URL: unknown option {name!r}{nearest(name, [*OURS, *known])} (taskmq's options: "
+                f"postgresql:// URL: unknown option "
+                f"{name!r}{nearest(name, [*OURS, *known])} (taskmq's options: "
                 f"{', '.join(OURS)}; those of libpq are passed on)"
             )
     query = urlencode(given, quote_via=quote)
@@ -119,7 +120,8 @@ def _where(values: Mapping[str, object]) -> str:
 def _schema(name: str) -> str:
     if not SCHEMA.fullmatch(name) or name.startswith("pg_"):
         raise ConfigError(
-            "postgresql:// URL: schema must be 1 to 40 lowercase letters, digits and underscores, and "
+            "postgresql:// URL: schema must be 1 to 40 lowercase letters, digits and "
+            "underscores, and "
             f"must not begin with a digit or pg_, got {name!r}"
         )
     return name

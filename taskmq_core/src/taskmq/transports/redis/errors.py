@@ -62,13 +62,15 @@ def translate(error: Exception, where: str, namespace: str) -> TransportError:
     if isinstance(error, driver.ResponseError):
         if "WRONGTYPE" in text:
             return StoreCorrupt(
-                f"{where}: a key of namespace {namespace!r} was not written by taskmq ({text}); give the store "
+                f"{where}: a key of namespace {namespace!r} was not written by taskmq "
+                f"({text}); give the store "
                 "a namespace of its own (?namespace=NAME)"
             )
         return TransportError(f"{where}: unexpected answer: {text}")
     if isinstance(error, driver.TimeoutError):
         return TransportUnavailable(
-            f"{where} did not answer in time ({text or 'timeout'}); the operation may have been applied"
+            f"{where} did not answer in time ({text or 'timeout'}); the operation may "
+            f"have been applied"
         )
     return TransportUnavailable(f"{where} cannot be reached: {text or type(error).__name__}")
 

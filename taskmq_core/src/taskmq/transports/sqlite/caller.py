@@ -35,7 +35,8 @@ def callers_connection(connection: object, path: Path) -> Iterator[sqlite3.Conne
         if not driver.in_transaction:
             if driver.isolation_level is None:
                 raise ConfigError(
-                    "connection=: it is in autocommit mode with no open transaction: BEGIN one first"
+                    "connection=: it is in autocommit mode with no open transaction: "
+                    "BEGIN one first"
                 )
             driver.execute("BEGIN IMMEDIATE")  # as its own first change would
         yield driver

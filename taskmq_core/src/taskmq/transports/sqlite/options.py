@@ -56,7 +56,8 @@ def _options(url: str, query: str) -> dict[str, str]:
     for name in given:
         if name not in KNOWN:
             raise ConfigError(
-                f"{url!r}: unknown option {name!r}{nearest(name, KNOWN)} (available: {', '.join(KNOWN)})"
+                f"{url!r}: unknown option {name!r}{nearest(name, KNOWN)} (available: "
+                f"{', '.join(KNOWN)})"
             )
     return given
 
