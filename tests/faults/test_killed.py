@@ -115,7 +115,7 @@ def test_a_frozen_worker_of_any_pool_is_superseded_and_settles_nothing(
     (second,) = set(fleet.pids("a", "started")) - {first}
     fleet.touch("a.go")
     assert job.get(PATIENCE) == second
-    frozen.wait_for_log("Ack refused, its lease was lost")
+    frozen.wait_for_log("Ack refused because its lease was lost")
     frozen.send(signal.SIGTERM)
     assert frozen.wait() == 0
     assert job.get(PATIENCE) == second

@@ -171,7 +171,7 @@ def test_a_worker_that_is_parted_is_superseded_and_comes_back(
     resumed = hosts.add_on("a")
     assert resumed <= RESUME + SLACK
     for job in (running, ended):
-        hosts.workers["a"].wait_for_log(f"job {job.id}: Ack refused, its lease was lost")
+        hosts.workers["a"].wait_for_log(f"job {job.id}: Ack refused because its lease was lost")
     assert running.state is JobState.RUNNING, "it was settled by a worker that had lost it"
     hosts.go("running", "b")
     for job in (running, ended):

@@ -210,7 +210,7 @@ def test_a_frozen_worker_is_superseded_and_settles_nothing(fleet: Any, measured:
     assert fleet.pids("a", "lost") == [frozen.pid]
     fleet.touch("a.go")
     assert job.get(PATIENCE) == neighbour.pid
-    frozen.wait_for_log("Ack refused, its lease was lost")
+    frozen.wait_for_log("Ack refused because its lease was lost")
     frozen.send(signal.SIGTERM)
     assert frozen.wait() == 0
     assert job.get(PATIENCE) == neighbour.pid

@@ -514,7 +514,7 @@ def test_a_paused_queue_is_told_everywhere(run: Run) -> None:
     job_id = submitted(run, "tasks.fail")
     ran = run("pause", "email", "--reason", "the provider is down")
     assert (ran.code, ran.err) == (0, "")
-    assert ran.out == "queue 'email' is paused; to go on: taskmq resume email\n"
+    assert ran.out == "queue 'email' is paused; to resume: taskmq resume email\n"
     work()
     status = run("status")
     assert "Paused queues" in status.out

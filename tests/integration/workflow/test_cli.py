@@ -231,7 +231,7 @@ def test_pause_and_resume(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
     flow = submitted()
     paused = run("pause", flow.id, "--reason", "wrong prices")
     assert paused.out == (
-        f"workflow {flow.id} is paused; to go on: taskmq workflow resume {flow.id}\n"
+        f"workflow {flow.id} is paused; to resume: taskmq workflow resume {flow.id}\n"
     )
     assert f"workflow {flow.id} was paused by " in run("pause", flow.id).out
     work()

@@ -149,9 +149,9 @@ def test_the_app_comes_from_the_environment_too(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_without_any_the_ways_are_told() -> None:
-    with pytest.raises(ConfigError, match=r"which app\? pass --app module:attribute or set"):
+    with pytest.raises(ConfigError, match=r"no app given: pass --app module:attribute or set"):
         open_app(arguments())
-    with pytest.raises(ConfigError, match=r"which store\? .* or pass --transport URL"):
+    with pytest.raises(ConfigError, match=r"no store given: .* or pass --transport URL"):
         open_store(arguments())
 
 

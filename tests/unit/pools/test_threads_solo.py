@@ -187,12 +187,12 @@ def warmed_up(slots: int, execute: Callable[[Delivery], Outcome]) -> tuple[Threa
 def test_one_slot_is_woken_for_short_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
     pool, done = warmed_up(8, ack)
     roused: list[int] = []
-    monkeypatch.setattr(pool, "_rouse", roused.append)
+    monkeypatch.setattr(pool, "_wake", roused.append)
     done.expect(100)  # the overseer may begin at once
     pool.submit(deliveries(100))
     assert roused == [1]
     monkeypatch.undo()
-    pool._rouse(1)
+    pool._wake(1)
     assert done.all.wait(PATIENCE)
     assert pool.stop(PATIENCE)
 

@@ -274,7 +274,7 @@ def test_a_late_settlement_is_refused_and_logged(caplog: pytest.LogCaptureFixtur
     bench.loop.step()
     assert jobs[0].state == JobState.RUNNING
     assert bench.fetcher.tally.processed == 0
-    assert f"job {jobs[0].id}: Ack refused, its lease was lost" in caplog.text
+    assert f"job {jobs[0].id}: Ack refused because its lease was lost" in caplog.text
 
 
 def test_dropped_jobs_are_logged_and_reported(caplog: pytest.LogCaptureFixture) -> None:

@@ -57,7 +57,7 @@ def test_cluster_nodes() -> None:
         ("redis://h?protocol=4", "2 or 3"),
         ("redis://h?ssl_ca_certs=x", "rediss://"),
         ("redis+sentinel://h", "no service"),
-        ("redis+sentinel://h/a?cluster=1", "redis:// and rediss:// only"),
+        ("redis+sentinel://h/a?cluster=1", "requires redis:// or rediss://"),
         ("unix://", "no socket"),
     ],
 )
