@@ -1,2 +1,3 @@
-"""The command line ``taskmq``: `parser` holds the argument tree, and one module each group of
-commands. ``docs/reference/cli.md`` lists commands and exit codes."""
+"""The ``taskmq`` command line: `parser` and `options` define the commands; other modules run
+them.
+"""

@@ -1,4 +1,4 @@
-"""Finding the app that a command is about: by its path, or by the URL of its store alone."""
+"""Load a command's app from its import path, or open a store by URL."""
 
 from __future__ import annotations
 

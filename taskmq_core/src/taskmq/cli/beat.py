@@ -1,4 +1,4 @@
-"""A scheduler as a program: ``taskmq beat``; and beside a worker."""
+"""``taskmq beat``, and the scheduler embedded in a worker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands that decide what runs: ``pause``, ``resume``, ``revoke``; and who decided."""
+"""``taskmq pause``, ``resume``, ``revoke`` and ``revoked``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One job, as people or scripts want to see it."""
+"""Format one job as text or JSON."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is around one job in its store: what `taskmq.admin.diagnosis` wants to know."""
+"""Read the store state that `taskmq.admin.diagnosis` needs to explain a job."""
 
 from __future__ import annotations
 

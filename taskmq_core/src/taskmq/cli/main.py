@@ -1,5 +1,4 @@
-"""What every command has in common: one line for an error, an exit code, and silence when the
-reader of the output is gone or Ctrl-C was pressed."""
+"""The CLI entry point: run a command, and turn errors into one line and an exit code."""
 
 from __future__ import annotations
 

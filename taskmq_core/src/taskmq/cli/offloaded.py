@@ -1,4 +1,4 @@
-"""What is in a payload store, for people to see."""
+"""Fetch offloaded arguments and results for display."""
 
 from __future__ import annotations
 

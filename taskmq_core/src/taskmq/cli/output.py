@@ -1,4 +1,4 @@
-"""What the commands print: aligned, and coloured only for a terminal that wants it."""
+"""Print aligned text and tables, with colour only on a terminal."""
 
 from __future__ import annotations
 

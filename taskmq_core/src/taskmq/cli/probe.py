@@ -1,4 +1,4 @@
-"""The health of a worker, for probes (``taskmq health``): a Unix socket that speaks a little HTTP.
+"""``taskmq health``, and the HTTP server on a Unix socket that answers it.
 
     curl --unix-socket /run/taskmq.sock http://worker/live
 

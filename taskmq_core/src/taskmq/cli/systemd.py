@@ -1,4 +1,4 @@
-"""Telling a service manager how it is: the protocol of sd_notify(3), which is a datagram."""
+"""Report readiness and status to systemd with sd_notify(3)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Values that the user typed: JSON, instants, payloads to print."""
+"""Parse JSON and times from the command line, and format values for output."""
 
 from __future__ import annotations
 

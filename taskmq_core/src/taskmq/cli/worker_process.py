@@ -1,5 +1,4 @@
-"""What looks after a worker that is all its process is for: signals, probes, the service manager,
-and the end of the process.
+"""Run a worker as a process: signals, health probes, systemd notifications and forced exit.
 
 Signal handlers of Python run in the main thread, between two of its instructions. A job of the solo
 pool may keep it from ever coming to the next one. So signals are heard twice: in the handler, and

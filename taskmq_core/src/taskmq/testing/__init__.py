@@ -1,4 +1,4 @@
-"""What tests of applications and of transports need. Nothing here imports a test runner."""
+"""Test helpers for applications and transports, independent of any test runner."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A clock that stands still until a test moves it."""
+"""A fake clock that advances only when a test moves it."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class FakeClock:
         self._monotonic = 0.0
 
     def now(self) -> float:
-        """Wall-clock time, epoch seconds."""
+        """The wall-clock time in epoch seconds."""
         with self._lock:
             return self._now
 
@@ -38,8 +38,7 @@ class FakeClock:
             return self._monotonic
 
     def advance(self, seconds: float) -> None:
-        """Let time pass. Raises ``ValueError`` for a negative number: monotonic time never goes
-        back."""
+        """Advance both clocks. Raises ``ValueError`` if ``seconds`` is negative."""
         if seconds < 0:
             raise ValueError(
                 f"cannot advance by a negative time ({seconds:g} s); set() moves the wall clock"

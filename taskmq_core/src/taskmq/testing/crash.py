@@ -1,4 +1,4 @@
-"""Workers that die: what SIGKILL does, inside one process."""
+"""Simulate a worker killed by SIGKILL, within one process."""
 
 from __future__ import annotations
 
@@ -14,11 +14,10 @@ __all__ = ["CrashPoints", "CrashingTransport", "WorkerCrashed"]
 
 
 class WorkerCrashed(KeyboardInterrupt):
-    """Ends a worker in the middle of a task.
+    """Raise it in a task to simulate a worker crash.
 
-    Raise it where the worker should die, say from a stand-in for the payment gateway: nothing is
-    settled, no hook is called, and no ``except Exception`` of the task stops it. Only for tasks
-    that run in `worker_for`; anywhere else it ends the test run, as Ctrl-C does.
+    No job is settled, no hook is called, and ``except Exception`` does not catch it. Use it only
+    under `worker_for`: elsewhere it ends the test run, like Ctrl-C.
     """
 
 
@@ -27,10 +26,10 @@ CrashPoints = Mapping[str, Collection[int]]
 
 
 class CrashingTransport(TransportWrapper):
-    """The way to the store of a worker that dies when it wants to tell how a doomed job went.
+    """Crashes the worker just before it settles a chosen job.
 
-    So the task has run, with all its effects, and the store never hears of it, nor of the other
-    outcomes that were to be told with it.
+    The task has run with all its side effects, but the store receives neither its outcome nor
+    the others in the same batch.
     """
 
     def __init__(self, inner: Transport, points: CrashPoints) -> None:

@@ -1,4 +1,4 @@
-"""Faults on purpose: a store that fails exactly where a test says, or at random by a seed.
+"""Inject store failures at chosen calls, or at random from a seed.
 
     plan = FaultPlan(FailAfter("enqueue"), FailBefore("exchange", nth=3))
     transport = FaultyTransport(store, plan)
@@ -55,15 +55,17 @@ UNRELIABLE = ("enqueue", "exchange", "settle", "reserve", "extend", "register", 
 
 @dataclass(frozen=True)
 class Fault:
-    """Something that happens to the ``nth`` call of an operation (from 1), and to ``times`` calls
-    in a row from there on. Operations are named as the methods of the transport."""
+    """A fault on ``times`` consecutive calls of an operation, starting at call ``nth`` (from 1).
+
+    Operations are named after the transport's methods.
+    """
 
     operation: str
     nth: int = 1
     times: int = 1
 
     def strikes(self, call: int) -> bool:
-        """Whether it happens to this call."""
+        """Whether the fault applies to this call."""
         return self.nth <= call < self.nth + self.times
 
 
@@ -74,7 +76,7 @@ class FailBefore(Fault):
 
 @dataclass(frozen=True)
 class FailAfter(Fault):
-    """The store did it, durably; the answer is lost and the caller sees `TransportUnavailable`."""
+    """The store commits the call, but the caller gets `TransportUnavailable`."""
 
 
 @dataclass(frozen=True)
@@ -86,28 +88,30 @@ class Delay(Fault):
 
 @dataclass(frozen=True)
 class LoseLeases(Fault):
-    """The nth ``extend`` finds every lease lost, and they stay lost: nothing is settled for them.
-    In the store they run until their time is up, as if another worker had the jobs."""
+    """The nth ``extend`` reports every lease as lost, and their settlements are refused.
+
+    In the store the leases last until they expire, as if another worker held the jobs.
+    """
 
     operation: str = EXTEND
 
 
 @dataclass(frozen=True)
 class LoseWakeup(Fault):
-    """The nth signal that would end a listener's ``wait`` is swallowed."""
+    """The nth wake-up of a listener's ``wait`` is dropped."""
 
     operation: str = WAIT
 
 
 class Plan(Protocol):
-    """Decides what happens to each call. Safe to use from several threads."""
+    """Chooses the fault, if any, for each call. Thread-safe."""
 
     def strike(self, operation: str) -> Fault | None:
-        """One more call of ``operation``: the fault that happens to it, if any."""
+        """Count a call of ``operation`` and return its fault, if any."""
 
 
 class FaultPlan:
-    """Faults that were written down. ``struck`` are those that happened, in order."""
+    """A fixed list of faults. ``struck`` lists those that were injected, in order."""
 
     def __init__(self, *faults: Fault) -> None:
         self.struck: list[Fault] = []
@@ -132,9 +136,11 @@ class FaultPlan:
 
 
 class RandomFaults:
-    """Each call of ``operations`` fails with probability ``rate``, before or after the store did
-    it. The same seed and the same calls give the same faults. ``rate`` may be changed at any time:
-    0 ends the trouble."""
+    """Fails each call of ``operations`` with probability ``rate``, before or after it commits.
+
+    The same seed and calls give the same faults. ``rate`` may be changed at any time; 0 disables
+    the faults.
+    """
 
     def __init__(
         self, seed: int, *, rate: float = 0.05, operations: Collection[str] = UNRELIABLE
@@ -158,9 +164,9 @@ class RandomFaults:
 
 
 class FaultyTransport(TransportWrapper):
-    """A transport with the faults of a plan.
+    """A transport wrapper that injects the faults of a plan.
 
-    ``sleep`` spends the seconds of a `Delay`; give it ``clock.advance`` of a frozen clock.
+    ``sleep`` performs each `Delay`; pass ``clock.advance`` when using a fake clock.
     """
 
     def __init__(

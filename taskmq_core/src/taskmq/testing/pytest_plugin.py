@@ -26,7 +26,7 @@ __all__ = ["taskmq_app", "taskmq_clock", "taskmq_isolated", "taskmq_transport", 
 
 @pytest.fixture
 def taskmq_clock() -> FakeClock:
-    """A clock that stands still until the test moves it."""
+    """A `FakeClock` that advances only when the test moves it."""
     return FakeClock()
 
 
@@ -52,8 +52,9 @@ def taskmq_app(taskmq_transport: Transport, taskmq_clock: FakeClock) -> Iterator
 
 @pytest.fixture
 def taskmq_isolated(taskmq_clock: FakeClock) -> Iterator[Callable[[App], App]]:
-    """Call it with an app: until the end of the test, that app has a memory store of its own and
-    goes by `taskmq_clock`. Gives the app back."""
+    """A function that gives an app its own memory store and `taskmq_clock` until the test ends,
+    and returns the app.
+    """
     with ExitStack() as stack:
 
         def isolate(app: App) -> App:

@@ -1,4 +1,4 @@
-"""A real worker in the hands of a test: it runs when told to, and returns when nothing is left.
+"""Run a real worker step by step from a test.
 
     with worker_for(app) as w:
         handle = flaky.delay()
@@ -52,7 +52,7 @@ def worker_for(
     crash_at: CrashAt | None = None,
     faults: Plan | None = None,
 ) -> Iterator[WorkerDriver]:
-    """A worker on the app's own store that runs nowhere until it is told to.
+    """Create a test worker on the app's store. It runs jobs only when asked to.
 
     With the ``solo`` pool, tasks run in the test's own thread, one after the other: breakpoints
     work, and the order is always the same. ``concurrency`` counts threads; the app's if not given.
@@ -80,9 +80,9 @@ def worker_for(
 
 
 class WorkerDriver:
-    """Runs workers, one after the other. Made by `worker_for`.
+    """Runs a worker on request and replaces it after a crash. Created by `worker_for`.
 
-    ``crashes`` counts the workers that died so far.
+    ``crashes`` counts the crashes so far.
     """
 
     def __init__(self, app: App, config: Config, points: CrashPoints, faults: Plan | None) -> None:
@@ -93,12 +93,11 @@ class WorkerDriver:
         self._faults = faults
 
     def run_until_idle(self, timeout: float | None = None) -> WorkerReport:
-        """Run until nothing is ready in any queue; what was done, over all workers that it took.
+        """Run until no job is ready; return the combined report of all workers used.
 
-        Without ``timeout``, jobs that are due later are left alone. With it, those that become due
-        within ``timeout`` seconds are waited for, if the app's clock runs by itself; a clock that
-        stands still is moved by `advance` alone. Raises ``TimeoutError`` if jobs still run after
-        ``timeout`` seconds.
+        Without ``timeout``, jobs that are due later are not waited for. With it, and a real
+        clock, jobs due within ``timeout`` seconds are. A fake clock moves only by `advance`.
+        Raises ``TimeoutError`` if jobs are still running after ``timeout`` seconds.
         """
         deadline = None if timeout is None else time.monotonic() + timeout
         reports: list[WorkerReport] = []
@@ -108,10 +107,10 @@ class WorkerDriver:
                 return _sum(reports)
 
     def advance(self, seconds: float) -> WorkerReport:
-        """Let time pass, and run whatever comes due on the way, each at exactly its time.
+        """Advance the fake clock, running each job at the exact time it becomes due.
 
-        So a retry that fails again is retried again if that is due within ``seconds``, too. Raises
-        ``TypeError`` if the app's clock is none that stands still.
+        This includes retries that become due within ``seconds``. Raises ``TypeError`` if the
+        app's clock is not a `FakeClock`.
         """
         clock = self._app.clock
         if not isinstance(clock, FakeClock):
@@ -130,7 +129,7 @@ class WorkerDriver:
 
     @property
     def dead_letters(self) -> list[JobRecord]:
-        """What failed for good, oldest first."""
+        """The dead letters, oldest first."""
         return list(self._app.dead_letters.list())
 
     def jobs(self, task: str | Task[..., Any] | None = None) -> list[JobRecord]:
@@ -191,7 +190,7 @@ class WorkerDriver:
 
 @contextmanager
 def isolated(app: App, *, clock: FakeClock | None = None) -> Iterator[FakeClock]:
-    """Inside, an app has an empty memory store of its own and a clock that stands still.
+    """Give an app an empty memory store and a fake clock for the duration of the block.
 
     For tests of an application that is configured for production: neither its store nor its
     settings are touched, and afterwards it is as it was.
@@ -211,10 +210,10 @@ def isolated(app: App, *, clock: FakeClock | None = None) -> Iterator[FakeClock]
 
 @contextmanager
 def eager(app: App) -> Iterator[App]:
-    """Inside, jobs run when they are submitted, in the thread that submits them.
+    """Run jobs immediately, in the submitting thread, for the duration of the block.
 
-    The same as ``Config(eager=True)``, for an app that was configured otherwise. Its own store is
-    not touched, and what ran is forgotten at the end.
+    Equivalent to ``Config(eager=True)``. The app's own store is not touched, and the jobs are
+    discarded afterwards.
     """
     clock, runner = app.clock, app._eager
     app.clock = leaping = SkippingClock(clock)

@@ -1,4 +1,4 @@
-"""A transport around another: where tests look at, or interfere with, what goes to the store."""
+"""A transport wrapper for observing or altering store calls in tests."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ class TransportWrapper:
         self.inner = inner
 
     def around(self, operation: str, call: Callable[[], R]) -> R:
-        """Do one operation, named as its method; ``call`` does it in the inner transport."""
+        """Run one operation, named after its method. ``call`` runs it on the inner transport."""
         return call()
 
     @property

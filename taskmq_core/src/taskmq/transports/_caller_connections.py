@@ -1,5 +1,4 @@
-"""Connections of the caller, in whose transaction a job is to be stored: from what programs have at
-hand (a driver's connection, SQLAlchemy's or Django's) to the driver's connection."""
+"""Extract the driver connection from a caller's connection, for transactional enqueue."""
 
 from __future__ import annotations
 

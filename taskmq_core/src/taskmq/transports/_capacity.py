@@ -1,4 +1,4 @@
-"""How full a queue may become, alike for the embedded stores."""
+"""Queue capacity rules shared by the memory and SQLite transports."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Fair turns between the keys of one line (a queue and a priority), alike for the embedded stores.
+"""Fair scheduling between the keys of one line (a queue and a priority), for memory and SQLite.
 
 Start-time fair queueing: a job's *rank* is the virtual time at which its turn begins, and jobs are
 handed out by rank. A key's jobs follow each other at a distance of ``1 / weight``; the first of a

@@ -1,4 +1,4 @@
-"""Who may pass, who waits, and who comes next: the limits of jobs, alike for the embedded stores.
+"""Concurrency and rate limits ("gates"), shared by the memory and SQLite transports.
 
 Jobs that a limit keeps from running are *held* behind its gate, out of the way of all others. They
 stand in lanes, one for each queue and priority, so that none of them waits for a queue that nobody

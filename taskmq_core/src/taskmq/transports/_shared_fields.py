@@ -1,4 +1,4 @@
-"""What jobs of a batch have in common is looked at once: those that were made of one pattern."""
+"""Check the fields that the jobs of a batch share once, instead of for each job."""
 
 from __future__ import annotations
 

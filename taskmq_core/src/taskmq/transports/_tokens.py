@@ -1,4 +1,4 @@
-"""The signal of a listener that waits for a thread of this process."""
+"""A listener that is woken by another thread of this process."""
 
 from __future__ import annotations
 

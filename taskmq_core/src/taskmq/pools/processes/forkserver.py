@@ -9,7 +9,8 @@ It is also what makes killing safe. It alone waits for the children, so the proc
 it has not seen end cannot be a stranger's that got the number again.
 
 Requests are one operation and a child's number, and for a spawn its descriptors. Answers are
-read by `forkserver_client`. The end of the socket is the end of the fork server and of its children.
+read by `forkserver_client`. The end of the socket is the end of the fork server and of its
+children.
 """
 
 from __future__ import annotations

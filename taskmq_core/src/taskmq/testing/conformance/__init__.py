@@ -1,4 +1,4 @@
-"""What every transport promises, as cases that run against any of them.
+"""The conformance suite: test cases for the contract that every transport must meet.
 
 From a shell, against a URL or somebody else's transport::
 

@@ -1,4 +1,4 @@
-"""A case: one promise of the port, and how to catch a transport that breaks it."""
+"""One conformance case: a guarantee of the transport contract and its test."""
 
 from __future__ import annotations
 

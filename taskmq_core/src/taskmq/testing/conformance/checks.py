@@ -1,4 +1,4 @@
-"""Expectations that say what they expected. No test runner needed."""
+"""Assertions with descriptive failures, independent of any test runner."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the other processes of the suite do: ``child SPEC NAME ROLE [ARGUMENT ...]``."""
+"""Entry point of the suite's subprocesses: ``child SPEC NAME ROLE [ARGUMENT ...]``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Many at once: threads always, processes where the store is shared."""
+"""Cases for concurrent access from threads and, for shared stores, processes."""
 
 from __future__ import annotations
 

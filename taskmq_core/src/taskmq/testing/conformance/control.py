@@ -1,4 +1,4 @@
-"""Control: a paused queue gives nothing out, whoever asks and whenever; all else goes on."""
+"""Cases for pausing and resuming queues."""
 
 from __future__ import annotations
 

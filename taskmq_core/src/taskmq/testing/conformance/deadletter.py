@@ -1,4 +1,4 @@
-"""Dead letters: kept with all that is known, replayed, edited, buried."""
+"""Cases for storing, replaying, editing and deleting dead letters."""
 
 from __future__ import annotations
 

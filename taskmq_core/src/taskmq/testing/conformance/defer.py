@@ -1,4 +1,4 @@
-"""Giving back unstarted: release and defer cost nothing but time."""
+"""Cases for release and defer, which do not count as attempts."""
 
 from __future__ import annotations
 

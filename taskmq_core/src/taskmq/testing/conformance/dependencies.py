@@ -1,4 +1,4 @@
-"""Jobs that wait for jobs, and what is handed over."""
+"""Cases for job dependencies and the results passed along them."""
 
 from __future__ import annotations
 

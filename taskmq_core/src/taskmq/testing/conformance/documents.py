@@ -1,4 +1,4 @@
-"""Documents: what programs share, written by compare and set."""
+"""Cases for shared documents and their compare-and-set writes."""
 
 from __future__ import annotations
 

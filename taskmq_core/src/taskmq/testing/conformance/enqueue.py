@@ -1,4 +1,4 @@
-"""Storing jobs: all of a batch or none, in order, as they were given."""
+"""Cases for atomic, ordered batch enqueues."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Expiry: a job that nobody started in time never runs, and says so."""
+"""Cases for jobs that expire before they start."""
 
 from __future__ import annotations
 

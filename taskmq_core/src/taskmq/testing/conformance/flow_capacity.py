@@ -1,4 +1,4 @@
-"""Capacity: a queue that is declared full takes no more, or makes room without losing a word."""
+"""Cases for queue capacity and overflow policies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Concurrency limits: no more jobs with one key at once than they say, and nobody is forgotten."""
+"""Cases for per-key concurrency limits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Order behind limits: of those that may run now, the first goes first."""
+"""Cases for the delivery order of jobs with limits."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rate limits: never more than they say, in no hurry and without holding up others."""
+"""Cases for rate limits."""
 
 from __future__ import annotations
 

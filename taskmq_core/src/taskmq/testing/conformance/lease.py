@@ -1,4 +1,4 @@
-"""Leases: what becomes of a job whose worker falls silent."""
+"""Cases for lease renewal, expiry and reclaiming."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Wake-ups: who waits hears of everything new, at once and without polling."""
+"""Cases for wake-up notifications."""
 
 from __future__ import annotations
 

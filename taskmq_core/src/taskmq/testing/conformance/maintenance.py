@@ -1,4 +1,4 @@
-"""Housekeeping: anybody may do it, at any time, several at once."""
+"""Cases for maintenance, including concurrent runs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reservations that name their jobs: those and no others, if they can be had."""
+"""Cases for reserving jobs by id."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Parking: a job that no worker here can run waits for one that can, and not for ever."""
+"""Cases for parking jobs that no current worker can run."""
 
 from __future__ import annotations
 

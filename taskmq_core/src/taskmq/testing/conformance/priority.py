@@ -1,4 +1,4 @@
-"""Urgency: strict over all queues, and weighted turns among equals."""
+"""Cases for strict priorities and weighted queues."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Other processes on the store under test: real ones, on the real clock."""
+"""Start real subprocesses on the store under test."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reading: get, find and stats tell what is there and change nothing."""
+"""Cases for the read-only operations get, find and stats."""
 
 from __future__ import annotations
 

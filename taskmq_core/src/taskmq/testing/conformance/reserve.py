@@ -1,4 +1,4 @@
-"""Handing out deliveries: at most one holder, counted first, in order."""
+"""Cases for reserving jobs: exclusivity, counting and order."""
 
 from __future__ import annotations
 

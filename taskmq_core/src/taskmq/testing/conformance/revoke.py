@@ -1,4 +1,4 @@
-"""Revoking: what has not started never does, what runs is asked to stop."""
+"""Cases for revoking waiting and running jobs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Settlements: each delivery once, by its holder only, and what it then means."""
+"""Cases for settlements: each is accepted once, from the lease holder only."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Jobs that wait in vain: skipped by the first loss, revived by its replay."""
+"""Cases for jobs skipped after a dependency fails, and restored by its replay."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a case works on: an empty store, a clock that stands still, and a few short words."""
+"""The fixture of a case: an empty store, a fake clock and helper methods."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""All cases, and the run of them."""
+"""Collect and run the conformance cases."""
 
 from __future__ import annotations
 

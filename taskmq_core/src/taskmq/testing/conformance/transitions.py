@@ -1,4 +1,4 @@
-"""The table of transitions, tried out: every event in every state leads where it says."""
+"""Cases that check every entry of the state transition table."""
 
 from __future__ import annotations
 

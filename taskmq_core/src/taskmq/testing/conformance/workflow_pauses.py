@@ -1,4 +1,4 @@
-"""Pausing workflows: nothing more of one is begun, whatever it becomes; all else goes on."""
+"""Cases for pausing and resuming workflows."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Conditions, failing fast, spawning and delegating: what workflows are made of."""
+"""Cases for workflow conditions, fail-fast, spawning and delegation."""
 
 from __future__ import annotations
 

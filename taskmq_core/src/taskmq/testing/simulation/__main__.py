@@ -1,4 +1,4 @@
-"""``python -m taskmq.testing.simulation``: many simulations, or one again.
+"""``python -m taskmq.testing.simulation``: run many simulations, or replay one.
 
     python -m taskmq.testing.simulation --seeds 1000 --transport sqlite
     python -m taskmq.testing.simulation --seeds 25000 --steps 40 --jobs 2

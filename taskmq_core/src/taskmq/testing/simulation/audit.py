@@ -1,4 +1,4 @@
-"""Looks at all that is stored, and at what is reported of it."""
+"""Check all stored jobs and statistics against the model."""
 
 from __future__ import annotations
 

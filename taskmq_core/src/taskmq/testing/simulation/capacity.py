@@ -1,4 +1,4 @@
-"""How many jobs may wait in a queue, as the port says it."""
+"""The model's rules for queue capacity."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""As the asyncio pool: coroutines of the real executor, on the real canceller, resumed by hand."""
+"""A manually stepped stand-in for the asyncio pool."""
 
 from __future__ import annotations
 

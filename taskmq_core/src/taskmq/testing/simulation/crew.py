@@ -1,4 +1,4 @@
-"""The workers of a simulation: they start, take their turns, stop and die."""
+"""Start, step, stop and crash the workers of a simulation."""
 
 from __future__ import annotations
 

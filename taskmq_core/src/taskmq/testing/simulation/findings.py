@@ -1,5 +1,4 @@
-"""Where everything that is wrong is noted. Nothing that watches ever raises: workers and executors
-catch exceptions, and would hide the violation."""
+"""Record violations. Checks never raise, because workers and executors would catch the error."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What keeps jobs that are due from being delivered, and in which order the others come.
+"""The model's rules for limits and delivery order.
 
 Limits, pauses and turns, from the words of the port alone: every question goes over all jobs.
 """

@@ -1,4 +1,4 @@
-"""Which jobs wait for which, and what one's end means for the others."""
+"""The model's dependency graph."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A job as it should be stored, and how a record differs from that."""
+"""The model's expected state of a job, and its comparison with a stored record."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What happened, line by line, so that a person can follow how it came to a violation."""
+"""A readable log of the steps that led to a violation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What workers do with their deliveries, beside what they may do."""
+"""Record and check what workers do with their deliveries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What can happen to one job of the model, and what that means for the others."""
+"""The model's job state transitions and their effects on other jobs."""
 
 from __future__ import annotations
 

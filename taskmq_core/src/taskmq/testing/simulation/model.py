@@ -1,4 +1,4 @@
-"""What a store should hold and answer: the port's promises, as slowly and plainly as can be.
+"""A simple reference model of the transport contract.
 
 Every look goes over all jobs; there is no index that could be wrong. It is a second opinion, so it
 shares nothing with any transport but the port's own words and the table of transitions.

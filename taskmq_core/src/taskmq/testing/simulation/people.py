@@ -1,4 +1,4 @@
-"""Producers and operators: whoever talks to the store without being a worker."""
+"""Simulated producers and operators."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""What kind of simulation a seed gives. Seeds differ in kind, not only in detail: one has no faults
-and a crowd of workers, another a single worker, wild clocks and nothing but retries."""
+"""Derive a simulation's features and fault rates from its seed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What came out of a simulation, for people."""
+"""The readable result of a simulation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What must hold after every step, in words, and the notice of a breach."""
+"""The invariants checked after every step, and the `Violation` record."""
 
 from __future__ import annotations
 

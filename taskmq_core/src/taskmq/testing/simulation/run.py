@@ -1,4 +1,4 @@
-"""From a seed and a transport to a report."""
+"""Run or replay one simulation and return its report."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Making a failing schedule short: what is not needed to break the same rule is cut."""
+"""Shrink a failing schedule to the steps needed for the same violation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the tasks of a worker do while they run, and how they end."""
+"""The behaviour and outcomes of simulated tasks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The two points from which a simulation watches: next to the store, and next to a worker.
+"""Transport wrappers that observe calls on the store side and on the worker side.
 
 Between them are the faults: what the store did and what the worker was told may differ.
 """

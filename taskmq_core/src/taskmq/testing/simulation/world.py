@@ -1,4 +1,4 @@
-"""What everything in a simulation shares: one store, one clock, one source of chance."""
+"""The store, clock and random source shared by a simulation."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-"""Jobs delivered by RabbitMQ, or by any other broker that kombu knows, and kept in another
-transport.
+"""The AMQP transport: RabbitMQ or another kombu broker delivers jobs, and a state store keeps
+them.
 
 Read `delivery` first (one exchange), then `publisher` and `consumer` (the two sides of the broker),
 `topology` (what there is at the broker) and `notice` (the message). ``docs/reference/amqp.md`` says

@@ -1,4 +1,4 @@
-"""What has arrived from the broker and waits for the next exchange, by queue."""
+"""Buffer received notices by queue until the next exchange."""
 
 from __future__ import annotations
 

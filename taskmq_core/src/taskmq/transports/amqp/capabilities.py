@@ -1,4 +1,4 @@
-"""What a broker and a state store can do together."""
+"""Combine the capabilities of a broker and its state store."""
 
 from __future__ import annotations
 

@@ -1,6 +1,5 @@
-"""One exchange: what the broker brought is claimed in the store by id; what the broker does not
-bring, but the store has, is taken from the store directly. What settlements made ready is told to
-the broker when they have taken effect.
+"""Reserve jobs: claim those that the broker announced by id, and ask the state store for the
+rest.
 
 The second is what makes the others safe. A message that was lost or never sent, a job that became
 due, free or visible in the store with nobody there to send a message, a broker that is down: each

@@ -1,4 +1,4 @@
-"""Notices that came before their job was due: kept in mind until it is."""
+"""Hold notices that arrive before their job is due."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""From what broker, driver and network say to what the port promises: one total map."""
+"""Translate broker, driver and network errors into taskmq errors."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""What has to happen in a child after ``os.fork()``: connections are the parent's, threads are not
-there, and locks may be held by those threads.
+"""Reset connections and threads in a child after ``os.fork()``.
 
 Fork hooks are a matter of the process and cannot be taken back, hence the state of this module.
 """

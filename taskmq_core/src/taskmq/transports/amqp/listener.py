@@ -1,4 +1,4 @@
-"""Waking up when a message comes, or else when the state store has something new.
+"""Wake a worker on a broker message or a change in the state store.
 
 A message is the first to say that there is a job. What never becomes a message (a limit that is
 free again, a dependency that is met, a queue that is resumed, the end of a job) wakes through the

@@ -1,4 +1,4 @@
-"""The message that stands for a job at the broker: which one, and when it is due. Not its payload.
+"""The broker message for a job: its id and due time, without its payload.
 
     {"job": "01J…", "queue": "mail", "priority": 5, "due": 1767225600.0}
 

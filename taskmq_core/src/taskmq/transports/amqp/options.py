@@ -1,4 +1,4 @@
-"""What an ``amqp://`` or ``kombu+…://`` URL says."""
+"""Parse ``amqp://`` and ``kombu+…://`` URLs."""
 
 from __future__ import annotations
 

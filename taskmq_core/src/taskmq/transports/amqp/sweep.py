@@ -1,4 +1,4 @@
-"""When the store is asked although the broker brings enough.
+"""Decide when to poll the state store even though the broker is delivering.
 
 A job that is ready and has no message (whoever was to send it was killed in between, or the broker
 lost it) comes directly as soon as an exchange has room left. While the broker has a backlog, none

@@ -1,4 +1,4 @@
-"""Which messages of a channel are to be acknowledged, and in how few words that can be said."""
+"""Batch the acknowledgements of a channel's delivery tags."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""What there is at the broker: one exchange and one queue for each queue of the app, and for delays
-a few queues that nobody reads.
+"""Declare the broker's exchanges and queues, including those for delays.
 
     NS             direct exchange      routing key = name of the queue
     NS.QUEUE       queue                bound to NS

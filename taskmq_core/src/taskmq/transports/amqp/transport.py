@@ -1,4 +1,4 @@
-"""The port, implemented: the state store for all that is kept, the broker for delivery."""
+"""The `Transport` implementation that combines a broker with a state store."""
 
 from __future__ import annotations
 
@@ -53,10 +53,12 @@ logger = logging.getLogger("taskmq.amqp")
 
 
 class AmqpTransport:
-    """A `taskmq.transport.Transport`: jobs in ``state``, delivered by a message broker.
+    """A `taskmq.transport.Transport` that stores jobs in ``state`` and delivers them by a
+    broker.
 
-    ``state`` is the truth, and each operation is one atomic step there. A message says that a job
-    can be had; it is sent after the step, and who gets it claims the job in ``state``.
+    ``state`` is the source of truth, and each operation is atomic there. After it commits, a
+    message announces the job, and the worker that receives the message claims the job in
+    ``state``.
     """
 
     def __init__(self, options: Options, state: Transport, clock: Clock) -> None:

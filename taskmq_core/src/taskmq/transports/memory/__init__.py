@@ -1,4 +1,4 @@
-"""The reference semantics: every promise of the port in plain dicts and heaps, under one lock.
+"""The in-memory transport: the reference implementation, using dicts and heaps under one lock.
 
 Read `job` (the columns), `store` (the tables), then one module for each thing that happens:
 `enqueue`, `reserve`, `settle`, `endings`, `dependencies`, `upkeep`. The state of a job changes in

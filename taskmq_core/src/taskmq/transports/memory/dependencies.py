@@ -1,4 +1,4 @@
-"""How jobs wait for each other.
+"""Track dependencies between jobs.
 
 All walks are loops over a list of jobs still to look at: a chain of 100,000 needs no stack.
 """

@@ -1,4 +1,4 @@
-"""Whose turn it is in the lines of the memory transport."""
+"""Fair scheduling state of the memory transport."""
 
 from __future__ import annotations
 

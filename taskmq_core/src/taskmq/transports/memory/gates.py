@@ -1,4 +1,4 @@
-"""The gates of the memory transport: who runs behind them, who is held, who stands for a lane."""
+"""Concurrency and rate limit state of the memory transport."""
 
 from __future__ import annotations
 

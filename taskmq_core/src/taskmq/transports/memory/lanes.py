@@ -1,4 +1,4 @@
-"""Where the jobs of one queue stand, by what they wait for."""
+"""Index a queue's jobs by what they are waiting for."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Wake-ups: who wants to hear of which queues, jobs and documents."""
+"""Wake listeners when queues, jobs or documents change."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Housekeeping that no worker waits for, and the reports about what is stored."""
+"""Background maintenance, statistics and job queries."""
 
 from __future__ import annotations
 

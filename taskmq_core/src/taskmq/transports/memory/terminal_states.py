@@ -1,4 +1,4 @@
-"""The ways in which a job ends, each with what it means for the jobs that wait for it."""
+"""Move jobs to terminal states and update their dependents."""
 
 from __future__ import annotations
 

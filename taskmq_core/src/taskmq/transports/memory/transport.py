@@ -1,4 +1,4 @@
-"""The port, implemented: a lock, the time, and one call for each operation."""
+"""The in-memory `Transport` implementation."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ CAPABILITIES = Capabilities(
 
 
 def from_url(url: str, *, clock: Clock) -> MemoryTransport:
-    """A new, empty store. Raises `ConfigError` if the URL says more than ``memory://``."""
+    """Create an empty store. Raises `ConfigError` unless the URL is exactly ``memory://``."""
     if url.partition("://")[2].strip("/"):
         raise ConfigError(f"{url!r}: a memory store has no name or options; write memory://")
     return MemoryTransport(clock)

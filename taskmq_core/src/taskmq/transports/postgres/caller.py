@@ -1,4 +1,4 @@
-"""Statements on a connection of the caller, as part of whose transaction they take effect."""
+"""Run statements in the caller's own connection and transaction."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""From what PostgreSQL and its driver say to what the port promises: one total map."""
+"""Translate PostgreSQL and psycopg errors into taskmq errors."""
 
 from __future__ import annotations
 

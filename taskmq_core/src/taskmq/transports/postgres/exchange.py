@@ -1,4 +1,4 @@
-"""Settling and reserving: what goes to the database in one call, and what its answer means."""
+"""Encode a settle-and-reserve call and decode its reply."""
 
 from __future__ import annotations
 

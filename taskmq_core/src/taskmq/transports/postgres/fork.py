@@ -1,4 +1,4 @@
-"""Tells stores that they are in a child process: a connection serves one side of a fork only."""
+"""Notify stores after a fork, so parent and child never share a connection."""
 
 from __future__ import annotations
 

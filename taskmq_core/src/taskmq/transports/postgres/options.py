@@ -1,4 +1,4 @@
-"""What a ``postgresql://`` URL says."""
+"""Parse ``postgresql://`` URLs."""
 
 from __future__ import annotations
 

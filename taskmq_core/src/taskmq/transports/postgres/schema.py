@@ -1,4 +1,4 @@
-"""The schema in the database: made, brought up to date, and checked.
+"""Create, migrate and check the database schema.
 
 Tables change by numbered migrations (``sql/NNNN_name.sql``), which must not keep workers waiting;
 functions (``sql/functions``) are replaced as a whole with each of them, and whenever ``taskmq

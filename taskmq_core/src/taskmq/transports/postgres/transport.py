@@ -1,4 +1,4 @@
-"""The port, implemented: the time, the database, and one call for each operation."""
+"""The PostgreSQL `Transport` implementation."""
 
 from __future__ import annotations
 
@@ -73,8 +73,8 @@ _decode = msgspec.json.Decoder().decode
 
 
 def from_url(url: str, *, clock: Clock) -> PostgresTransport:
-    """The store in a schema of a PostgreSQL database, which is made if it is missing.
-    docs/reference/postgres.md has the options. Connects with the first call.
+    """Open the store in a PostgreSQL schema. The first call connects, and creates the schema if
+    it is missing. The PostgreSQL reference page lists the URL options.
 
     Raises `ConfigError`.
 
@@ -89,10 +89,10 @@ def reopen(options: dict[str, Any]) -> PostgresTransport:
 
 
 class PostgresTransport:
-    """A `taskmq.transport.Transport` on a schema of a PostgreSQL database.
+    """A `taskmq.transport.Transport` in a schema of a PostgreSQL database.
 
-    Every operation is one statement, one round trip, one transaction. With the system's clock the
-    server's time rules, so that hosts whose clocks differ agree.
+    Every operation is one statement, round trip and transaction. With the system clock, times
+    come from the server, so clock skew between hosts does not matter.
     """
 
     def __init__(self, options: Options, clock: Clock) -> None:

@@ -1,4 +1,4 @@
-"""How batches travel: as few values as possible, in forms that cost little on both sides.
+"""Encode job batches as compact statement parameters.
 
 Lists of texts and numbers are PostgreSQL's array literals; byte strings are joined into one, with
 the place where each of them ends.

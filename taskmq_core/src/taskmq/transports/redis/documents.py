@@ -1,4 +1,4 @@
-"""Documents: small things that programs share."""
+"""Read and write shared documents."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Storing jobs, by one of three scripts: most jobs need little of what there is."""
+"""Enqueue jobs with the cheapest of three scripts that supports the batch."""
 
 from __future__ import annotations
 

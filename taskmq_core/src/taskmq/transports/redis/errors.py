@@ -1,4 +1,4 @@
-"""From what Redis and its driver say to what the port promises: one total map."""
+"""Translate Redis and redis-py errors into taskmq errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What exchanges say: settlements, reservations, and the deliveries that come of them."""
+"""Encode settlements and reservations, and decode deliveries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a Redis URL says."""
+"""Parse Redis URLs."""
 
 from __future__ import annotations
 

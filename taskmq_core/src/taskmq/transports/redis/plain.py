@@ -1,4 +1,4 @@
-"""Plain jobs: what goes to the scripts that store those which need nothing but their place."""
+"""Encode plain jobs (no key, limits or dependencies) for the fast enqueue scripts."""
 
 from __future__ import annotations
 

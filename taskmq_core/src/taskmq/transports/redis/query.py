@@ -1,4 +1,4 @@
-"""Reading what is stored."""
+"""Read-only queries for jobs, queues and pauses."""
 
 from __future__ import annotations
 

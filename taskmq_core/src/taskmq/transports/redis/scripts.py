@@ -1,4 +1,4 @@
-"""The Lua scripts: composed of files once, known to the server by their hash.
+"""Assemble the Lua scripts from their files and compute their hashes.
 
 Each command is a file of ``lua/``, put behind the files that it needs.
 """

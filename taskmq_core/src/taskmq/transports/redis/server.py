@@ -1,4 +1,4 @@
-"""One store on a server: runs its scripts, translates errors, and looks at the server once."""
+"""Run a store's scripts, translate errors, and check the server on first use."""
 
 from __future__ import annotations
 

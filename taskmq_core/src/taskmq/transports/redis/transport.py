@@ -1,4 +1,4 @@
-"""The port, implemented: the time, the server, and one script for each operation."""
+"""The Redis `Transport` implementation."""
 
 from __future__ import annotations
 
@@ -74,8 +74,8 @@ _decode_worker = msgspec.json.Decoder(WorkerRecord).decode
 
 
 def from_url(url: str, *, clock: Clock) -> RedisTransport:
-    """The store of a namespace on a server. docs/reference/redis.md has the options. Nothing is
-    connected before the first call.
+    """Open the store in a Redis namespace. The first call connects. The Redis reference page
+    lists the URL options.
 
     Raises `ConfigError`.
 
@@ -92,8 +92,8 @@ def reopen(options: dict[str, Any]) -> RedisTransport:
 class RedisTransport:
     """A `taskmq.transport.Transport` on a Redis server.
 
-    Every operation that changes something is one script: atomic, and one round trip. The server's
-    own clock rules, unless another one than the system's is given.
+    Every write is one atomic script and one round trip. Times come from the server, unless a
+    clock other than the system clock is given.
     """
 
     capabilities = CAPABILITIES

@@ -1,4 +1,4 @@
-"""What goes to the scripts and comes back: MessagePack, in which bytes stay bytes.
+"""Encode script arguments and decode replies as MessagePack.
 
 Redis' own MessagePack has no binary type, only strings of bytes: so bytes are sent as those, and
 what comes back as bytes is beside the MessagePack, not in it.

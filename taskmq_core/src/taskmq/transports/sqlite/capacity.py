@@ -1,4 +1,4 @@
-"""How full a queue is."""
+"""Queue depths for capacity checks."""
 
 from __future__ import annotations
 

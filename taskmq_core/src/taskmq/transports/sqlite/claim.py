@@ -1,4 +1,4 @@
-"""Handing out deliveries: the most urgent ready jobs that their limits let run."""
+"""Claim the highest-priority ready jobs that their limits allow."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people decided about queues and workflows: which are paused."""
+"""Pause and resume queues and workflows."""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""The connections to one file: one that writes, one that reads, and what threads, forks and
-failures do to them.
+"""Manage the write and read connections to one file, across threads and forks.
 
 Reads have a connection of their own, so that they never wait for a transaction of this process; in
 SQLite's write-ahead log they do not wait for those of others either.

@@ -1,5 +1,4 @@
-"""How jobs wait for each other, once they are stored. A constant number of statements for each
-generation of a batch: what ends, what that ends, and so on."""
+"""Update dependents when jobs end, with a constant number of statements for each step."""
 
 from __future__ import annotations
 

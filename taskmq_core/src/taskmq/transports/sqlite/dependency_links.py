@@ -1,4 +1,4 @@
-"""What new jobs wait for: some of it is new as well, some has ended long ago."""
+"""Link new jobs to their dependencies, whether new or already stored."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""From what SQLite says to what the port promises: one total map, applied at one place."""
+"""Translate SQLite errors into taskmq errors."""
 
 from __future__ import annotations
 

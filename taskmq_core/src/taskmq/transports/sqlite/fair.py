@@ -1,4 +1,4 @@
-"""Whose turn it is in the lines of a file."""
+"""Fair scheduling state of the SQLite transport."""
 
 from __future__ import annotations
 

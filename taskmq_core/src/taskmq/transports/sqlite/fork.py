@@ -1,4 +1,4 @@
-"""What has to happen around ``os.fork()``.
+"""Keep SQLite connections safe across ``os.fork()``.
 
 SQLite must not be carried over a fork: a child that uses or even closes its parent's connection
 breaks the parent's locks, and one that opens the same file inherits SQLite's private notes about

@@ -1,4 +1,4 @@
-"""The gates of a file: who runs behind them, who is held, who stands for a lane.
+"""Concurrency and rate limit state of the SQLite transport.
 
 Nothing is counted apart: how many run or wait is read from the index of jobs that have a gate.
 """

@@ -1,4 +1,4 @@
-"""Housekeeping that no worker waits for, and what people do to jobs that nobody runs."""
+"""Background maintenance, and the delete, purge, replay and unpark operations."""
 
 from __future__ import annotations
 

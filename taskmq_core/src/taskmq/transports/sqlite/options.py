@@ -1,4 +1,4 @@
-"""What a ``sqlite://`` URL says."""
+"""Parse ``sqlite://`` URLs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What readers see: jobs, queues."""
+"""Read-only queries for jobs and queues."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Handing out deliveries, and the housekeeping that comes before."""
+"""Reserve jobs, after reclaiming expired leases and dropping expired jobs."""
 
 from __future__ import annotations
 

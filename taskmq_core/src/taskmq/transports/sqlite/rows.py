@@ -1,4 +1,4 @@
-"""A job's row: where it stands, what happens to it, and how batches of rows are written."""
+"""Load, update and batch-write job rows."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Saving what is readable of a damaged store, without any other program.
+"""Recover the readable jobs of a damaged store.
 
     python -m taskmq.transports.sqlite.salvage DAMAGED.db NEW.db
 

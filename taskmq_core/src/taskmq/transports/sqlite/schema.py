@@ -1,4 +1,4 @@
-"""What is in the file before we trust it, and bringing it up to date."""
+"""Validate a store file and migrate its schema."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The ways in which a job ends without success, or goes back, and what follows for others."""
+"""Fail, revoke or requeue jobs and update their dependents."""
 
 from __future__ import annotations
 

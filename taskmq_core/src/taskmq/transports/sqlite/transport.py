@@ -1,4 +1,4 @@
-"""The port, implemented: the time, the database, and one call for each operation."""
+"""The SQLite `Transport` implementation."""
 
 from __future__ import annotations
 
@@ -62,8 +62,8 @@ CAPABILITIES = Capabilities(
 
 
 def from_url(url: str, *, clock: Clock) -> SqliteTransport:
-    """The store in a file, which is created if it is missing. docs/reference/sqlite.md has the
-    options.
+    """Open the store in a file, creating it if it is missing. The SQLite reference page lists
+    the URL options.
 
     Raises `ConfigError`, `StoreCorrupt`, `SchemaMismatch` or `TransportUnavailable`.
 
@@ -78,10 +78,10 @@ def reopen(options: dict[str, Any]) -> SqliteTransport:
 
 
 class SqliteTransport:
-    """A `taskmq.transport.Transport` on one SQLite file.
+    """A `taskmq.transport.Transport` in one SQLite file.
 
-    Every operation that changes something is one transaction. It is durable on return against the
-    end of any process, and with ``synchronous=full`` against a power failure as well.
+    Every write is one transaction. Once it returns, it survives a process crash, and with
+    ``synchronous=full`` also a power failure.
     """
 
     capabilities = CAPABILITIES

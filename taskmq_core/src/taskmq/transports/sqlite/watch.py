@@ -1,4 +1,4 @@
-"""What tells that a file changed: inotify on Linux, kqueue on macOS and the BSDs.
+"""Watch a file for changes: inotify on Linux, kqueue on macOS and the BSDs.
 
 A `Source` has a file descriptor to poll, which becomes readable with a change. What changed does
 not matter: the listener asks the database.

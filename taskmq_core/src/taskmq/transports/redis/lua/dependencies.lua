@@ -1,4 +1,4 @@
--- How jobs wait for each other.
+-- Track dependencies between jobs.
 --
 -- "edges:JOB" is what has come of each of its dependencies: "-" nothing yet, "x" it is lost, "+" no
 -- result, "=" and the result, "!" and how it was lost, for a job that runs all the same. A job's

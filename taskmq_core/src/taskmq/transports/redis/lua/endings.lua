@@ -1,4 +1,4 @@
--- The ways in which a delivery or a job ends.
+-- End deliveries and move jobs to terminal states.
 
 local MAX_HISTORY = 20
 

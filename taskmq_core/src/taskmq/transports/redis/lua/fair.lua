@@ -1,4 +1,4 @@
--- Whose turn it is in a line (a queue and a priority): taskmq.transports._fair says how, and why.
+-- Fair scheduling in a line (a queue and a priority): taskmq.transports._fair says how, and why.
 --
 -- A job's turn is its rank, turn_key (nil if nobody has to pay for it) and turn_length. "present"
 -- has the rank that a line is at; "served:LINE" the end of each key's last turn, and

@@ -1,4 +1,4 @@
--- Who stands behind which gate: taskmq.transports._gates says how, and why. See passes.lua for who
+-- Jobs held by each limit (gate): taskmq.transports._gates says how, and why. See passes.lua for who
 -- may pass.
 --
 -- A lane is where held jobs of one gate, queue and priority stand, in a sorted set; those that

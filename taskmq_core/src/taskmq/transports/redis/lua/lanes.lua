@@ -1,4 +1,4 @@
--- Where jobs stand, by what they wait for: sorted sets, one of each kind for each queue.
+-- Index jobs by what they wait for: sorted sets, one of each kind for each queue.
 --
 -- TERMINAL comes from taskmq.states.
 

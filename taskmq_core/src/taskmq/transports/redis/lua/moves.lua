@@ -1,4 +1,4 @@
--- What moves a job from one lane to another.
+-- Move a job from one lane to another.
 --
 -- TRANSITIONS (by state and event) come from taskmq.states.
 

@@ -1,4 +1,4 @@
--- Who may pass the gates in one step, who waits, and who comes next: taskmq.transports._gates says
+-- Admit jobs under their limits, and hold the others in order: taskmq.transports._gates says
 -- how, and why. Lanes and those who stand in them are in gates.lua.
 
 local function amount(limit) return limit.amount or 1 end

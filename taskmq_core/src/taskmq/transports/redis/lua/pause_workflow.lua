@@ -1,4 +1,4 @@
--- Let nobody reserve a job of a workflow; 0 if that is so already, or no job of it is stored.
+-- Pause a workflow; 0 if that is so already, or no job of it is stored.
 
 local workflow = ARGS.workflow
 if Store.ask('EXISTS', 'workflow:' .. workflow) == 0 then return 0 end

@@ -1,4 +1,4 @@
--- What readers see of jobs: columns that are parallel to the ids. "held" has a pair of the position
+-- Job records for queries: columns that are parallel to the ids. "held" has a pair of the position
 -- and the number of jobs that run behind the gate for each job that one keeps from running.
 
 local function records_of(ids, jobs)

@@ -1,4 +1,4 @@
--- Describe a worker. An entry is "RUN\nRECORD": what tells one run of a worker from another, and
+-- Register a worker. An entry is "RUN\nRECORD": what tells one run of a worker from another, and
 -- its record. A predecessor's description that was held up on its way is dropped.
 
 local entry = call('HGET', PREFIX .. 'workers', ARGS.id)

@@ -1,4 +1,4 @@
--- Handing out deliveries: the most urgent ready jobs, by priority, then by turns of the queues,
+-- Reserve jobs: the most urgent ready jobs, by priority, then by turns of the queues,
 -- then by place. What a limit does not let pass is held, and what is of a paused workflow.
 
 local CHUNK = 200  -- how many jobs to look at next when limits have kept some from running

@@ -1,4 +1,4 @@
--- Take jobs out. See taskmq.transport.JobStore.revoke. For each of ARGS.ids 1, or 0 for a job that
+-- Revoke jobs. See taskmq.transport.JobStore.revoke. For each of ARGS.ids 1, or 0 for a job that
 -- is finished or unknown.
 
 local answers, wanted, seen = {}, {}, {}

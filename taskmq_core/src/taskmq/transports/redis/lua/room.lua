@@ -1,4 +1,4 @@
--- How full a queue may become: taskmq.transports._capacity says how.
+-- Enforce queue capacity: taskmq.transports._capacity says how.
 
 local DROPPED = 'queue_full'
 local PROMOTED = 5000

@@ -1,4 +1,4 @@
--- What each settlement does to its job. A settlement is {kind, job, token, ...}; of an ack and a
+-- Apply each settlement to its job. A settlement is {kind, job, token, ...}; of an ack and a
 -- delegate the fifth are the jobs that it stores.
 
 local DONE, REPEATED, LEASE_LOST = 0, 1, 2

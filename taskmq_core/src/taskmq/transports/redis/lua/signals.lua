@@ -1,4 +1,4 @@
--- Who has to be woken: listeners of queues and of jobs.
+-- Wake the listeners of queues and jobs.
 --
 -- That a job was handed out is told only if it makes a difference to somebody who looked before:
 -- if its lease ends before anything else is due. Whoever took it knows, so that message has the
