@@ -53,8 +53,8 @@ def test_the_example_of_a_test_runs(tmp_path: Path) -> None:
     run(tmp_path, testing)
 
 
-def test_every_setting_without_a_meaning_is_listed_with_its_reason() -> None:
-    _, _, listed = (DOCS / "settings.md").read_text().partition("## Without a meaning")
+def test_every_ignored_setting_is_listed_with_its_reason() -> None:
+    _, _, listed = (DOCS / "settings.md").read_text().partition("## Ignored settings")
     rows = dict(re.findall(r"^\| `(\w+)` \| (.*) \|$", listed, re.MULTILINE))
     assert rows == dict(NOT_USED)
 
