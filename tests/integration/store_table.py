@@ -43,19 +43,19 @@ VARIANTS = {
 }
 """URLs that change what their store can do, with the column that they are a variant of."""
 WORDS = {
-    "durable": "jobs survive the end of every process",
+    "durable": "jobs survive process restarts",
     "shared": "several processes may use it at once",
     "global_priority": "strict priorities across all queues of a worker",
     "fifo": "first in, first out within a queue and priority",
     "weighted_turns": "queues take turns by weight",
     "dependencies": "jobs wait for other jobs",
-    "workflows": "conditions, growing and delegating in workflows",
+    "workflows": "conditional nodes and jobs added at run time",
     "workflow_pauses": "workflows can be paused",
-    "wakeups": "who waits is woken: no polling",
+    "wakeups": "idle workers are notified instead of polling",
     "limits": "rate and concurrency limits over all workers",
     "capacity": "queues of a limited length",
-    "fair_turns": "the keys of a queue take turns (`fair_key`)",
-    "transactional": "jobs join a transaction of the caller's",
+    "fair_turns": "fair queuing (`fair_key`)",
+    "transactional": "enqueue in the caller's transaction",
 }
 BROKERS = ("RabbitMQ", "other brokers")
 YES, NO = "yes", "–"  # noqa: RUF001  # a dash, as in the other pages
@@ -81,7 +81,7 @@ def abilities(stores: Mapping[str, Capabilities]) -> str:
         [f"`{name}`", WORDS[name], *(YES if getattr(can, name) else NO for can in stores.values())]
         for name in CAPABILITIES
     ]
-    return table(["", "", *stores], rows)
+    return table(["Capability", "Meaning", *stores], rows)
 
 
 def conformance(stores: Mapping[str, Capabilities]) -> str:
@@ -93,7 +93,7 @@ def conformance(stores: Mapping[str, Capabilities]) -> str:
         why = ", ".join(f"{count} need `{need}`" for need, count in missing.most_common())
         applying = len(cases(can))
         rows.append([name, str(applying), str(total - applying), why or NO])
-    return table(["", "checked", "left out", "because"], rows)
+    return table(["Store", "Run", "Skipped", "Reason"], rows)
 
 
 def limitations(stores: Mapping[str, Capabilities]) -> str:
@@ -106,7 +106,7 @@ def limitations(stores: Mapping[str, Capabilities]) -> str:
             known += state
         lines.append(f"- **{name}**")
         own = [text for text in can.limitations if text not in known]
-        lines += [f"  - {text}" for text in own or ["none"]]
+        lines += [f"    - {text}" for text in own or ["none"]]
     return "".join(f"{line}\n" for line in lines)
 
 
@@ -114,18 +114,18 @@ def page() -> str:
     with declared(STORES) as stores, declared({n: url for n, (_, url) in VARIANTS.items()}) as more:
         return (
             f"{(HERE / 'store_table_head.md').read_text()}"
-            "\n## What each can do\n\n"
-            "The names are those of `Config.require`. A broker stands before SQLite here: all that "
-            "is not about order or wake-ups\nis what the store behind it can do.\n\n"
+            "\n## Capabilities\n\n"
+            "`Config.require` takes these names. The broker columns assume SQLite as the state "
+            "store.\n\n"
             f"{abilities(stores)}"
-            "\n## What they cannot do\n\n"
-            "In their own words, as `taskmq status` prints them. Of brokers: what they add to the "
-            "limitations of the store behind them.\n\n"
+            "\n## Limitations\n\n"
+            "`taskmq status` prints these. A broker also has the limitations of its state "
+            "store.\n\n"
             f"{limitations({**stores, **more})}"
-            "\n## What is checked\n\n"
-            f"The suite has {len(cases())} cases. One is left out only where the store declares "
-            "that its promise does not apply. Of those\nfor other brokers, the ones about delivery "
-            "are run, with Redis and with files as the broker. A case may need several things.\n\n"
+            "\n## Conformance coverage\n\n"
+            f"The suite has {len(cases())} cases. A case is skipped only if it needs a capability "
+            "that the store lacks.\nFor other brokers, only the delivery cases run, on Redis and "
+            "the file system.\n\n"
             f"{conformance(stores)}"
         )
 
