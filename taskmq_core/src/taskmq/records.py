@@ -1,4 +1,4 @@
-"""What a store knows, as values: jobs, queues, workers, failures."""
+"""The records that a store returns: jobs, queues, workers and failures."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ __all__ = [
 ]
 
 WORKER_MEMORY = 86_400.0
-"""Seconds of silence after which `maintain` drops a worker's entry."""
+"""Seconds without a heartbeat after which `maintain` deletes a worker's record."""
 
 
 class Failure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -45,23 +45,24 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Loss(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """How a job ended that another waited for, if not by succeeding."""
+    """How a dependency ended, if it did not succeed."""
 
     state: str
     """One of `taskmq.states.JobState`; UNKNOWN if it was deleted."""
     reason: str = ""
-    """Of a dead letter."""
+    """The dead-letter reason, if any."""
     failure: Failure | None = None
 
 
 class LostJob(Loss, frozen=True, kw_only=True):
-    """What a task gets as an argument in place of the result of a job that did not succeed."""
+    """The argument that a task receives in place of the result of a dependency that did not
+    succeed."""
 
     job_id: str
 
 
 class HistoryEntry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One line about an attempt that did not succeed. A store keeps the newest 20 a job."""
+    """A record of an unsuccessful attempt. The store keeps the newest 20 per job."""
 
     at: float
     event: str
@@ -71,16 +72,16 @@ class HistoryEntry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
 
 
 class Held(msgspec.Struct, frozen=True, kw_only=True):
-    """Why a job that could run is kept from it."""
+    """The limit that is holding back a ready job."""
 
     limit: Limit
-    """The one of its limits that is reached."""
+    """The limit that is reached."""
     running: int = 0
     """How many jobs run under a concurrency limit with its key."""
 
 
 class JobRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """A job as its store has it. Instants are epoch seconds."""
+    """A stored job. Instants are epoch seconds."""
 
     id: str
     task: str
@@ -98,13 +99,13 @@ class JobRecord(msgspec.Struct, frozen=True, kw_only=True):
     visible_at: float
     """When it is reservable; meaningful in QUEUED and RETRYING."""
     envelope: bytes
-    """As the producer wrote it; empty once a success was settled."""
+    """The bytes that the producer wrote; empty after the job has succeeded."""
     expires_at: float | None = None
     started_at: float | None = None
     finished_at: float | None = None
     lease_until: float | None = None
     worker: str | None = None
-    """Who holds it, or had it last."""
+    """The worker that holds the job, or held it last."""
     result: Payload | None = None
     failure: Failure | None = None
     dead_reason: str | None = None
@@ -114,22 +115,22 @@ class JobRecord(msgspec.Struct, frozen=True, kw_only=True):
     parked_at: float | None = None
     cancel_requested: bool = False
     revoked_by: str | None = None
-    """Who revoked it first, for people; also while it still runs (``cancel_requested``). ``None``
-    if nobody did."""
+    """Who first revoked the job, or ``None``. Also set while it is still running
+    (``cancel_requested``)."""
     revoked_at: float | None = None
-    """When that was."""
+    """When it was first revoked."""
     pending: int = 0
     """Dependencies that have not succeeded yet."""
     workflow: str | None = None
     delegated_to: str | None = None
-    """The job whose result is to be its own; it does not run again."""
+    """The job that supplies this job's result. This job does not run again."""
     held: Held | None = None
     """Set while one of its limits keeps it from running."""
     history: tuple[HistoryEntry, ...] = ()
 
 
 class JobFilter(msgspec.Struct, frozen=True, kw_only=True):
-    """Which jobs to find; every field that is given must match. Newest last, by store order."""
+    """Selects jobs that match every given field, oldest first."""
 
     states: tuple[JobState, ...] = ()
     queue: str | None = None
@@ -143,10 +144,10 @@ class JobFilter(msgspec.Struct, frozen=True, kw_only=True):
     stopping: bool | None = None
     """``True``: only jobs that were asked to stop (``cancel_requested``)."""
     revoked: bool | None = None
-    """``True``: only jobs that somebody revoked (``revoked_at``), whatever became of them."""
+    """``True``: only jobs that were revoked (``revoked_at``), in any state."""
     ids: tuple[str, ...] = ()
     after: str | None = None
-    """Continue behind this job id (paging); nothing follows an id that the store does not know."""
+    """For paging: continue after this job id. An unknown id gives no jobs."""
     limit: int = 100
 
 
@@ -159,49 +160,49 @@ class QueueStats(msgspec.Struct, frozen=True, kw_only=True):
     running: int = 0
     waiting: int = 0
     parked: int = 0
-    """Of ``delayed``: those waiting for a worker that can run them."""
+    """The part of ``delayed`` that waits for a worker that can run it."""
     held: int = 0
-    """Those that could run, but are kept from it by a limit."""
+    """Ready jobs that a limit is holding back."""
     dead: int = 0
     oldest_ready_at: float | None = None
-    """The earliest ``visible_at`` of the ready ones."""
+    """The earliest ``visible_at`` among the ready jobs."""
     ready_by_priority: dict[int, int] = {}
 
 
 class PausedQueue(msgspec.Struct, frozen=True, kw_only=True):
-    """A queue that nobody reserves from, and who wanted that."""
+    """A paused queue, with who paused it, when and why."""
 
     queue: str
     by: str
-    """For people; the app and the command line say ``user@host``."""
+    """Free text; the app and the command line write ``user@host``."""
     paused_at: float
     reason: str = ""
 
 
 class PausedWorkflow(msgspec.Struct, frozen=True, kw_only=True):
-    """A workflow of which nothing more is begun, and who wanted that."""
+    """A paused workflow, with who paused it, when and why."""
 
     workflow: str
     by: str
-    """For people; the handle and the command line say ``user@host``."""
+    """Free text; the handle and the command line write ``user@host``."""
     paused_at: float
     reason: str = ""
 
 
 class ProcessMark(msgspec.Struct, frozen=True, kw_only=True):
-    """What tells a process from every other one that ever had its number. Two marks with the same
-    ``boot`` and ``namespaces`` are of processes that can see each other."""
+    """Identifies a process despite pid reuse. Processes with the same ``boot`` and ``namespaces``
+    can see each other."""
 
     boot: str
-    """Of the machine's last start."""
+    """The id of the machine's current boot."""
     namespaces: str
-    """In which the number and the start mean anything: two containers have different ones."""
+    """The namespaces in which the pid and start time are valid. They differ between containers."""
     started: int
     """When the process began, in ticks since the boot."""
 
 
 class WorkerRecord(msgspec.Struct, frozen=True, kw_only=True):
-    """A worker as it last described itself."""
+    """A worker's most recent heartbeat."""
 
     id: str
     queues: tuple[str, ...]
@@ -213,7 +214,7 @@ class WorkerRecord(msgspec.Struct, frozen=True, kw_only=True):
     host: str = ""
     pid: int = 0
     process: ProcessMark | None = None
-    """``None`` where the system cannot say, and while two workers share the name."""
+    """``None`` if the system cannot identify the process, or two workers share the name."""
     running: int = 0
     processed: int = 0
     tasks: tuple[str, ...] = ()
@@ -229,14 +230,14 @@ class WorkerRecord(msgspec.Struct, frozen=True, kw_only=True):
         return mine == (other.id, other.started_at, other.pid, other.process)
 
     def is_superseded_by(self, other: WorkerRecord) -> bool:
-        """Whether the other is of a later start and was written later: then this is the last word
-        of a predecessor, held up on its way."""
+        """Whether ``other`` both started and was written later, so that this record is a delayed
+        heartbeat of a predecessor."""
         return other.started_at > self.started_at and other.heartbeat_at > self.heartbeat_at
 
 
 class Dropped(msgspec.Struct, frozen=True):
-    """A job that ended in the store, without a settlement. ``reason`` is ``expired``, ``revoked``
-    (its worker was lost after it had been asked to stop), or what a dead letter has."""
+    """A job that the store ended without a settlement. ``reason`` is ``expired``, ``revoked`` (its
+    worker was lost after the revocation), or a dead-letter reason."""
 
     job_id: str
     task: str
@@ -245,7 +246,7 @@ class Dropped(msgspec.Struct, frozen=True):
 
 
 class Readied(msgspec.Struct, frozen=True, gc=False):
-    """A job that waits for no other one any more, and where it is; ``visible_at`` may be later."""
+    """A job whose dependencies are now met. ``visible_at`` may be in the future."""
 
     job_id: str
     queue: str
@@ -254,16 +255,19 @@ class Readied(msgspec.Struct, frozen=True, gc=False):
 
 
 class Reclaimed(msgspec.Struct, frozen=True):
-    """What was taken back from a worker: ``count`` jobs, of which ``dropped`` ended so."""
+    """``count`` jobs were reclaimed from a worker; ``dropped`` lists those that ended as a
+    result."""
 
     count: int = 0
     dropped: tuple[Dropped, ...] = ()
 
 
 class MaintenanceReport(msgspec.Struct, frozen=True, kw_only=True):
-    """What one `maintain` did. ``reclaimed`` counts every lease taken back, whatever became of the
-    job; ``dead`` the dead letters made, of either kind. ``dropped`` are the jobs that ended so, in
-    no particular order; those that were skipped because of them are not among them."""
+    """The work done by one `maintain` call.
+
+    ``reclaimed`` counts all reclaimed leases, and ``dead`` all new dead letters. ``dropped`` lists
+    the jobs that ended, in no particular order, without their skipped dependents.
+    """
 
     reclaimed: int = 0
     expired: int = 0
@@ -271,5 +275,5 @@ class MaintenanceReport(msgspec.Struct, frozen=True, kw_only=True):
     purged: int = 0
     keys_purged: int = 0
     workers_forgotten: int = 0
-    """Entries of the registry that were silent for a day."""
+    """Worker records deleted after a day without a heartbeat."""
     dropped: tuple[Dropped, ...] = ()

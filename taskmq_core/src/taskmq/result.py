@@ -1,4 +1,4 @@
-"""The handle of a job: its state, its value, and ways to wait for them."""
+"""`Result`: the handle for reading a job's state and waiting for its value."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ __all__ = ["Result"]
 
 R = TypeVar("R")
 JUST_SUBMITTED = 0.003
-"""Seconds."""
+"""Seconds after submission during which a job is assumed to be unfinished."""
 MAX_SKIP_CHAIN = 1000
-"""Skipped jobs, one because of the other, that are looked at for the first reason."""
+"""How many skipped dependencies are followed to find the root cause."""
 
 
 class Result(Generic[R]):
-    """A job that was submitted. Cheap to make; every read asks the store.
+    """The handle of a submitted job. It is cheap to create; every read queries the store.
 
     ``created`` is false if an idempotency key led to a job that existed already.
     """
@@ -57,7 +57,7 @@ class Result(Generic[R]):
 
     @property
     def record(self) -> JobRecord | None:
-        """All the store knows of the job; ``None`` for an unknown id."""
+        """The job's stored record; ``None`` for an unknown id."""
         return self.app.transport.get([self.id])[0]
 
     @property
@@ -68,7 +68,7 @@ class Result(Generic[R]):
 
     @property
     def info(self) -> dict[str, Any]:
-        """attempt, deliveries, worker, runtime (seconds) and the like; empty if unknown."""
+        """The job's state, attempt, worker, runtime (seconds) and more; empty for an unknown id."""
         record = self.record
         if record is None:
             return {}
@@ -148,11 +148,11 @@ class Result(Generic[R]):
         return (await self._afinished(timeout)).state
 
     def revoke(self, *, terminate: bool = False, by: str | None = None) -> bool:
-        """Take the job out: it will not start, and is asked to stop if it runs. False if it is
-        finished or unknown. ``by`` says to people who wanted it; ``user@host`` unless given.
+        """Revoke the job: it will not start, or is asked to stop if it is running.
 
-        With ``terminate`` its process is killed if it runs in one that can be: in a child of the
-        processes pool. Elsewhere the task is asked, as without.
+        Return false if it is finished or unknown. ``by`` records who asked (default ``user@host``).
+        With ``terminate``, a job in the processes pool has its child process killed; in other pools
+        it is only asked to stop.
         """
         return self.app.transport.revoke([self.id], terminate=terminate, by=author(by))[0]
 
@@ -223,7 +223,7 @@ class _Wait:
         return record if record.state in TERMINAL else self._listen()
 
     def _is_new(self) -> bool:
-        """Whether it was submitted so shortly ago that a look before one listens is in vain."""
+        """Whether the job is too new for a read before listening to be worthwhile."""
         try:
             age = self._result.app.clock.now() - timestamp_of(self._result.id)
         except ValueError:  # an id of the caller's
@@ -268,7 +268,7 @@ def _error_of(record: JobRecord) -> ResultError:
 
 
 def _skipped(app: App, record: JobRecord) -> JobSkipped:
-    """Which job is the reason, and why that did not succeed, as far as the store still knows."""
+    """Build the error of a skipped job, naming the root cause if it is still stored."""
     culprit = _root_cause(app, record)
     if culprit is None and _run_if(record) == "failed":
         return JobSkipped(
@@ -295,7 +295,7 @@ _ENDED = {
 
 
 def _root_cause(app: App, record: JobRecord) -> JobRecord | None:
-    """The job that is the reason, at the end of a chain of skipped ones."""
+    """Follow skipped dependencies to the job that failed, expired or was revoked."""
     for _ in range(MAX_SKIP_CHAIN):
         if record.state in _ENDED:
             return record

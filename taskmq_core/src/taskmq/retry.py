@@ -1,4 +1,4 @@
-"""When a failed job runs again: a pure function of the attempt and the error."""
+"""`Retry`: the policy that decides whether and when a failed job runs again."""
 
 from __future__ import annotations
 
@@ -15,15 +15,14 @@ __all__ = ["DEFAULT_RETRY", "Retry", "policy_of_job"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Retry:
-    """Retry policy of a task. A task without one is never retried on an exception.
+    """The retry policy of a task. Without one, an exception is never retried.
 
-    ``max_attempts`` counts the first run; ``None`` sets no limit.
-    ``retry_on`` is the whitelist: an exception that is no
-    instance of it fails the job at once; ``give_up_on`` takes exceptions out of it again. The
-    delay before attempt ``n + 1`` is, in seconds, ``base`` (``fixed``), ``base * n`` (``linear``)
-    or ``base * factor ** (n - 1)`` (``exp``), at most ``max_delay``; ``jitter`` multiplies it by
-    a random factor between 0.5 and 1.5 so that failures do not come back in step, and
-    ``jitter="full"`` by one between 0 and 1.
+    ``max_attempts`` includes the first run; ``None`` is unlimited. Only exceptions that match
+    ``retry_on`` and not ``give_up_on`` are retried.
+
+    The delay in seconds before attempt ``n + 1`` is ``base`` (``fixed``), ``base * n`` (``linear``)
+    or ``base * factor ** (n - 1)`` (``exp``), capped at ``max_delay``. ``jitter=True`` multiplies
+    it by a random factor from 0.5 to 1.5, and ``jitter="full"`` by one from 0 to 1.
 
     >>> Retry(max_attempts=5, backoff="exp", jitter=False).delay_after(3, OSError())
     4.0
@@ -48,10 +47,10 @@ class Retry:
         error: BaseException | None,
         draw: Callable[[], float] = random.random,
     ) -> float | None:
-        """Seconds until the next attempt, or ``None`` if there is none.
+        """Return the seconds until the next attempt, or ``None`` if there is none.
 
-        ``attempt`` is the one that just failed, from 1. ``error=None`` is an explicit request of
-        the task: it passes the whitelist, but not the ceiling.
+        ``attempt`` is the one that just failed, from 1. ``error=None`` means that the task asked
+        for the retry: ``retry_on`` is not checked, but ``max_attempts`` is.
         """
         if self.is_last(attempt) or (error is not None and not self.covers(error)):
             return None
@@ -65,7 +64,7 @@ class Retry:
         return self.max_attempts is not None and attempt >= self.max_attempts
 
     def covers(self, error: BaseException) -> bool:
-        """Whether ``error`` is one that is worth another attempt."""
+        """Whether ``error`` is retryable."""
         return isinstance(error, self.retry_on) and not isinstance(error, self.give_up_on)
 
     def _backoff(self, attempt: int) -> float:
@@ -104,7 +103,7 @@ _CHECKS: dict[str, Check] = {
 }
 
 DEFAULT_RETRY = Retry()
-"""What holds for a job that asks to be run again, of a task that has no policy."""
+"""The policy for a job that asks for a retry when its task has none."""
 
 
 def policy_of_job(policy: Retry | None, max_attempts: int | None) -> Retry | None:

@@ -70,18 +70,18 @@ HOOKS = ("before_start", "on_success", "on_failure", "on_retry", "on_lost", "aft
 
 
 class Task(Generic[P, R]):
-    """A task. Subclass it and write ``run``, or let ``@app.task`` make one from a function.
+    """A task. Subclass it and define ``run``, or decorate a function with ``@app.task``.
 
-    A subclass may also be the base of functions: ``@app.task(base=Reporting)``. Its hooks and its
-    policy become theirs, and a ``run`` that it has is around each of them: it calls
+    A subclass can also be the base of function tasks: ``@app.task(base=Reporting)``. They inherit
+    its hooks and policy. If it defines ``run``, that wraps each function and must call
     ``super().run(*args, **kwargs)``.
 
-    One instance serves every job of its task in a process, from several threads at once: keep
-    per-job state in local variables or in ``self.request``.
+    One instance serves all jobs of its task in a process, from several threads: keep per-job state
+    in local variables or in ``self.request``.
 
-    A hook's exception is logged and changes nothing, except that ``before_start`` raising fails
-    the attempt. Order: before_start, run, then one of on_success, on_retry, on_failure, then
-    after_return.
+    The order is ``before_start``, ``run``, one of ``on_success``, ``on_retry`` or ``on_failure``,
+    then ``after_return``. An exception in ``before_start`` fails the attempt; in other hooks it is
+    logged and ignored.
     """
 
     name: str = ""
@@ -123,31 +123,32 @@ class Task(Generic[P, R]):
         """Before the body, in the same thread."""
 
     def on_success(self, ctx: TaskContext, result: R) -> None:
-        """After the body returned, before that is stored."""
+        """Called after the body returns, before the result is stored."""
 
     def on_failure(self, ctx: TaskContext, error: BaseException) -> None:
         """After the last attempt failed, before the job goes to the dead letters."""
 
     def on_retry(self, ctx: TaskContext, error: BaseException | None) -> None:
-        """After an attempt failed that will be repeated; ``None`` if the task asked for it without
-        naming an error."""
+        """Called after a failed attempt that will be retried. ``error`` is ``None`` if the task
+        requested the retry without one."""
 
     def on_lost(self, ctx: TaskContext, error: BaseException) -> None:
-        """After the process that ran it died, in the worker's; ``error`` is a `WorkerLost`. The job
-        runs again, unless this was once too often: then `on_failure` comes, too."""
+        """Called in the worker process after the job's process died; ``error`` is a `WorkerLost`.
+        The job runs again unless it has reached ``max_deliveries``; then `on_failure` is called
+        too."""
 
     def after_return(self, ctx: TaskContext, state: JobState) -> None:
-        """Last of all, whatever happened; ``state`` is what will be stored."""
+        """Called last, for every outcome. ``state`` is about to be stored."""
 
     # -- calling ---------------------------------------------------------------------------
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Run the body here and now, as a plain function."""
+        """Run the body directly, as a plain function."""
         return self.body(*args, **kwargs)
 
     def call(self, *args: P.args, **kwargs: P.kwargs) -> Call[R]:
-        """A request that is not stored yet; see `Call`. Raises ``TypeError`` for arguments that
-        do not fit."""
+        """Build a `Call` without submitting it. Raises ``TypeError`` if the arguments do not match
+        the signature."""
         self.check(args, kwargs)
         return Call(self, args, kwargs)
 
@@ -180,23 +181,21 @@ class Task(Generic[P, R]):
         connection: object | None = None,
         **kwargs: Any,
     ) -> Result[R]:
-        """Store a job and return its handle; durable on return where the store is.
+        """Store a job and return its handle. With a durable store, the job is durable on return.
 
-        ``eta`` and ``expires`` are seconds from now or aware datetimes, ``priority`` is -9..9,
-        ``key`` makes the call idempotent. A job whose ``expires`` has passed is stored and ends as
-        EXPIRED; an ``eta`` that has passed means now.
+        ``eta`` and ``expires`` are seconds from now or aware datetimes. A past ``eta`` means now; a
+        job with a past ``expires`` is stored and becomes EXPIRED. ``priority`` is -9 to 9. ``key``
+        makes the call idempotent.
 
-        With a ``connection`` (of psycopg, sqlite3, SQLAlchemy or Django) to the database that the
-        store is in, the job is part of the transaction that is open there: it runs once that is
-        committed, and never was if it is rolled back.
+        With a ``connection`` (psycopg, sqlite3, SQLAlchemy or Django) to the store's database, the
+        job is part of the open transaction: it runs after a commit and is discarded by a rollback.
 
-        A task whose own parameter bears one of these names is called as
-        ``task.call(...).options(...).submit()``, which also type-checks its arguments. Where such
-        a parameter gets no value and the option does, ``submit`` warns.
+        If the task has a parameter named like one of these options, use
+        ``task.call(...).options(...).submit()``, which also type-checks the arguments. ``submit``
+        warns if such an option is set and the parameter is not.
 
-        Raises ``TypeError`` (arguments do not fit), `ConfigError` (a bad option),
-        `EncodeError`, `MessageTooLarge`, `IdempotencyConflict`, `TransportError`; nothing was
-        stored then.
+        Raises ``TypeError`` (bad arguments), `ConfigError` (bad option), `EncodeError`,
+        `MessageTooLarge`, `IdempotencyConflict` and `TransportError`; nothing is stored then.
         """
         given = (queue, eta, expires, timeout, priority, key, headers)
         if self._option_parameters:
@@ -248,10 +247,10 @@ class Task(Generic[P, R]):
         connection: object | None = None,
         **options: Any,
     ) -> list[Result[R]]:
-        """Store many jobs, all or none, in order, in one round trip.
+        """Store many jobs atomically, in order, in one round trip.
 
-        Each of ``calls`` is a tuple of positional arguments or a `Call`; ``options`` hold for
-        those given as tuples. ``connection`` as in `submit`.
+        Each of ``calls`` is a `Call` or a tuple of positional arguments; ``options`` apply to the
+        tuples. ``connection`` is as in `submit`.
 
         >>> send.submit_many([("a@b.com",), ("c@d.com",)], queue="email")
         """
@@ -272,8 +271,8 @@ class Task(Generic[P, R]):
 
     @property
     def app(self) -> App:
-        """The app this task belongs to. A task of a module that an app was made with (``include=``)
-        finds that app by itself. Raises `TaskNotBound` before it was registered."""
+        """The task's app. A task in a module named in ``include=`` finds its app automatically.
+        Raises `TaskNotBound` if it has none."""
         if self._app is None:
             find_app(self)
         if self._app is None:
@@ -312,7 +311,7 @@ class Task(Generic[P, R]):
 
     @cached_property
     def body(self) -> Callable[..., R]:
-        """What the executor calls."""
+        """The callable that the executor runs."""
         return self.run
 
     @cached_property
@@ -322,7 +321,7 @@ class Task(Generic[P, R]):
 
     @cached_property
     def signature(self) -> inspect.Signature:
-        """What the body takes; anything, for a built-in function that does not say."""
+        """The body's signature; ``(*args, **kwargs)`` if it cannot be inspected."""
         declared = getattr(self, "__wrapped__", None)
         if not self.policy.convert and hasattr(declared, "__wrapped__"):
             return inspect.signature(lambda *args, **kwargs: None)  # A decorator may add arguments.
@@ -355,7 +354,7 @@ class Task(Generic[P, R]):
 
     @cached_property
     def flow(self) -> Rules | None:
-        """Its limits and turns, if it has any."""
+        """The task's rate, concurrency and fairness rules, if any."""
         return rules_of(self.name, self.policy, self.signature)
 
     @cached_property
@@ -439,8 +438,8 @@ class FunctionTask(Task[P, R]):
 
 
 class CoroutineTask(FunctionTask[P, R]):
-    """A task made from an ``async def`` function. Its result is what comes out when that is
-    awaited; a call in Python gives the coroutine, as the function itself does.
+    """A task made from an ``async def`` function. A direct call returns the coroutine; a job's
+    result is the awaited value.
 
     >>> await fetch(url), fetch.delay(url).get()
     """

@@ -1,4 +1,4 @@
-"""The transport port: what a store must do, in small protocols, batch-first.
+"""The transport interface: the small, batch-oriented protocols that a store implements.
 
 Every operation takes and returns sequences and is atomic as a whole: one round trip, one
 transaction or one script, whatever the batch's size. A failed operation raises one of
@@ -165,13 +165,13 @@ __all__ = [
 
 
 class Capabilities(msgspec.Struct, frozen=True, kw_only=True):
-    """What a store can do. Conformance is gated by these, never by a transport's name.
+    """The features that a store supports. They select the conformance tests that apply.
 
-    ``limitations`` says in words what is missing; ``taskmq status`` prints it.
+    ``limitations`` describes what is missing; ``taskmq status`` prints it.
     """
 
     durable: bool
-    """What was enqueued survives the end of every process."""
+    """Enqueued jobs survive the exit of every process."""
     shared: bool
     """Several processes may use it at once."""
     global_priority: bool = True
@@ -185,9 +185,9 @@ class Capabilities(msgspec.Struct, frozen=True, kw_only=True):
     limits: bool = True
     """Holds jobs behind rate and concurrency limits (`Envelope.limits`)."""
     capacity: bool = True
-    """Keeps queues to `Sealed.capacity`."""
+    """Enforces `Sealed.capacity`."""
     fair_turns: bool = True
-    """Lets the keys of a queue take turns (`Envelope.fair`)."""
+    """Supports fair queueing between keys (`Envelope.fair`)."""
     workflow_pauses: bool = False
     """Pauses workflows (`WorkflowControl`)."""
     transactional: bool = False
@@ -196,11 +196,11 @@ class Capabilities(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Listener(Protocol):
-    """Wakes a thread when the store may have something new for it: work, the end of a job, or
-    another time at which to look (`Exchange.next_due_at`: a job delayed, a lease begun).
+    """Wakes a thread when the store may have changed: new work, a finished job, or a new
+    `Exchange.next_due_at`.
 
-    Use: ``clear()``, look (an exchange, a get), and if there is nothing, ``wait``: a change after
-    the clear ends the wait at once, so none is missed. A wake-up may be spurious.
+    Call ``clear()``, read the store, and ``wait`` if there is nothing to do. A change after the
+    clear ends the wait at once, so none is missed. Wake-ups may be spurious.
     """
 
     def clear(self) -> None:
@@ -210,10 +210,11 @@ class Listener(Protocol):
         """Block until something may have changed (true) or ``timeout`` seconds passed (false)."""
 
     def call_back(self, on_change: Callable[[], None]) -> bool:
-        """Instead of a wait: have ``on_change`` called once, when a wait would end; at once if it
-        would end now. Whoever brings the news calls it, from any thread or signal handler: it must
-        not block, raise, or use the store. False: this listener cannot, at least not now, and has
-        to be waited for."""
+        """Call ``on_change`` once when a wait would end, or at once if it would end now.
+
+        The callback can run in any thread or signal handler, so it must not block, raise or use the
+        store. Return false if callbacks are unavailable; the caller must then use `wait`.
+        """
 
     def wake(self) -> None:
         """End a wait, now or the next one. Safe from any thread and from a signal handler."""
@@ -224,34 +225,35 @@ class Listener(Protocol):
 @runtime_checkable
 class Producer(Protocol):
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
-        """Store jobs, all or none, in this order. Durable on return where the store is.
+        """Store jobs atomically, in order. With a durable store, they are durable on return.
 
-        An envelope with ``after`` starts in WAITING, with one pending dependency each; the jobs
-        it names are in the same batch, before or behind it, or in the store (one that has
-        succeeded counts as met). That they form no cycle is the caller's business.
-        An id that is stored already is left as it is (``created=False``), so that a repeated
-        call after an unclear failure is harmless. An envelope with a ``key`` that stands for
-        another job with the same task and arguments gives that job's id.
+        An envelope with ``after`` starts in WAITING. Its dependencies are anywhere in the same
+        batch or already stored; one that has succeeded counts as met. The caller must ensure that
+        there is no cycle.
 
-        Where `Sealed.capacity` is given, no more than that wait in the queue afterwards (ready,
-        delayed or held; not counting those that wait for other jobs): `QueueFull` otherwise, or
-        the oldest ready jobs of the lowest priority become dead letters with reason
-        ``queue_full``, if there are enough of them besides the new ones. Raises
-        `IdempotencyConflict` if task or arguments differ, `UnknownDependency`, `StoreFull`,
-        `QueueFull`, `TransportUnavailable`.
+        An id that is already stored is left unchanged (``created=False``), so a call can be
+        repeated after an ambiguous failure. If a ``key`` belongs to a job with the same task and
+        arguments, that job's id is returned.
+
+        `Sealed.capacity` limits the ready, delayed and held jobs of the queue, not those that wait
+        for dependencies. Over the limit, the call raises `QueueFull`, or dead-letters the oldest
+        ready jobs of the lowest priority (reason ``queue_full``) if there are enough besides the
+        new ones. Also raises `IdempotencyConflict`, `UnknownDependency`, `StoreFull` and
+        `TransportUnavailable`.
         """
 
 
 @runtime_checkable
 class TransactionalProducer(Protocol):
-    """What a store can do besides that shares a database with its users' data
+    """Implemented by stores that share a database with the application
     (`Capabilities.transactional`)."""
 
     def enqueue_within(self, sealed: Sequence[Sealed], connection: object) -> list[Enqueued]:
-        """`Producer.enqueue` on a connection of the caller's to the same database, as part of the
-        transaction that is open there: rolled back, the jobs never were; committed, they are
-        durable, and wake whoever waits. Raises `ConfigError` as well for a connection that leads
-        elsewhere, or that commits by itself."""
+        """`Producer.enqueue` inside the open transaction of the caller's connection.
+
+        A commit makes the jobs durable and wakes listeners; a rollback discards them. Also raises
+        `ConfigError` if the connection is to another database or is in autocommit mode.
+        """
 
 
 @runtime_checkable
@@ -259,14 +261,14 @@ class Reserver(Protocol):
     def exchange(
         self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
     ) -> Exchange:
-        """Settle the finished and reserve the next, as one atomic step.
+        """Apply settlements and reserve new jobs in one atomic step.
 
-        A refused settlement (`Settled.LEASE_LOST`) does not fail the others. Before it reserves,
-        the store makes due jobs visible, takes back jobs of these queues whose lease has ended
-        (``reclaims`` + 1; at ``max_deliveries``, or at once for ``ack="on_receipt"``, a dead
-        letter with reason ``worker_lost``), and drops expired ones. What it ended so is in
-        `Exchange.dropped`: here, in `Transport.maintain` or in `WorkerRegistry.reclaim`, each job
-        once. It does so too for a ``limit`` of 0, but not without a reservation.
+        A rejected settlement (`Settled.LEASE_LOST`) does not fail the others. If there is a
+        reservation, even with ``limit`` 0, the store first makes due jobs visible, reclaims expired
+        leases in these queues, and drops expired jobs. A reclaim adds 1 to ``reclaims``; at
+        ``max_deliveries``, or at once for ``ack="on_receipt"``, the job becomes a dead letter with
+        reason ``worker_lost``. Each job ended this way is reported once: in `Exchange.dropped`, by
+        `Transport.maintain` or by `WorkerRegistry.reclaim`.
         """
 
     def reserve(self, reservation: Reservation) -> Sequence[Delivery]:
@@ -279,7 +281,7 @@ class Reserver(Protocol):
         """Let each lease end ``lease`` seconds from now, where it is still current."""
 
     def check(self, deliveries: Sequence[Delivery]) -> list[LeaseStatus]:
-        """What `extend` would say of each, without extending it. Cheap: it only reads."""
+        """Return the status that `extend` would, without extending. Read-only."""
 
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
@@ -299,13 +301,13 @@ class JobStore(Protocol):
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
     ) -> list[bool]:
-        """Take jobs out: one that has not started becomes REVOKED at once (dependents are
-        skipped), a running one is asked to stop (``cancel_requested``). False for a job that is
-        finished or unknown. With ``terminate``, whoever runs it is asked to end it by force;
-        that is not taken back by a later revoke without.
+        """Revoke jobs. Return false for each that is finished or unknown.
 
-        ``by`` says to people who wants it. The store keeps that and the time, of the first revoke
-        of a job, until it is replayed or deleted (`JobRecord.revoked_by`)."""
+        A job that has not started becomes REVOKED and its dependents are skipped. A running job is
+        asked to stop (``cancel_requested``), or with ``terminate`` to be killed; a later revoke
+        does not undo that. The store keeps ``by`` and the time of the first revoke until the job is
+        replayed or deleted (`JobRecord.revoked_by`).
+        """
 
     def forget(self, job_ids: Sequence[str]) -> int:
         """Delete finished jobs (not dead letters) with their results; how many there were."""
@@ -330,29 +332,28 @@ class DeadLetters(Protocol):
         """
 
     def bury(self, job_ids: Sequence[str]) -> int:
-        """Delete dead letters for good; how many there were."""
+        """Delete dead letters permanently. Return the count."""
 
 
 @runtime_checkable
 class WorkerRegistry(Protocol):
     def register(self, worker: WorkerRecord) -> None:
-        """Describe a worker; also its heartbeat: the newest description replaces the last.
+        """Store a worker's record; this is also its heartbeat.
 
-        One of a predecessor of the same name that a partition has held up is dropped
-        (`WorkerRecord.is_superseded_by`): else a neighbour would find the predecessor dead, and
-        take back by its name what the successor holds.
+        A delayed record of a predecessor with the same name is ignored
+        (`WorkerRecord.is_superseded_by`). Otherwise another worker would find the predecessor dead
+        and reclaim the successor's jobs.
         """
 
     def deregister(self, worker_id: str) -> None: ...
 
     def reclaim(self, worker: WorkerRecord) -> Reclaimed:
-        """Take back the running jobs of a worker whose process is known to have ended, without
-        waiting for their leases, and drop its entry.
+        """Reclaim the jobs of a worker known to be dead, without waiting for its leases, and delete
+        its record.
 
-        They count as reclaims, as with an ended lease, and are visible now. Nothing happens, and
-        the count is 0, unless the registry still has the entry of this very worker
-        (``started_at``, ``pid`` and ``process``): several may call it, and its successor may have
-        taken its name.
+        The jobs count a reclaim and are visible at once. Nothing happens unless the stored record
+        has the same ``started_at``, ``pid`` and ``process``, because several callers may race and a
+        successor may have the same name.
         """
 
     def workers(self) -> list[WorkerRecord]:
@@ -374,14 +375,14 @@ class NamedLeases(Protocol):
 
 @runtime_checkable
 class QueueControl(Protocol):
-    """What people decide about a queue. It is stored, and holds for whoever reserves later too."""
+    """Pauses queues. A pause is stored, so it also applies to workers that start later."""
 
     def pause(self, queue: str, *, by: str, reason: str = "") -> bool:
-        """Let nobody reserve from a queue; false if it is paused already, which then stays as it
-        is (who, when, why)."""
+        """Stop reservations from a queue. Return false, and change nothing, if it is already
+        paused."""
 
     def resume(self, queue: str) -> bool:
-        """End a pause, and wake whoever listens to the queue; false if it is not paused."""
+        """Resume a queue and wake its listeners. Return false if it was not paused."""
 
     def paused(self) -> list[PausedQueue]:
         """Every paused queue, by name."""
@@ -389,15 +390,15 @@ class QueueControl(Protocol):
 
 @runtime_checkable
 class WorkflowControl(Protocol):
-    """What people decide about a workflow: whether more of it is begun. It is stored."""
+    """Pauses workflows. A pause is stored."""
 
     def pause_workflow(self, workflow: str, *, by: str, reason: str = "") -> bool:
-        """Let nobody reserve a job of a workflow. False, and nothing happens, if it is paused
-        already (who, when, why stay), or no job of it is stored."""
+        """Stop reservations of a workflow's jobs. Return false, and change nothing, if it is
+        already paused or has no stored job."""
 
     def resume_workflow(self, workflow: str) -> bool:
-        """End a pause, and wake whoever listens to queues with jobs that it held; false if there
-        is none."""
+        """Resume a workflow and wake the listeners of its queues. Return false if it was not
+        paused."""
 
     def paused_workflows(self) -> list[PausedWorkflow]:
         """Every paused workflow, by id."""
@@ -405,15 +406,14 @@ class WorkflowControl(Protocol):
 
 @runtime_checkable
 class Documents(Protocol):
-    """Small documents, by kind and name. They outlive every process, if the store does."""
+    """Small documents, addressed by kind and name, as durable as the store."""
 
     def documents(self, kind: str, names: Sequence[str] | None = None) -> list[Document]:
-        """Those of a kind, by name; only these ``names``, if given, where there are such."""
+        """The documents of a kind, sorted by name; only those in ``names``, if given."""
 
     def write(self, changes: Sequence[DocumentChange]) -> list[bool]:
-        """Write documents, each only if it still is what the writer believes; which were. All in
-        one step, and each on its own: one that is refused does not keep another from being
-        written. Wakes whoever listens to their kinds."""
+        """Compare-and-swap each document in one step, and return which writes succeeded. A conflict
+        does not affect the other writes. Wakes the listeners of their kinds."""
 
 
 @runtime_checkable
@@ -429,7 +429,7 @@ class Transport(
     Documents,
     Protocol,
 ):
-    """A whole store."""
+    """The complete interface of a store."""
 
     @property
     def capabilities(self) -> Capabilities: ...

@@ -351,7 +351,7 @@ def test_every_mistake_has_its_line(run: Run, tmp_path: Path) -> None:
     [
         (
             {"a": {"task": "tasks.add", "after": "b"}, "b": {"task": "tasks.add", "after": "a"}},
-            "circle",
+            "cycle",
         ),
         ({"a": {"task": "tasks.add"}}, r"node 'a': tasks.add\(.*missing a required argument: 'x'"),
         ({"a": {"task": "tasks.add", "args": [1], "options": {"que": "x"}}}, "no option 'que'"),

@@ -300,5 +300,5 @@ def test_what_cannot_be_a_workflow(app: App) -> None:
     other.add(tasks.add.call(1).options(key="k"))
     with pytest.raises(ConfigError, match="has an idempotency key"):
         other.submit(app)
-    with pytest.raises(UnknownWorkflow, match="no workflow nope"):
+    with pytest.raises(UnknownWorkflow, match="workflow nope is not in the store"):
         WorkflowRun.find(app, "nope")

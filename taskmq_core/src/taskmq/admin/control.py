@@ -1,4 +1,4 @@
-"""Control that is stored: pauses, and jobs that are revoked by what they are."""
+"""Revoke jobs by filter, and record who paused or revoked something."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SELECTION = ("task", "queue", "key", "workflow")
 
 
 def whoami() -> str:
-    """``user@host``, for people; the number of a user who has no name."""
+    """``user@host``, with the numeric uid if the user has no name."""
     import getpass  # with termios, for those who are about to be named
 
     try:
@@ -71,8 +71,8 @@ def revoke_where(
 
 
 def _revoke_pages(store: JobStore, page: JobFilter, *, terminate: bool, by: str) -> int:
-    """Once through the store: an end that comes too early, because the last job of a page was
-    deleted meanwhile, is made good by the next time."""
+    """One pass through the store. It can end early if a page's last job is deleted, so the caller
+    repeats it."""
     count = 0
     while found := store.find(page):
         ids = [job.id for job in found]

@@ -1,4 +1,4 @@
-"""The dead letters of an app: look, mend, replay, bury."""
+"""List, edit, replay and delete an app's dead letters."""
 
 from __future__ import annotations
 
@@ -37,7 +37,8 @@ class JobAccess(Protocol):
 
 
 class DeadLetterBox:
-    """What failed for good, with payload, reason, traceback and history. As ``app.dead_letters``.
+    """Jobs that failed permanently, with their arguments, reason, traceback and history. Available
+    as ``app.dead_letters``.
 
     >>> for letter in app.dead_letters.list(queue="email"):
     ...     print(letter.id, letter.dead_reason, letter.failure.message)
@@ -85,12 +86,12 @@ class DeadLetterBox:
         kwargs: Mapping[str, Any] | None = None,
         queue: str | None = None,
     ) -> None:
-        """Queue a dead letter again under its own id, as attempt 1; its history stays.
+        """Queue a dead letter again with the same id, as attempt 1. Its history is kept.
 
-        ``args``, ``kwargs`` and ``queue`` replace what the job had. An ``expires`` that has passed
-        meanwhile is taken off: who replays a job wants it to run. Raises `UnknownJob`,
-        `EncodeError`, `MessageTooLarge`, and `DecodeError` where one of ``args`` and ``kwargs`` is
-        given and the other cannot be read; the dead letter is unchanged then.
+        ``args``, ``kwargs`` and ``queue`` replace the job's own. An ``expires`` that has passed is
+        removed. Raises `UnknownJob`, `EncodeError` and `MessageTooLarge`, and `DecodeError` if only
+        one of ``args`` and ``kwargs`` is given and the other is unreadable. The dead letter is
+        unchanged after an error.
         """
         edit = _Edit(args, kwargs, queue)
         if not self._replay([self.get(job_id)], edit):
@@ -105,7 +106,7 @@ class DeadLetterBox:
         )
 
     def purge(self, *, queue: str | None = None, task: str | None = None) -> int:
-        """Delete dead letters for good; how many there were."""
+        """Delete dead letters permanently. Return the count."""
         return self._app.transport.bury([x.id for x in self.list(queue=queue, task=task)])
 
     def prune(self, *, ttl: float | None = None, keep: int | None = None) -> int:
@@ -169,8 +170,7 @@ def _has_expired(letter: JobRecord, now: float) -> bool:
 def _arguments(
     app: JobAccess, envelope: Envelope, edit: _Edit
 ) -> tuple[Envelope, list[Any], dict[str, Any]]:
-    """Those that it will have, and the envelope with the codec that they are to be in. What both
-    are given for need not be readable."""
+    """The envelope and the edited arguments. The old ones are not decoded if both are replaced."""
     if edit.args is not None and edit.kwargs is not None:
         return envelope, list(edit.args), dict(edit.kwargs)
     envelope = app.fetch(envelope)

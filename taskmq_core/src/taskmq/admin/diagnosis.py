@@ -1,4 +1,4 @@
-"""Why is this job not running? A pure answer from what the store knows."""
+"""Explain why a job is not running, from the store's records."""
 
 from __future__ import annotations
 
@@ -22,7 +22,8 @@ PARKED = {
 
 @dataclass(frozen=True, slots=True)
 class Situation:
-    """What is around a job. ``now`` is epoch seconds; ``dependencies`` by job id."""
+    """The store's state around a job. ``now`` is epoch seconds; ``dependencies`` is keyed by job
+    id."""
 
     now: float
     workers: Sequence[WorkerRecord] = ()
@@ -47,7 +48,7 @@ class Finding:
 
 
 def diagnose(job: JobRecord | None, situation: Situation) -> list[Finding]:
-    """The reasons, the most telling first. Never empty.
+    """Return the reasons, most relevant first. There is always at least one.
 
     >>> diagnose(None, Situation(now=0.0))[0].code
     'unknown_job'
@@ -59,7 +60,7 @@ def diagnose(job: JobRecord | None, situation: Situation) -> list[Finding]:
 
 
 def format_duration(seconds: float) -> str:
-    """A duration as people say it: ``0.3 s``, ``45 s``, ``3 min``, ``5 h``, ``2 d``."""
+    """Format seconds as ``0.3 s``, ``45 s``, ``3 min``, ``5 h`` or ``2 d``."""
     seconds = abs(seconds)
     for size, unit in UNITS:
         if seconds >= 2 * size:

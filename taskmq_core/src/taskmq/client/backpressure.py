@@ -1,4 +1,4 @@
-"""Waiting for room: what a producer does when a queue is full that was declared to block."""
+"""Make a producer wait when a queue with ``overflow="block"`` is full."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from taskmq.transport import Enqueued, Transport
 __all__ = ["enqueue_or_wait"]
 
 MAX_WAIT = 0.5
-"""Seconds until the next try if nothing is heard: room that a purge or an expiry made is silent."""
+"""Seconds between retries without a wake-up; purges and expiries send none."""
 
 
 def enqueue_or_wait(

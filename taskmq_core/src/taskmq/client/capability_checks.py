@@ -1,7 +1,7 @@
-"""What a program needs of its store, held against what the store says that it can do.
+"""Check that the store has the capabilities that tasks, queues and jobs need.
 
-A need that is not met is told where it shows first: when a worker starts, or when a job is
-submitted. Without that, a limit would silently not hold.
+The checks run when a worker starts and when a job is submitted. Without them, an unsupported limit
+would be silently ignored.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ CONSEQUENCES = {
 """What the lack of a capability means, in words."""
 
 Requirement = tuple[str, str]
-"""Who needs something, and which capability that is."""
+"""A description of what needs a capability, and the capability's name."""
 
 
 class LimitedTask(Protocol):

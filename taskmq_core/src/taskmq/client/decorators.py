@@ -1,4 +1,4 @@
-"""What ``@task`` makes of a function, with or without a base class."""
+"""The ``@task`` decorator: turn a function into a task, with an optional base class."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ TaskBase = type[Task[..., Any]]
 
 
 class TaskDecorator(Protocol):
-    """What ``@task(...)`` with options makes of a function."""
+    """The decorator that ``@task(...)`` returns."""
 
     @overload
     def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> CoroutineTask[P, R]: ...
@@ -108,8 +108,8 @@ def task_of(
     bind: bool,
     base: TaskBase | None = None,
 ) -> FunctionTask[..., Any]:
-    """The task that a function becomes: ``options`` are those of its policy, in front of those
-    that ``base`` has as attributes. Raises `ConfigError`."""
+    """Build the task for a function. ``options`` override the policy of ``base``. Raises
+    `ConfigError`."""
     kind: type[FunctionTask[..., Any]]
     kind = CoroutineTask if inspect.iscoroutinefunction(function) else FunctionTask
     if base is not None:
@@ -134,7 +134,7 @@ def apply_default_base(task: Task[..., Any], base: TaskBase | None) -> None:
 
 
 def _check(base: TaskBase, function: Callable[..., Any]) -> None:
-    """That a class can be the base of a function's task."""
+    """Check that ``base`` can be the base class of a function task."""
     given: object = base
     if not isinstance(given, type) or not issubclass(given, Task):
         raise ConfigError(f"base= must be a subclass of taskmq.Task, got {given!r}")

@@ -1,4 +1,4 @@
-"""From calls to envelopes, and from envelopes to arguments."""
+"""Encode calls as envelopes, and decode the arguments of envelopes."""
 
 from __future__ import annotations
 
@@ -26,14 +26,12 @@ __all__ = ["EnvelopeBuilder"]
 
 T = TypeVar("T")
 MAX_PATTERNS = 1000
-"""So many tasks' are kept: a program may make up names of tasks without end."""
+"""The size of the pattern cache. It is bounded because programs can generate task names."""
 
 
 class EnvelopeBuilder:
-    """Seals what an app submits, and opens what its workers get.
-
-    ``offload`` puts large arguments into a payload store and gets them from there, if there is one.
-    """
+    """Builds an app's envelopes and decodes their arguments. ``offload`` moves large arguments to
+    and from the payload store."""
 
     def __init__(self, config: Config, codecs: CodecRegistry, offload: Offload | None) -> None:
         self._config = config
@@ -58,8 +56,8 @@ class EnvelopeBuilder:
         return seal(envelope, self._config.max_message_bytes, pattern.capacity, pattern.envelope)
 
     def seal_many(self, calls: Sequence[Call[Any]], now: float) -> list[Sealed]:
-        """The same for many. What does not depend on the single job is found once for those that
-        follow each other and are of one task, with the same options."""
+        """Like `seal`, for a batch. Consecutive calls with the same task and options share a
+        pattern."""
         if len(calls) == 1:
             return [self.seal(calls[0], now)]
         sealed: list[Sealed] = []
@@ -86,7 +84,7 @@ class EnvelopeBuilder:
         return sealed
 
     def _seal_alike(self, calls: Sequence[Call[Any]], now: float) -> list[Sealed]:
-        """Of calls that a pattern serves: the first one's."""
+        """Seal calls that share the first call's pattern."""
         first = calls[0]
         _, _, pattern, capacity = self._pattern(first, now)
         own = first.with_.id
@@ -143,8 +141,8 @@ class EnvelopeBuilder:
         return replace(call, pattern=pattern) if _is_cacheable(pattern) else call
 
     def _pattern(self, call: Call[Any], now: float) -> Pattern:
-        """What all jobs of such calls have in common. It is kept for calls without options, which
-        are most; others may bring theirs."""
+        """The shared envelope fields of a call. They are cached for calls without options; others
+        may carry their own."""
         task, options = call.task, call.with_
         if call.workflow is not None or call.fail_fast or call.run_if != "succeeded":
             return self._make_pattern(call, now)

@@ -1,4 +1,4 @@
-"""The limits of one call and whose turn it takes: from its task, its queue and its arguments."""
+"""Compute a job's limits, fairness key and dedup key from its task, queue and arguments."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ NO_LIMITS: tuple[tuple[Limit, ...], Fair | None] = ((), None)
 def limits_of_call(
     call: Call[Any], queue: str, declared: QueueConfig | None
 ) -> tuple[tuple[Limit, ...], Fair | None]:
-    """The limits of a job and whose turn it takes.
+    """The limits and the fairness key of a job.
 
     Raises `ConfigError` where a template does not fit the arguments.
     """
@@ -35,7 +35,7 @@ def limits_of_call(
 
 
 def _own_limits(call: Call[Any]) -> Iterator[Limit]:
-    """Of the task and its key: concurrency first, which costs nothing if a rate is used up."""
+    """The task's limits. Concurrency comes first, because checking it does not consume rate."""
     task, rules, options = call.task, call.task.flow, call.with_
     concurrency = rules.concurrency if rules else None
     if concurrency is not None or options.concurrency_key is not None:
@@ -71,7 +71,7 @@ def key_of(option: str, call: Call[Any], template: str | None) -> str | None:
 
 
 class _PendingResult:
-    """Stands for the result of another job, which nobody knows when a job is submitted."""
+    """A placeholder for a dependency's result, which is unknown at submission."""
 
     def __format__(self, spec: str) -> str:
         raise ValueError("the result of another job is not known yet")

@@ -1,5 +1,7 @@
-"""Task names to tasks. A name from a message is looked up here and nowhere else: it is never a
-path to something importable."""
+"""Map task names to tasks.
+
+A name from a message is only looked up here; it is never imported.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,7 @@ T = TypeVar("T", bound=Named)
 
 
 class Registry(Generic[T]):
-    """The tasks of one app. Those that every app has are found by name, and not listed."""
+    """The tasks of one app. Built-in tasks can be found by name, but are not listed."""
 
     def __init__(self, builtin: Iterable[T] = ()) -> None:
         self._tasks: dict[str, T] = {}

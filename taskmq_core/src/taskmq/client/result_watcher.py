@@ -1,4 +1,4 @@
-"""Wait for the ends of many jobs with one thread, on behalf of coroutines."""
+"""Wait for many jobs in one thread, on behalf of coroutines."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ __all__ = ["ResultWatcher", "timed_out", "unknown"]
 PAGE = 500
 THROTTLE_ABOVE = 16
 THROTTLE_FACTOR = 5
-"""With more than `THROTTLE_ABOVE` waiters the thread sleeps this many times its last poll's time,
-which leaves the interpreter and the store to the rest of the program."""
+"""With more than `THROTTLE_ABOVE` waiters, the thread sleeps this many times the duration of its
+last poll, to limit its load on the interpreter and the store."""
 MAX_WAIT = 3600.0
 
 
@@ -47,7 +47,8 @@ class _Waiter:
 
 
 class ResultWatcher:
-    """Of one app. Its thread exists only while a coroutine waits, in whichever event loop."""
+    """Serves one app and any number of event loops. Its thread runs only while a coroutine
+    waits."""
 
     def __init__(self, transport: Callable[[], Transport]) -> None:
         self._transport = transport
@@ -98,7 +99,7 @@ class ResultWatcher:
                 self._answer([(waiter, error) for waiter in waiters])
 
     def _next_round(self) -> list[_Waiter]:
-        """Who waits. If nobody does, the thread is over."""
+        """The current waiters. If there are none, the thread ends."""
         listener = self._listener
         if listener is not None and self._waiters:
             listener.clear()  # first: whoever comes from now on wakes it

@@ -1,4 +1,4 @@
-"""Where Celery's canvases differ from `taskmq.workflow.chain` and its relatives."""
+"""Adapt `taskmq.workflow` chains, groups and chords to Celery's canvas behaviour."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tasks that every app has, for workflows: their names begin with ``taskmq.``."""
+"""The built-in tasks ``taskmq.map`` and ``taskmq.collect``, which workflows use."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ __all__ = ["COLLECT", "MAP", "builtin_tasks"]
 MAP = "taskmq.map"
 COLLECT = "taskmq.collect"
 MAX_DELIVERIES = 20
-"""They run no code of the user's: what ends their worker is mostly a job beside them."""
+"""High, because they run no user code: a crash of their worker is usually caused by another job."""
 
 
 def builtin_tasks(app: App) -> list[FunctionTask[..., Any]]:
-    """Those of one app."""
+    """Create the built-in tasks and bind them to ``app``."""
     policy = TaskPolicy(max_deliveries=MAX_DELIVERIES)
     tasks: list[FunctionTask[..., Any]] = [
         FunctionTask(map_items, name=MAP, policy=policy),
@@ -38,7 +38,7 @@ def builtin_tasks(app: App) -> list[FunctionTask[..., Any]]:
 
 
 def collect(results: list[Any], **_from_middleware: Any) -> list[Any]:
-    """What several jobs gave, as a result."""
+    """Return the collected results of several jobs."""
     return results
 
 

@@ -1,10 +1,9 @@
-"""The gate before a handler: of all jobs with the same dedup key, one does the work in a window.
+"""Deduplicate runs: of the jobs with one dedup key, only one runs within a time window.
 
-A claim is a named lease of the store, owned by the job, so that its own retries and redeliveries
-pass. It is taken just before the handler is called, kept while the job runs or waits for another
-attempt, and held for the window from its success on. It is given up when the job fails for good.
-What the store ends by itself (a worker lost once too often) has no one to do that: so a claim that
-is not renewed ends soon, after two leases of a job.
+A claim is a named lease owned by the job, so its own retries and redeliveries pass. It is taken
+just before the task runs, renewed while the job runs or awaits a retry, and extended to the window
+after a success. A permanent failure releases it. A job that the store ends by itself (after too
+many lost workers) cannot release its claim, so an unrenewed claim expires after two job leases.
 """
 
 from __future__ import annotations
@@ -37,7 +36,7 @@ logger = logging.getLogger("taskmq.dedup")
 
 PREFIX = "dedup:"
 KEY_MARKER = b'"dedup":"'
-"""Is in every envelope with a key; so most others need not be decoded."""
+"""Present in every envelope with a dedup key, so most others need no decoding."""
 
 
 class LeaseOwner(Protocol):
@@ -77,8 +76,8 @@ class Dedup:
     """
 
     def __init__(self, app: LeaseOwner, *, lease: float, closes: bool = True) -> None:
-        """``lease`` is that of the worker. ``closes`` is false in a child process: its parent,
-        which renews the claims, closes them too, so that the two do not cross."""
+        """``lease`` is the worker's lease. ``closes`` is false in a child process: the parent both
+        renews and closes claims, so that the two cannot race."""
         self.hold = 2 * lease
         self._owner = app
         self._closes = closes
@@ -89,25 +88,24 @@ class Dedup:
         return self._acquire(delivery, envelope, self.hold)
 
     def close(self, settlement: Settlement, envelope: Envelope, *, lost: bool = False) -> None:
-        """After a run: keep the claim for the window, for the next attempt, or give it up. Before
-        the settlement is stored: a crash in between repeats the run, but loses none. ``lost``: its
-        lease is, so that another worker has the job and decides of anything but a success. A job
-        that has delegated its work has done its own.
+        """After a run, extend the claim for the window or the next attempt, or release it.
 
-        Never raises on account of the store; the claim ends by itself then.
+        Call this before the settlement is stored: a crash in between repeats the run but loses
+        nothing. With ``lost``, another worker owns the job, so only a success is recorded.
+        Delegation counts as success. Store errors are logged, and the claim then expires.
         """
         if self._closes and not (lost and not isinstance(settlement, Ack)):
             self._close(settlement, envelope)
 
     def give_up(self, delivery: Delivery, envelope: Envelope) -> None:
-        """Without a run: the claim is free again, if the store answers."""
+        """Release the claim of a job that did not run. Store errors are ignored."""
         try:
             self._owner.transport.surrender(_name(envelope), delivery.job_id)
         except TransportError as error:
             logger.debug("dedup key not released: %s", error)
 
     def closing(self, done: Callable[[Any], None]) -> Callable[[Any], None]:
-        """``done`` for what runs in child processes, with its claims closed first."""
+        """Wrap ``done`` so that it first closes the claim of a job that ran in a child process."""
 
         def close_and_notify(ended: Ended) -> None:
             envelope = _load(ended.settlement.delivery)

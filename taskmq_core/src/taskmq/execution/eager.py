@@ -1,5 +1,8 @@
-"""Eager mode: jobs run in the calling thread when they are submitted, through the real executor
-and the memory transport. Delays are not waited for: time jumps to the next thing that is due."""
+"""Eager mode: run jobs in the submitting thread.
+
+It uses the real executor and the memory transport. The clock skips ahead instead of waiting for
+delays.
+"""
 
 from __future__ import annotations
 
@@ -20,11 +23,11 @@ if TYPE_CHECKING:
 __all__ = ["EagerRunner", "SkippingClock"]
 
 LEASE = 1e9
-"""Seconds. No leap may end the lease of a job that waits, further up the stack, for another."""
+"""Seconds. A clock skip must not expire the lease of a job that is waiting further up the stack."""
 
 
 class SkippingClock:
-    """Another clock, plus every delay that was skipped."""
+    """A clock that adds all skipped delays to another clock."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -37,7 +40,7 @@ class SkippingClock:
         return self._clock.monotonic() + self._ahead
 
     def leap_to(self, at: float) -> None:
-        """Let ``at`` be past, if it is not yet."""
+        """Skip ahead to ``at``, if that is in the future."""
         self._ahead += max(0.0, at - self.now())
 
 

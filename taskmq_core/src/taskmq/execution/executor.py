@@ -1,7 +1,6 @@
-"""One delivery to one settlement: decode, check, run, decide. No loop, no store, no thread.
+"""Run one delivery: decode it, check it, call the task and return a settlement.
 
-Every way in which a delivery can end is a value returned from here, so that pools, the eager mode
-and tests share one path.
+Every possible ending is a returned value, so pools, eager mode and tests share one code path.
 """
 
 from __future__ import annotations
@@ -80,7 +79,7 @@ UNRUNNABLE: dict[str, Exception] = {
     "undecodable_arguments": DecodeError("no worker here could decode its arguments"),
     "arguments_do_not_fit": TypeError("its arguments fit the task of no worker here"),
 }
-"""Why a job is parked, and what is said if that does not change."""
+"""The reasons for parking a job, and the failure that is stored if it stays parked too long."""
 
 
 class Outcome(msgspec.Struct, frozen=True, gc=False):
@@ -101,16 +100,16 @@ class Attempt(msgspec.Struct):
 
 
 class Interrupter(Protocol):
-    """How a coroutine is interrupted from outside, and why that was."""
+    """Cancels a running coroutine and reports the cause."""
 
     def hold(self, context: CoroutineContext) -> None:
-        """The body begins: interrupt it when ``context`` says so, or its time is over."""
+        """The body is starting: cancel it if ``context`` is cancelled or its timeout passes."""
 
     def let_go(self) -> None:
         """The body has ended."""
 
     def explain(self, error: BaseException) -> BaseException:
-        """What ``error`` stands for, which came out of the body."""
+        """Translate an error from the body into the cause of the cancellation, if there was one."""
 
 
 class Executor:
@@ -156,7 +155,7 @@ class Executor:
         return self._admit(delivery, self._run)
 
     def admit(self, delivery: Delivery) -> Attempt | Outcome:
-        """What is to be run, or what becomes of a delivery that cannot be."""
+        """Decode and check a delivery. Return an `Attempt`, or the `Outcome` if it cannot run."""
         return self._admit(delivery, Attempt)
 
     def run(self, attempt: Attempt) -> Outcome:
@@ -166,8 +165,7 @@ class Executor:
         )
 
     def _admit(self, delivery: Delivery, then: Callable[..., T]) -> T | Outcome:
-        """``then`` with what an `Attempt` consists of: none is made on the way that most jobs go,
-        where each object would be felt."""
+        """Call ``then`` with the fields of an `Attempt`, so the hot path need not allocate one."""
         try:
             envelope = load(delivery.envelope)
         except MalformedEnvelope as error:
@@ -212,8 +210,7 @@ class Executor:
     def conclude(
         self, delivery: Delivery, cause: Interrupted | JobCancelled, runtime: float
     ) -> Outcome:
-        """The outcome of a run that was ended from outside, by the end of its process: what the
-        task's hooks would have been told there, they are told here."""
+        """The outcome of a run whose process ended. The task's hooks are called here instead."""
         try:
             envelope = load(delivery.envelope)
         except (MalformedEnvelope, UnsupportedVersion):
@@ -316,7 +313,7 @@ class Executor:
         return self._middleware.run(run, limited)
 
     def _claim(self, delivery: Delivery, envelope: Envelope) -> Outcome | None:
-        """What becomes of a job that does not pass the gate of its dedup key."""
+        """Claim the dedup key. Return the job's outcome if it must not run."""
         try:
             if self._dedup.claim(delivery, envelope):
                 return None
@@ -330,7 +327,7 @@ class Executor:
         return Outcome(Ack(delivery, skipped(envelope)))
 
     def _begin(self, kind: type[C], delivery: Delivery, envelope: Envelope) -> C:
-        """Make an attempt known: its context, to events and to whoever may cancel it."""
+        """Create the attempt's context, emit its start event and register it for cancellation."""
         context = kind(
             self._app,
             delivery,
@@ -407,7 +404,7 @@ class Executor:
         context: TaskContext,
         runtime: float,
     ) -> None:
-        """The last hook, and the events."""
+        """Call the ``after_return`` hook and emit events."""
         if task.hooks:
             call_hook(task, "after_return", context, state_after(settlement))
         if self._emitter.active:
@@ -425,15 +422,15 @@ class Executor:
     def _defer_for_outage(
         self, delivery: Delivery, envelope: Envelope, error: TransportError
     ) -> Outcome:
-        """Until what is needed before the task can start answers again; that costs nothing."""
+        """Defer a job while a server that it needs is unavailable. The attempt is not counted."""
         logger.warning("job %s is deferred: %s", delivery.job_id, error)
         if self._emitter.active:
             self._emit(JobDeferred, delivery, envelope, reason="unavailable", parked=False)
         return Outcome(Defer(delivery, OUTAGE_DELAY))
 
     def _park(self, delivery: Delivery, reason: str, envelope: Envelope | None = None) -> Outcome:
-        """Until a worker comes that can run it, or its time in the park is over. The offer at that
-        very moment is the last: so a worker can tell of the end that maintenance would make."""
+        """Park a job until a worker can run it. The last retry is at ``park_ttl`` exactly, so that
+        a worker reports the dead letter before maintenance creates it."""
         now = self._clock.now()
         left = self._park_ttl - (0.0 if delivery.parked_at is None else now - delivery.parked_at)
         if delivery.parked_at is not None and left <= 0:
@@ -512,8 +509,8 @@ class Executor:
 
 
 def never_ran(letter: DeadLetter) -> bool:
-    """Whether no attempt has led to this dead letter. Its reason alone does not say so: a job may
-    reject itself with any."""
+    """Whether a dead letter was created without an attempt. The reason is not enough to tell,
+    because a task can reject its job with any reason."""
     unrunnable = UNRUNNABLE.get(letter.reason)
     if unrunnable is not None:
         return letter.failure == describe(unrunnable)
@@ -529,7 +526,7 @@ def never_ran(letter: DeadLetter) -> bool:
 
 
 def park_delay(parked_at: float | None, now: float) -> float:
-    """Seconds until a parked job is offered again: a tenth of its time in the park, 1 to 30."""
+    """Seconds until a parked job is retried: a tenth of its time parked, from 1 to 30."""
     return 1.0 if parked_at is None else min(30.0, max(1.0, (now - parked_at) / 10))
 
 

@@ -1,5 +1,6 @@
-"""What becomes of a job once its task has ended: from a result or an error to a settlement. The
-hooks that decide nothing (`on_success`, `on_failure`, `on_retry`, `on_lost`) are called here.
+"""Turn a task's result or exception into a settlement.
+
+The hooks `on_success`, `on_failure`, `on_retry` and `on_lost` are called here.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ logger = logging.getLogger("taskmq.executor")
 NULL = Payload("json", b"null")
 
 OUTAGE_DELAY = 5.0
-"""Seconds until a job is offered again that could not be started for want of a server."""
+"""Seconds for which a job is deferred when a server that it needs is unavailable."""
 
 
 class Killed(BaseException):
@@ -65,7 +66,7 @@ class Killed(BaseException):
 
 
 class OutcomeResolver:
-    """Decides for the jobs of one app. Safe to use from several threads."""
+    """Chooses the settlements of one app's jobs. Thread-safe."""
 
     def __init__(self, app: App) -> None:
         self._app = app
@@ -82,7 +83,7 @@ class OutcomeResolver:
         task: Task[..., Any],
         context: TaskContext,
     ) -> Settlement:
-        """Of a task that returned: a result, what it adds to its workflow, or what replaces it."""
+        """The settlement of a task that returned a value, an extension or a replacement."""
         try:
             if type(result) is Replacement:
                 jobs = self._seal(result.calls)
@@ -120,8 +121,8 @@ class OutcomeResolver:
         context: TaskContext,
         run: Run | None = None,
     ) -> Settlement:
-        """Of a task that raised. The frames of ``error`` are released, unless a ``run`` takes the
-        error for the middleware."""
+        """The settlement of a task that raised. The frames of ``error`` are released, unless
+        ``run`` keeps the error for middleware."""
         if isinstance(error, Killed):
             error = error.cause.with_traceback(error.__traceback__)
         try:
@@ -216,7 +217,7 @@ class OutcomeResolver:
         task: Task[..., Any],
         context: TaskContext,
     ) -> tuple[Settlement, JobState]:
-        """The store counts; what it will make of it is foreseen here, for the hook."""
+        """The settlement of a job whose process died, and the state that the store will give it."""
         call_hook(task, "on_lost", context, error)
         settlement = Nack(delivery, detail=str(error))
         if envelope.ack != "on_receipt" and delivery.reclaims + 1 < envelope.max_deliveries:
@@ -225,9 +226,9 @@ class OutcomeResolver:
         return settlement, JobState.FAILED
 
     def _seal(self, calls: Sequence[Call[Any]]) -> list[Sealed]:
-        """What a task adds to its workflow. Raises `EncodeError` for what cannot be stored, and
-        `PayloadUnavailable`. A full queue refuses none of it: the room that a worker would wait
-        for is made by workers."""
+        """Seal the jobs that a task adds to its workflow. Raises `EncodeError` and
+        `PayloadUnavailable`. Queue capacity is ignored: a worker that waited for room could
+        deadlock."""
         middleware = self._app.middleware
         calls = self._app.before_submit(calls)
         try:
@@ -299,5 +300,5 @@ def state_after(settlement: Settlement) -> JobState:
 
 
 def _retry_of(task: Task[..., Any], envelope: Envelope) -> Retry | None:
-    """What holds for one job."""
+    """The retry policy of one job."""
     return policy_of_job(task.policy.retry, envelope.max_attempts)

@@ -1,8 +1,7 @@
-"""Arguments and results back to the types that a task's annotations name.
+"""Convert decoded arguments and results to the types in a task's annotations.
 
-JSON has no datetime, set or dataclass: what travelled as text or list is converted where the
-annotation asks for such a type and left alone everywhere else (``int``, ``str``, plain ``list``
-and ``dict``, no annotation). Conversion is msgspec's, from built-in types.
+JSON has no datetime, set or dataclass. A value is converted, by msgspec, only where the annotation
+names such a type; ``int``, ``str``, plain containers and unannotated values are left alone.
 """
 
 from __future__ import annotations

@@ -36,9 +36,9 @@ __all__ = [
 ]
 
 MAX_YIELDS = 100
-"""A delivery released this often unstarted is kept by its holder: nobody starves."""
+"""After this many unstarted releases the worker keeps a delivery, so that it cannot starve."""
 MOST_READIED = 1000
-"""So many `Exchange.readied` at most: an answer does not grow with a fan-out."""
+"""The maximum length of `Exchange.readied`, so that a reply does not grow with a fan-out."""
 
 
 MAX_TEXT = 1000
@@ -86,18 +86,18 @@ class Delivery(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Results of the jobs in ``Envelope.after``, and of those that were spawned by them
     (`Ack.spawn`), by job id; ``None`` without dependencies."""
     losses: Mapping[str, Loss] | None = None
-    """How those ended that did not succeed; ``None`` without such."""
+    """How each unsuccessful dependency ended; ``None`` if there is none."""
 
 
 class Reservation(msgspec.Struct, frozen=True, kw_only=True):
-    """What a worker asks for. ``queues`` maps each queue to its weight; ``limit`` 0 only looks.
+    """A worker's request for jobs. ``queues`` maps names to weights; ``limit`` 0 reserves nothing.
 
-    ``quotas`` says how many of the deliveries may be of one queue, where that is less. Of a queue
-    whose quota is used up nothing counts as waiting (`Exchange.waiting_priority`).
+    ``quotas`` caps the deliveries per queue. A queue whose quota is used up does not count towards
+    `Exchange.waiting_priority`.
 
-    ``jobs`` names the only ones that are wanted, for whoever gets the order of deliveries from
-    elsewhere. Those that could be had without it (ready, of these queues, not paused, let run by
-    their limits) are delivered in this order, whatever their priority and turn.
+    ``jobs`` restricts the request to these ids, for callers that get the delivery order elsewhere.
+    Those that are reservable (ready, in these queues, not paused or held) are delivered in this
+    order, regardless of priority and fairness.
     """
 
     queues: Mapping[str, int]
@@ -121,7 +121,7 @@ class Ack(msgspec.Struct, frozen=True):
 
 
 class Delegate(msgspec.Struct, frozen=True):
-    """Its result is to be that of the job ``to``; ``jobs`` are stored in the same step."""
+    """The job's result will be that of the job ``to``. ``jobs`` are stored in the same step."""
 
     delivery: Delivery
     jobs: Sequence[Sealed]
@@ -147,7 +147,7 @@ class RetryLater(msgspec.Struct, frozen=True):
 
 
 class Nack(msgspec.Struct, frozen=True):
-    """Given back after a start that came to nothing; the delivery stays counted as a reclaim."""
+    """Return a job that started but did not finish. It counts as a reclaim."""
 
     delivery: Delivery
     delay: float = 0.0
@@ -159,7 +159,7 @@ class Nack(msgspec.Struct, frozen=True):
 
 
 class DeadLetter(msgspec.Struct, frozen=True):
-    """Failed for good. Dependents are skipped, in the same step."""
+    """The job failed permanently. Its dependents are skipped in the same step."""
 
     delivery: Delivery
     reason: str
@@ -208,7 +208,7 @@ class Revoke(msgspec.Struct, frozen=True):
 
 
 Settlement = Ack | Delegate | RetryLater | Nack | DeadLetter | Defer | Release | Expire | Revoke
-"""What a worker says of a delivery. Each delivery is settled once."""
+"""A worker's report of how a delivery ended. Each delivery is settled once."""
 
 
 class Settled(Enum):
@@ -236,14 +236,12 @@ class Enqueued(msgspec.Struct, frozen=True, gc=False):
 
 
 class Exchange(msgspec.Struct, frozen=True, kw_only=True):
-    """The answer of one exchange.
+    """The store's reply to an exchange.
 
-    ``settled`` is parallel to the settlements. ``next_due_at`` is when the store next has
-    something to do for these queues by itself: the earliest future visibility or lease end.
-    ``waiting_priority`` is the highest priority that is still ready and was not reserved.
-    ``readied`` are jobs that the settlements left with nothing to wait for, at most `MOST_READIED`
-    in no particular order, for whoever has to tell others of them. They may be among the
-    deliveries.
+    ``settled`` has one entry per settlement. ``next_due_at`` is the earliest future visibility or
+    lease end in these queues. ``waiting_priority`` is the highest priority that is still ready.
+    ``readied`` lists up to `MOST_READIED` jobs whose dependencies the settlements met, in no order,
+    for callers that must announce them; they may also be among the deliveries.
     """
 
     settled: Sequence[Settled] = ()

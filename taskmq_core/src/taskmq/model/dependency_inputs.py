@@ -1,4 +1,4 @@
-"""What the jobs that a job waited for hand over to it, and where that goes."""
+"""Insert the results of a job's dependencies into its arguments."""
 
 from __future__ import annotations
 
@@ -21,11 +21,10 @@ def inject(
     args: Sequence[Any],
     kwargs: dict[str, Any],
 ) -> tuple[list[Any], dict[str, Any]]:
-    """Put results where the envelope says; in place of one that is lost, a `LostJob`.
+    """Insert each result where the envelope says, or a `LostJob` if the dependency did not succeed.
 
-    A job that runs if another failed collects those only.
-    Jobs that others spawned (`TaskContext.extend`) are not in the envelope: what they give goes
-    to the end of the first list that is collected, in the order of their ids.
+    A job with ``run_if="failed"`` collects only the failures. Results of jobs added by
+    `TaskContext.extend` are appended to the first collected list, in id order.
     """
     values: dict[int | str, Any] = {}
     gathered: dict[int | str, list[Any]] = {}

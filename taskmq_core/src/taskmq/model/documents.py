@@ -1,6 +1,6 @@
-"""Small documents that the programs of a store share: schedules, for instance.
+"""Small shared documents in a store, such as schedules.
 
-A store keeps their bytes and compares their revisions; what they mean is their readers' business.
+The store keeps their bytes and compares revisions; it does not interpret them.
 """
 
 from __future__ import annotations
@@ -11,8 +11,7 @@ __all__ = ["Document", "DocumentChange"]
 
 
 class Document(msgspec.Struct, frozen=True, kw_only=True):
-    """What is stored under a name, within its kind. ``revision`` is what the last writer called
-    it."""
+    """A stored document. ``revision`` was chosen by its last writer."""
 
     kind: str
     name: str
@@ -21,11 +20,11 @@ class Document(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class DocumentChange(msgspec.Struct, frozen=True, kw_only=True):
-    """What somebody wants to write, and what they believe is there.
+    """A compare-and-swap write of one document.
 
-    ``revision`` is new with every write (`taskmq.model.ids.new_id`); it takes effect only where
-    ``expected`` is the one that is stored, ``None`` meaning that there must be no such document.
-    ``data`` of ``None`` deletes it.
+    ``revision`` must be new for each write (`taskmq.model.ids.new_id`). The write succeeds only if
+    the stored revision is ``expected``; ``None`` requires that the document does not exist.
+    ``data=None`` deletes it.
     """
 
     kind: str

@@ -1,4 +1,4 @@
-"""Exceptions as text. Nothing in a stored failure is ever looked up, imported or called again."""
+"""Convert exceptions to stored text. Nothing in a stored failure is ever imported or called."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ def describe(error: BaseException) -> Failure:
 
 
 def forget_frames(error: BaseException) -> None:
-    """Take the traceback off an exception that has been dealt with, and off those behind it.
+    """Clear the tracebacks of a handled exception and its causes.
 
-    A task that keeps its error in a local variable ties error, traceback and frames to a ring. All
-    its locals, megabytes perhaps, would wait for the garbage collector, which counts objects, not
-    bytes. The frames themselves are left alone: a coroutine that goes on may be among them.
+    A task that keeps its error in a local variable creates a reference cycle, so its locals stay in
+    memory until the next garbage collection. The frames themselves are not cleared, because one may
+    belong to a live coroutine.
     """
     left, seen = [error], {id(error)}
     while left:

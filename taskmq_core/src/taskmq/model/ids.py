@@ -33,12 +33,11 @@ ALPHABET = "0123456789ABCDEFGHJKMNPQRSTVWXYZ"
 _PAIRS = tuple(high + low for high in ALPHABET for low in ALPHABET)
 _VALUES = {character: value for value, character in enumerate(ALPHABET)}
 MIN_BATCH = 4
-"""Fewer ids than that are not worth the spelling of what they have in common."""
+"""Smaller batches are not worth encoding the shared prefix once."""
 
 _random = random.Random()
 random_bits = _random.getrandbits
-"""So many random bits as a number, others in every process, without asking the system for them. Not
-for secrets."""
+"""Fast random bits, seeded per process. Not for secrets."""
 _count: Iterator[int] = itertools.count()
 
 
@@ -64,7 +63,7 @@ def new_id(at: float | None = None) -> str:
 
 
 def new_ids(at: float, count: int) -> list[str]:
-    """So many new ULIDs, ascending; what they have in common is spelled once.
+    """``count`` new ULIDs, ascending. Their shared prefix is encoded once.
 
     >>> len(new_ids(1.0, 500))
     500
@@ -115,8 +114,8 @@ def _text(n: int) -> str:
 
 
 def child_id(origin: str, own: str) -> str:
-    """The id of a job that another one adds to its workflow: that of the node that all of them go
-    back to, a dot, and a ULID of its own. It does not grow from one generation to the next.
+    """The id of a job added to a workflow at run time: the original node's id, a dot, and a new
+    ULID. Its length does not grow with nesting.
 
     >>> child_id("report", "01HF7YAT00P1RHENHKJCXP1W2M")
     'report.01HF7YAT00P1RHENHKJCXP1W2M'
@@ -127,7 +126,7 @@ def child_id(origin: str, own: str) -> str:
 
 
 def origin_of(job_id: str) -> str:
-    """The node that a job goes back to which another one has added; the job's own id otherwise."""
+    """The id of the node that added this job, or its own id if it is an original node."""
     origin, dot, own = job_id.rpartition(".")
     return origin if dot and len(own) == ULID_LENGTH else job_id
 

@@ -1,9 +1,9 @@
-"""Limits that a job brings along: how many at once, how many per time. Pure values and arithmetic.
+"""Concurrency and rate limits: their values and arithmetic.
 
-A limit has a *gate*, a name that all jobs under it share in one store. A concurrency gate is as
-open as fewer than ``amount`` jobs run behind it. A rate gate goes by the generic cell rate
-algorithm: its whole memory is one instant, when the next job would be due if all came evenly
-spaced; a job may come up to ``burst - 1`` intervals earlier.
+A limit has a *gate*: the name that all jobs under it share in a store. A concurrency gate is open
+while fewer than ``amount`` of its jobs run. A rate gate uses the generic cell rate algorithm
+(GCRA). Its only state is the theoretical arrival time of the next job, and a job may start up to
+``burst - 1`` intervals before that.
 """
 
 from __future__ import annotations
@@ -39,11 +39,11 @@ __all__ = [
 UNITS = {"s": 1.0, "m": 60.0, "h": 3600.0, "d": 86_400.0}
 RATE = re.compile(r"\s*(\d+)\s*/\s*([smhd])\s*")
 DEFAULT_BURST_SECONDS = 0.1
-"""Seconds' worth of jobs that may come at once unless a burst is given: enough for batches."""
+"""The default burst, in seconds of the rate: enough for batching."""
 MAX_KEY_LENGTH = 500
 
 RateScope = Literal["fleet", "worker"]
-"""Who keeps a rate: the store, over all workers, or each worker for itself."""
+"""Where a rate is enforced: in the store for all workers, or in each worker separately."""
 
 
 class Limit(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -72,14 +72,14 @@ class Limit(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Capacity(msgspec.Struct, frozen=True):
-    """How many jobs may wait in a queue, and what becomes of one more."""
+    """The maximum number of waiting jobs in a queue, and the overflow policy."""
 
     limit: int
     overflow: Literal["reject", "drop_oldest"] = "reject"
 
 
 class Fair(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Whose turn in a queue a job takes, and the size of his share."""
+    """A job's fair-queueing key and its weight."""
 
     key: str
     weight: float = 1.0
@@ -94,7 +94,7 @@ def concurrency_gate(limits: Iterable[Limit]) -> str | None:
 
 
 def opens_at(limit: Limit, until: float) -> float:
-    """When a rate gate lets the next job pass; ``until`` is its memory."""
+    """When a rate gate admits the next job. ``until`` is its theoretical arrival time."""
     return until - (limit.burst - 1) * limit.interval
 
 
@@ -105,7 +105,7 @@ def room(limit: Limit, until: float, now: float) -> int:
 
 
 def following(limit: Limit, until: float, now: float) -> float:
-    """A rate gate's memory after one more job has passed."""
+    """The theoretical arrival time after one more job is admitted."""
     return max(until, now) + limit.interval
 
 
@@ -114,8 +114,10 @@ def following(limit: Limit, until: float, now: float) -> float:
 
 @dataclass(frozen=True, slots=True)
 class Rate:
-    """``amount`` starts in ``per`` seconds, evenly spaced, except that after a pause ``burst`` may
-    come at once. ``None``: what comes in a tenth of a second, at least 1. Raises `ConfigError`.
+    """At most ``amount`` evenly spaced starts in ``per`` seconds.
+
+    After an idle period, ``burst`` jobs may start at once. The default is a tenth of a second's
+    worth, and at least 1. Raises `ConfigError`.
 
     >>> Rate.parse("100/m") == Rate(100, per=60.0)
     True
@@ -142,7 +144,7 @@ class Rate:
         return cls(int(match[1]), UNITS[match[2]])
 
     def limit(self, key: str) -> Limit:
-        """The limit that a job with this key brings along."""
+        """The `Limit` for a job with this key."""
         burst = self.burst or max(1, int(self.amount / self.per * DEFAULT_BURST_SECONDS))
         return Limit("rate", key, self.amount, self.per, burst)
 

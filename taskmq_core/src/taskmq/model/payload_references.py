@@ -1,4 +1,4 @@
-"""What stands in an envelope, or for a result, whose bytes are kept outside of the job store."""
+"""References to arguments and results that are stored outside the job store."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ OFFLOADED = "offloaded"
 
 
 class Reference(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Where a payload is, and how to know that it is the right one."""
+    """The name, size and checksum of an offloaded payload."""
 
     name: str
     """In the payload store; begins with the id of the job that it belongs to."""

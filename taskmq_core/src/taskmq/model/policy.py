@@ -29,24 +29,24 @@ __all__ = ["TaskPolicy"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskPolicy:
-    """How jobs of a task are queued, run and retried unless a call says otherwise.
+    """How a task's jobs are queued, run and retried, unless a call overrides it.
 
-    ``queue`` and ``store_result`` default to the app's configuration. ``timeout`` is a
-    cooperative deadline in seconds, which interrupts the task in the processes pool;
-    ``hard_timeout`` is when its process is killed. ``max_deliveries`` is how often a worker may
-    be lost with the job before it becomes a dead letter.
+    ``queue`` and ``store_result`` default to the app's configuration. ``timeout`` is a cooperative
+    deadline in seconds; the processes pool interrupts the task at it, and kills its process at
+    ``hard_timeout``. ``max_deliveries`` is how many lost workers make a job a dead letter.
 
-    ``rate_limit`` (``"100/m"`` or a `Rate`) is how often jobs start, ``concurrency_limit`` how many
-    run at once, over all workers of a store: of the task, or of those that share a key. With
-    ``rate_scope="worker"`` each worker keeps the rate of the task for itself.
-    ``rate_key``, ``concurrency_key`` and ``fair_key`` are templates over the arguments, such as
-    ``"user:{user_id}"``; ``concurrency_key`` alone means one at a time. Jobs of a queue that have a
-    ``fair_key`` take turns by it. ``dedup`` is such a template too: of jobs with the same key, one
-    runs, and others are skipped until ``dedup_ttl`` seconds after it succeeded.
+    ``rate_limit`` (``"100/m"`` or a `Rate`) limits starts and ``concurrency_limit`` limits running
+    jobs, across all workers, per task or per key. With ``rate_scope="worker"`` each worker enforces
+    the task's rate separately.
 
-    With ``convert=False`` annotations are ignored: arguments and results arrive as the codec
-    decodes them, and calls are not checked against the signature of a function inside a decorator.
-    ``router`` is asked before the app's (`taskmq.client.routing.Router`).
+    ``rate_key``, ``concurrency_key``, ``fair_key`` and ``dedup`` are templates over the arguments,
+    such as ``"user:{user_id}"``. ``concurrency_key`` alone means one job at a time. A queue is
+    shared fairly between ``fair_key`` values. Of jobs with the same ``dedup`` key one runs, and the
+    others are skipped until ``dedup_ttl`` seconds after it succeeds.
+
+    With ``convert=False`` annotations are ignored: values arrive as the codec decodes them, and
+    calls are not checked against the signature of a decorated function. ``router`` is consulted
+    before the app's (`taskmq.client.routing.Router`).
     """
 
     queue: str | None = None

@@ -18,7 +18,7 @@ TEMPLATES = ("rate_key", "concurrency_key", "fair_key", "dedup")
 
 @dataclass(frozen=True, slots=True)
 class Rules:
-    """What a task's policy says of limits and turns."""
+    """A task's rate, concurrency and fairness rules."""
 
     rate: Rate | None
     rate_key: str | None
@@ -28,8 +28,8 @@ class Rules:
 
 
 def rules_of(name: str, policy: TaskPolicy, signature: inspect.Signature) -> Rules | None:
-    """The rules of a task, if it has any. Raises `ConfigError` for a template that names what is
-    no parameter."""
+    """The rules of a task, if any. Raises `ConfigError` if a template names an unknown
+    parameter."""
     _check_templates(name, policy, signature)
     limited = policy.concurrency_key is not None or policy.concurrency_limit is not None
     rate = policy.rate_limit if policy.rate_scope == "fleet" else None

@@ -1,4 +1,4 @@
-"""Weighted turns between queues whose heads are equally urgent. Pure, apart from its memory."""
+"""Weighted fair scheduling between queues whose next jobs have equal priority."""
 
 from __future__ import annotations
 
@@ -9,11 +9,10 @@ __all__ = ["Turns"]
 
 
 class Turns:
-    """Shares a limit among queues in proportion to their weights.
+    """Divides a reservation among queues in proportion to their weights.
 
-    Each queue carries a virtual time that advances by ``1 / weight`` with every job taken; the
-    queue furthest behind is next (ties by name). One that was empty does not save turns up: it
-    joins at the present.
+    Each queue has a virtual time that advances by ``1 / weight`` per job taken, and the lowest goes
+    next (ties by name). An idle queue earns no credit: it rejoins at the current virtual time.
     """
 
     def __init__(self) -> None:
@@ -21,9 +20,8 @@ class Turns:
         self._present = 0.0  # virtual time of the last turn: no queue in use is behind it
 
     def first(self, queues: Sequence[str], limit: int) -> Sequence[str]:
-        """Those of some queues that can have a turn among the next ``limit``, in the same order:
-        nobody need look how many jobs the others have. Never one alone, which would not be a turn.
-        """
+        """The queues that can be served within the next ``limit`` jobs, in their given order, so
+        the others need not be read. At least two are returned if there are two."""
         chosen = set(nsmallest(max(limit, 2), queues, key=lambda queue: (self._at(queue), queue)))
         return [queue for queue in queues if queue in chosen]
 

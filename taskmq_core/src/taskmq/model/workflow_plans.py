@@ -1,4 +1,4 @@
-"""The graphs of workflows as they were submitted: stored beside their jobs, and no longer."""
+"""Store the graph of each submitted workflow for as long as its jobs exist."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from .ids import new_id
 __all__ = ["KIND", "NODES", "Head", "Plan", "PlannedNode", "drop", "heads", "load", "prune", "save"]
 
 KIND, NODES = "workflow", "workflow.nodes"
-"""Of the documents: what every list of workflows reads, and their graphs."""
+"""The document kinds of a workflow's summary and of its graph."""
 GRACE = 600.0
-"""Seconds that a plan is kept whose jobs are not there: it is stored before them."""
+"""Seconds for which a plan without jobs is kept, because it is stored before them."""
 PAGE = 1000
 """Jobs that are asked for in one round trip."""
 
@@ -32,7 +32,7 @@ class PlannedNode(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Head(msgspec.Struct, frozen=True, kw_only=True):
-    """What is known of a workflow without its graph."""
+    """A workflow's summary, without its graph."""
 
     id: str
     name: str
@@ -44,19 +44,18 @@ class Head(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Plan(Head, frozen=True, kw_only=True):
-    """The graph as it was submitted. What jobs added to it later is found by the workflow's id;
-    `taskmq.model.ids.origin_of` their ids is the node that they go back to."""
+    """A workflow's graph as submitted. Jobs added later are found by the workflow id, and
+    `taskmq.model.ids.origin_of` gives the node that added each."""
 
     nodes: tuple[PlannedNode, ...]
 
 
 class Graph(msgspec.Struct, frozen=True, array_like=True):
-    """The nodes as they are stored: where names are paths (of nested workflows), the ways to them
-    stand apart, each once, so that depth costs no node anything."""
+    """The stored form of the nodes. Name prefixes of nested workflows are stored once each."""
 
     folders: tuple[str, ...]
     places: tuple[int, ...]
-    """Of each node, its folder."""
+    """The index in ``folders`` of each node's prefix."""
     nodes: tuple[PlannedNode, ...]
 
 
@@ -94,7 +93,7 @@ def load(store: Transport, workflow: str) -> Plan | None:
 
 
 def heads(store: Transport) -> list[Head]:
-    """Of all workflows, newest first."""
+    """The summaries of all workflows, newest first."""
     found = [_decode_head(document.data) for document in store.documents(KIND)]
     return sorted(found, key=lambda head: (head.created_at, head.id), reverse=True)
 

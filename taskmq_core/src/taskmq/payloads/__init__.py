@@ -1,4 +1,4 @@
-"""Large arguments and results, kept outside of the job store. ``docs/howto/large-payloads.md``."""
+"""Store large arguments and results outside the job store."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Payloads as files in a folder, for processes that share it."""
+"""Store payloads as files in a shared directory."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ __all__ = ["FilePayloadStore"]
 
 TEMPORARY = ".part-"
 TEMPORARY_FILE_TTL = 86_400.0
-"""Seconds after which a file that was never finished is nobody's any more."""
+"""Seconds after which an unfinished temporary file is deleted."""
 
 
 class FilePayloadStore:
-    """A `taskmq.payloads.PayloadStore` in a folder, which is made when it is needed.
+    """A `taskmq.payloads.PayloadStore` in a directory, which is created on demand.
 
-    A payload is written to a file of another name, synced and then renamed: a reader sees all of
-    it or nothing, also after a crash of the machine. Files are readable to their owner alone.
+    A payload is written to a temporary file, synced and renamed, so a reader sees all of it or
+    nothing, even after a machine crash. Only the owner can read the files.
     """
 
     def __init__(self, folder: str | Path) -> None:
@@ -61,7 +61,7 @@ class FilePayloadStore:
             raise _unavailable(self._folder, error) from error
 
     def stored(self) -> Iterator[StoredPayload]:
-        """It also takes out what was begun a day ago and never finished."""
+        """List the payloads, and delete temporary files older than a day."""
         try:
             for shard in sorted(self._folder.iterdir()) if self._folder.exists() else ():
                 if shard.is_dir():
@@ -105,7 +105,7 @@ def _write(path: Path, data: bytes) -> None:
 
 
 def _sync(folder: Path) -> None:
-    """What was renamed is durable only with its folder."""
+    """Sync a directory, which makes a rename in it durable."""
     descriptor = os.open(folder, os.O_RDONLY)
     try:
         os.fsync(descriptor)

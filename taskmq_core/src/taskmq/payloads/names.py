@@ -1,8 +1,7 @@
-"""How payloads are called: ``<job id>.<kind>.<digest>``, and ``.<workflow>`` behind that.
+"""Build and parse payload names: ``<job id>.<kind>.<digest>[.<workflow>]``.
 
-The job's id says to whom it belongs, and a workflow's who else may have been given a result: that
-is what a sweep has to know. The digest makes that a name always stands for the same bytes, so that
-nothing is ever overwritten by something else.
+The job and workflow ids tell a sweep who may still need the payload. The digest ties a name to its
+content, so a payload is never overwritten with different bytes.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ def name_of(job_id: str, kind: Kind, digest: str, workflow: str | None = None) -
 
 
 def is_name(name: str) -> bool:
-    """Whether it can be one of ours. Nothing else is ever read, written or deleted."""
+    """Whether this is a valid payload name. No other file is read, written or deleted."""
     return NAME.fullmatch(name) is not None
 
 
@@ -59,7 +58,7 @@ def workflow_of(name: str) -> str | None:
 
 
 def shard_of(name: str) -> str:
-    """Which of 256 folders it is in: none grows too large."""
+    """The payload's subdirectory, one of 256."""
     return name.split(".")[2][:2]
 
 

@@ -1,4 +1,4 @@
-"""To the payload store and back: what an envelope or a result becomes on the way."""
+"""Move large arguments and results to the payload store, and load them back."""
 
 from __future__ import annotations
 
@@ -35,15 +35,15 @@ _decode_references = msgspec.json.Decoder(list[Reference]).decode
 
 
 class Offload:
-    """The payload store of one app, and when it is used.
+    """An app's payload store and its size threshold.
 
-    What is written is written before anything refers to it, and read back by its digest, so that
-    a reference leads to the very bytes or to a `PayloadLost`.
+    A payload is written before anything refers to it, and verified by its digest when read, so a
+    reference gives the exact bytes or raises `PayloadLost`.
     """
 
     def __init__(self, open_store: Callable[[], PayloadStore], above: int | None) -> None:
-        """``above``: payloads of more than so many bytes are stored; ``None``: none is, and those
-        that others have stored are read. ``open_store`` is called on first use."""
+        """Payloads larger than ``above`` bytes are offloaded; with ``None`` they are only read.
+        ``open_store`` is called on first use."""
         self.above = above
         self._open_store = open_store
         self._store: PayloadStore | None = None
@@ -93,7 +93,7 @@ class Offload:
         )
 
     def discard(self, envelope: Envelope) -> None:
-        """Take out what was stored for a job that does not exist after all."""
+        """Delete the payload of a job that was not stored."""
         try:
             self.store.delete([reference_of(envelope).name])
         except PayloadUnavailable as error:

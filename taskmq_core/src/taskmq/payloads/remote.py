@@ -1,4 +1,4 @@
-"""Payloads wherever fsspec can put them: S3, GCS, Azure, SFTP and others."""
+"""Store payloads through fsspec: S3, GCS, Azure, SFTP and others."""
 
 from __future__ import annotations
 
@@ -109,7 +109,7 @@ class FsspecPayloadStore:
 
 
 def _fresh(fork: bool) -> dict[str, Any]:
-    """fsspec keeps file systems for reuse; what a parent process opened is not for its child."""
+    """Bypass fsspec's instance cache after a fork, so the parent's connections are not reused."""
     return {"skip_instance_cache": True} if fork else {}
 
 

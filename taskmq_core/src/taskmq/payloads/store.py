@@ -1,4 +1,4 @@
-"""The port: a place for bytes with names."""
+"""The `PayloadStore` protocol, and opening a store by URL."""
 
 from __future__ import annotations
 
@@ -16,23 +16,23 @@ __all__ = ["PayloadStore", "StoredPayload", "job_of", "open_payload_store"]
 
 
 class PayloadStore(Protocol):
-    """Keeps bytes under names that always stand for the same bytes.
+    """Stores immutable bytes by name.
 
-    Blocking, and called from several threads and processes at once. Whatever goes wrong, but for
-    a name that is not there, is a `taskmq.errors.PayloadUnavailable`.
+    Methods block, and are called from several threads and processes. Every failure except a missing
+    name raises `taskmq.errors.PayloadUnavailable`.
     """
 
     def put(self, name: str, data: bytes) -> None:
-        """Store; on return it outlives the process. Again is harmless."""
+        """Store the bytes so that they outlive the process. Idempotent."""
 
     def get(self, name: str) -> bytes | None:
         """The bytes; ``None`` if there is no such name."""
 
     def delete(self, names: Sequence[str]) -> None:
-        """Take them out, where they are there."""
+        """Delete payloads, ignoring missing names."""
 
     def stored(self) -> Iterator[StoredPayload]:
-        """Everything that is there, in any order."""
+        """List all payloads, in any order."""
 
 
 class PayloadPlugins(Protocol):

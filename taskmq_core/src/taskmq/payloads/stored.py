@@ -1,4 +1,4 @@
-"""What a sweep sees of a payload."""
+"""The metadata of a stored payload."""
 
 from __future__ import annotations
 

@@ -1,9 +1,8 @@
-"""Taking out what no job refers to any more.
+"""Delete payloads that no job refers to.
 
-A payload belongs to a job, by its name. While the job store knows the job, in whatever state, its
-payloads stay. A result may have been given to others, which outlive its job: to jobs that depended
-on it, to one that had delegated its work. So it stays too while its workflow has any job left,
-while a job that may run depends on it, and while it is the result of any job.
+A payload is kept while its job is stored, in any state. A result can outlive its job, so it is also
+kept while its workflow has any job, while a job that may still run depends on it, and while it is
+the result of another job (by delegation).
 """
 
 from __future__ import annotations
@@ -27,7 +26,7 @@ __all__ = ["SweepReport", "sweep"]
 
 PAGE = 500
 NEVER_RUNS_AGAIN = frozenset({JobState.SUCCEEDED, JobState.EXPIRED, JobState.REVOKED})
-"""All others may run, dead letters and skipped jobs after a replay."""
+"""Jobs in other states may still run; dead letters and skipped jobs can be replayed."""
 MIN_AGE = 60.0
 
 
@@ -40,7 +39,7 @@ class SweepReport(msgspec.Struct, frozen=True, kw_only=True):
     deleted: int = 0
     size: int = 0
     complete: bool = True
-    """Whether it came to the end, instead of to its limit."""
+    """False if the sweep stopped at its limit."""
 
 
 def sweep(
@@ -52,13 +51,12 @@ def sweep(
     limit: int = 10_000,
     dry_run: bool = False,
 ) -> SweepReport:
-    """Delete up to ``limit`` payloads that no job refers to. If there are such results, it reads
-    all jobs of the store once, page by page.
+    """Delete up to ``limit`` payloads that no job refers to.
 
-    ``older_than`` seconds protect what a producer has just stored and not yet submitted: it must
-    exceed the longest time between the two, which includes the waiting for a full queue. The
-    payload store must be that of this job store alone. Any process may call it, several at once.
-    Raises `ConfigError` and `taskmq.errors.TransportError`.
+    If any is a result, this reads all jobs once, in pages. ``older_than`` (seconds) protects
+    payloads that are stored but not yet submitted, so it must exceed the longest submit, including
+    waits for a full queue. The payload store must not be shared with another job store. Concurrent
+    sweeps are safe. Raises `ConfigError` and `taskmq.errors.TransportError`.
     """
     if older_than < MIN_AGE:
         raise ConfigError(f"older_than must be at least {MIN_AGE:g} seconds, got {older_than!r}")
@@ -101,8 +99,8 @@ def _without_job(transport: Transport, payloads: Sequence[StoredPayload]) -> lis
 
 
 def _still_used(transport: Transport, results: Sequence[StoredPayload]) -> set[str]:
-    """The names of results of gone jobs that others may have. It is asked after it was seen that
-    the jobs are gone: nothing new can come to depend on them."""
+    """The results of deleted jobs that other jobs may still need. No new job can come to depend on
+    a deleted one, so this check cannot race."""
     if not results:
         return set()
     alive = {

@@ -1,4 +1,4 @@
-"""When something is due: cron, intervals, single instants; and what is run then."""
+"""Define schedules: cron expressions, intervals and single instants."""
 
 from .definition import Misfire, Overlap, Schedule, at, cron, every
 from .misfire import runs_due

@@ -1,4 +1,4 @@
-"""A schedule: which task, when, and what to do about runs that came too late or too soon."""
+"""`Schedule`: a task, its timing rule, and its misfire and overlap policies."""
 
 from __future__ import annotations
 
@@ -17,29 +17,26 @@ from .rules import At, Cron, Every, Rule
 __all__ = ["Misfire", "Overlap", "Schedule", "at", "cron", "every"]
 
 Misfire = Literal["run_once", "skip", "run_all"]
-"""What becomes of runs that nobody enqueued in time, because no scheduler ran: the latest of them
-is run (late rather than lost); none is; each is, the latest ``most`` of them."""
+"""How to handle runs missed while no scheduler ran. ``run_once``: run the latest. ``skip``: run
+none. ``run_all``: run each, up to the latest ``most``."""
 
 Overlap = Literal["allow", "skip", "queue_one"]
-"""What becomes of a run that is due while an earlier one has not ended: it is enqueued all the
-same; it is left out; it is enqueued unless one waits already."""
+"""How to handle a run that is due while an earlier one is unfinished. ``allow``: enqueue it.
+``skip``: skip it. ``queue_one``: enqueue it unless one is already waiting."""
 
 
 OWN_OPTIONS = {"id", "key", "key_ttl", "eta"}
 
 
 class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Runs of a task at instants. ``name`` is unique in a store.
+    """A task that runs at the times of a rule. ``name`` is unique in a store.
 
-    ``args`` and ``kwargs`` are the task's, JSON values; ``options`` what `Call.options` takes.
-    ``jitter`` spreads runs over so many seconds after their instant, each by an amount that
-    depends on name and instant alone. Nothing is due before ``start`` or after ``end`` (aware).
+    ``args`` and ``kwargs`` must be JSON values; ``options`` are those of `Call.options`. ``jitter``
+    delays each run by up to that many seconds, determined by the name and due time. Nothing is due
+    before ``start`` or after ``end`` (aware datetimes).
 
-    A run is late if it is enqueued more than ``grace`` seconds after its instant. With
-    ``misfire="skip"`` a late run is left out (60 s unless said otherwise); with the others only
-    if ``grace`` is given.
-
-    Raises `ConfigError`.
+    A run that would be enqueued more than ``grace`` seconds late is skipped. The default is 60 s
+    with ``misfire="skip"``, and no limit otherwise. Raises `ConfigError`.
     """
 
     name: str
@@ -84,7 +81,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return msgspec.structs.replace(self, rule=Cron(self.rule.expression, tz))
 
     def delay(self, due: datetime) -> float:
-        """Seconds by which the run of an instant is put off, from 0 to ``jitter``."""
+        """The jitter of the run due at ``due``, from 0 to ``jitter`` seconds."""
         if not self.jitter:
             return 0.0
         text = f"{self.name} {due.astimezone(timezone.utc).isoformat()}"

@@ -1,4 +1,4 @@
-"""Cron expressions: what is written in the five fields, and which wall times they name."""
+"""Parse cron expressions and find the wall-clock times that they match."""
 
 from __future__ import annotations
 
@@ -23,8 +23,7 @@ ALIASES = {
     "@hourly": "0 * * * *",
 }
 HORIZON = 45
-"""Years. Every date that can come comes sooner: the 29th of February on a given weekday returns
-after 40 at most."""
+"""Years to search. The rarest date, 29 February on a given weekday, recurs within 40."""
 LAST = -1
 """In the place of a day: the last of the month; in that of a week: the last such weekday in it."""
 
@@ -119,7 +118,7 @@ class Fields:
 
 @lru_cache(maxsize=1024)
 def parse(expression: str) -> Fields:
-    """Raises `ConfigError`: which field, what is wrong in it, what would be right."""
+    """Parse an expression. Raises `ConfigError`, naming the invalid field."""
     text = expression.strip().lower()
     if text.startswith("@"):
         text = _alias(expression, text)

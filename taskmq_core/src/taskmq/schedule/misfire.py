@@ -1,4 +1,4 @@
-"""Which runs of a schedule are to be enqueued now: a pure function."""
+"""Decide which due or missed runs of a schedule to enqueue."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""When something is due: pure functions from one instant to the next."""
+"""Timing rules that compute the next due time: `Cron`, `Every` and `At`."""
 
 from __future__ import annotations
 
@@ -58,12 +58,8 @@ class Cron(msgspec.Struct, frozen=True, tag="cron"):
 
 
 class Every(msgspec.Struct, frozen=True, tag="every"):
-    """Due every so many ``seconds`` of elapsed time, counted from ``anchor`` (aware; 1970 by
-    default), so that every process that counts comes to the same instants. Nothing is due before
-    the anchor.
-
-    Raises `ConfigError`.
-    """
+    """Due every ``seconds`` of elapsed time from ``anchor`` (aware; default 1970), so all processes
+    agree on the due times. Nothing is due before the anchor. Raises `ConfigError`."""
 
     seconds: float
     anchor: datetime = EPOCH

@@ -1,12 +1,11 @@
-"""From wall times to instants: what becomes of a schedule where clocks are put forward or back.
+"""Convert cron times to instants across daylight saving changes.
 
-An expression with a star in front of its minute or hour ("every 20 minutes") follows elapsed time:
-wall times that do not exist are left out, those that come twice count twice. Every other one
-names a time of the day, and runs once: if that time does not exist, at the first instant after
-the gap; if it comes twice, the first time. (The same as in the cron of Debian.)
+An expression whose minute or hour starts with a star ("every 20 minutes") follows elapsed time:
+nonexistent wall times are skipped and repeated ones run twice. Any other expression runs once, as
+in Debian's cron: just after the gap for a nonexistent time, and at the first occurrence of a
+repeated one.
 
-Between two changes of a zone's offset, wall times and instants run in parallel; all that is done
-here is to stay between two changes, or to go to the next one.
+The search works within one period of constant UTC offset at a time.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Enqueues jobs when they are due: one scheduler of a store at a time, whoever it is."""
+"""Enqueue scheduled jobs when they are due. One scheduler per store is the leader."""
 
 from .manage import ScheduleInfo, Schedules
 from .runner import Scheduler

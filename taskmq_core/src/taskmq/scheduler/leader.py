@@ -1,4 +1,4 @@
-"""Who may enqueue what is due: one scheduler of a store at a time, by a named lease."""
+"""Elect one leading scheduler per store, with a named lease."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ logger = logging.getLogger("taskmq.scheduler")
 
 NAME = "scheduler"
 TTL = 6.0
-"""Seconds for which the lease is held: so long nobody leads after a leader was killed."""
+"""The lease duration in seconds: the longest time without a leader after a crash."""
 RENEW = 1.5
-"""Seconds after which it is renewed, and asked for by the others."""
+"""Seconds between renewals, and between the followers' attempts to acquire it."""
 MARGIN = 1.0
-"""Seconds before its end from which on a leader does not rely on it."""
+"""The leader stops trusting its lease this many seconds before it ends."""
 
 
 class Leadership:
-    """The lease, as one scheduler has it.
+    """One scheduler's view of the leader lease.
 
-    It is relied on for a shorter time than it lasts, counted from before it was asked for, by the
-    clock that cannot be set and by the one that can: a leader that was frozen finds out before it
-    does anything. (What it had begun is harmless: runs have idempotency keys.)
+    The lease is trusted for less than its TTL, measured from before the request on both the
+    monotonic and the wall clock, so a suspended leader notices before it acts. A duplicate enqueue
+    is harmless, because runs have idempotency keys.
     """
 
     def __init__(self, leases: NamedLeases, clock: Clock) -> None:
@@ -60,7 +60,7 @@ class Leadership:
         return self.is_trusted
 
     def release(self) -> None:
-        """Let another one lead at once, if the store answers."""
+        """Release the lease, so that another scheduler can lead at once."""
         if self._since is None:
             return
         self._since = None

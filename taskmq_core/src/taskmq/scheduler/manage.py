@@ -1,4 +1,4 @@
-"""Looking at schedules, and changing them while schedulers run."""
+"""List and change schedules while schedulers are running."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ __all__ = ["ScheduleInfo", "Schedules"]
 
 UTC = timezone.utc
 OVERDUE_AFTER = 15.0
-"""Seconds after which a run is overdue that nobody has enqueued: longer than it takes until
-another scheduler leads after one was killed."""
+"""Seconds after which a missed run is reported as overdue. Longer than a leader failover."""
 MAX_ATTEMPTS = 10
-"""How often a change is tried that others come in between of."""
+"""Attempts at a change that conflicts with concurrent ones."""
 
 
 class ScheduleInfo(msgspec.Struct, frozen=True, kw_only=True):
-    """A schedule as it is stored. ``entry`` is ``None`` if it cannot be read: ``broken`` says
-    why. ``next_run`` is ``None`` for one that is paused, disabled or over. ``overdue`` is the
-    first run that should have been enqueued and was not: no scheduler runs, or its queue is full.
+    """A stored schedule. If it is unreadable, ``entry`` is ``None`` and ``broken`` says why.
+
+    ``next_run`` is ``None`` if it is paused, disabled or finished. ``overdue`` is the first run
+    that was not enqueued in time, because no scheduler is running or its queue is full.
     """
 
     name: str
@@ -42,9 +42,10 @@ class ScheduleInfo(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Schedules:
-    """The schedules of an app's store. Changes take effect within a second, in whatever process
-    leads. ``by`` says to people who wants a change; ``user@host`` unless given. Methods raise
-    `TransportError`, and `UnknownSchedule` for a name that there is not.
+    """Manages the schedules in an app's store. Changes reach the leader within a second.
+
+    ``by`` records who made a change (default ``user@host``). Methods raise `TransportError`, and
+    `UnknownSchedule` for an unknown name.
 
     >>> schedules = Schedules(app)
     >>> schedules.add(every("shop.clean_up", seconds=60))
@@ -65,14 +66,14 @@ class Schedules:
         ]
 
     def get(self, name: str) -> ScheduleInfo:
-        """One of them."""
+        """The schedule with this name."""
         found = self.all([name])
         if not found:
             raise self._unknown(name)
         return found[0]
 
     def upcoming(self, name: str, count: int = 10) -> list[datetime]:
-        """Its next instants, whether it is paused or not; fewer if there are no more."""
+        """The next ``count`` due times at most, even if the schedule is paused."""
         entry = self._readable(self._record(name))
         instant: datetime | None = datetime.fromtimestamp(self._app.clock.now(), UTC)
         found: list[datetime] = []
@@ -83,9 +84,11 @@ class Schedules:
         return found
 
     def add(self, schedule: Schedule, *, by: str | None = None, replace: bool = False) -> None:
-        """Store a schedule that no program defines. Its runs are as this app's task says now.
-        Raises `UnknownTask`, and `ConfigError` if the name is taken, unless ``replace`` is given,
-        or if the task does not take its arguments. One that a program defines is not replaced."""
+        """Store a schedule that is not defined in code. Its runs use the task's current policy.
+
+        Raises `UnknownTask`, and `ConfigError` if the arguments do not fit or the name is taken.
+        ``replace`` overwrites an added schedule, but never one defined in code.
+        """
         self._app.load()
         template, now = template_of(self._app, schedule), self._app.clock.now()
         who = author(by)
@@ -116,8 +119,8 @@ class Schedules:
         raise _contended(schedule.name)
 
     def remove(self, name: str) -> None:
-        """Take one out. Raises `ConfigError` for one that a program defines, which would be back
-        when that starts again: pause it instead."""
+        """Delete a schedule. Raises `ConfigError` if it is defined in code, because the program
+        would restore it: pause it instead."""
         for _ in range(MAX_ATTEMPTS):
             record = self._record(name)
             if record.entry is not None and record.entry.origin == "code" and record.entry.program:
@@ -128,8 +131,8 @@ class Schedules:
         raise _contended(name)
 
     def pause(self, name: str, *, by: str | None = None) -> bool:
-        """Let nothing of it be enqueued; false if it is paused already. What is due meanwhile is
-        a misfire when it is resumed."""
+        """Pause a schedule; return false if it is already paused. Runs due during the pause count
+        as misfires on resume."""
         now, who = self._app.clock.now(), author(by)
         return self._change(
             name,
@@ -141,7 +144,7 @@ class Schedules:
         )
 
     def resume(self, name: str) -> bool:
-        """Let it be enqueued again, also if it had disabled itself; false if it was not paused."""
+        """Resume a paused or disabled schedule. Return false if it was active."""
         return self._change(
             name,
             lambda entry: (
@@ -152,8 +155,8 @@ class Schedules:
         )
 
     def run(self, name: str) -> str:
-        """Enqueue a run now, beside those that are due, paused or not; the job's id. Those that
-        must not overlap take it into account."""
+        """Enqueue an extra run now, even if paused, and return its job id. The run counts for the
+        overlap policy."""
         entry = self._readable(self._record(name))
         if entry.template is None:
             raise ConfigError(f"schedule {name!r} is disabled: {entry.disabled}")

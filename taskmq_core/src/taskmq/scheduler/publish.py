@@ -1,4 +1,4 @@
-"""Letting the store have the schedules that a program defines."""
+"""Write the schedules that a program defines in code to the store."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ logger = logging.getLogger("taskmq.scheduler")
 
 
 def publish(app: App, store: ScheduleStore, program: str) -> None:
-    """Write what the app defines, as ``program``, and take out what that had defined before.
+    """Store the app's schedules as those of ``program``, and delete the ones it no longer defines.
 
-    Every process of a program does so when it starts, whoever leads: the one that started last
-    decides. A program without a name takes nothing out. Raises `TransportError`.
+    Every process does this at startup, so the last to start wins. With an empty ``program``,
+    nothing is deleted. Raises `TransportError`.
     """
     defined = {schedule.name: schedule for schedule in app.schedules}
     if not defined and not program:
@@ -44,8 +44,8 @@ def publish(app: App, store: ScheduleStore, program: str) -> None:
 
 
 def restore(app: App, store: ScheduleStore, program: str) -> None:
-    """Write what the app defines and the store does not have: it may have lost all. What it has
-    stays as it is: another version of the program may have written it."""
+    """Write back schedules that the store has lost. Existing ones are left alone, because another
+    version of the program may have written them."""
     if not app.schedules:
         return
     known = {record.name for record in store.records()}
@@ -83,7 +83,7 @@ def _write(
 
 
 def _template(app: App, schedule: Schedule) -> tuple[Template | None, str]:
-    """Or why there is none."""
+    """The schedule's template, or the reason why it has none."""
     try:
         return template_of(app, schedule), ""
     except TransportError:

@@ -1,4 +1,4 @@
-"""A scheduler that runs: leads if it can, looks when something is due or was changed."""
+"""The scheduler loop: acquire leadership, watch for changes and enqueue due runs."""
 
 from __future__ import annotations
 
@@ -20,29 +20,27 @@ __all__ = ["Scheduler"]
 logger = logging.getLogger("taskmq.scheduler")
 
 FATAL_ERRORS = (StoreCorrupt, SchemaMismatch)
-"""Waiting does not mend these: they end the scheduler."""
+"""Retrying does not fix these, so they stop the scheduler."""
 RETRY_DELAY = 2.0
 """Seconds after which a store that did not answer is asked again."""
 MIN_POLL_GAP, MAX_POLL_GAP = 0.25, 0.75
-"""Seconds between two looks at the schedules: a listener may wake up for what others do, often."""
+"""Bounds in seconds on the gap between reloads, because a listener may wake often."""
 POLL_TIME_SHARE = 0.02
-"""What such looks may take of the time, as long as the pause is not the longest."""
+"""The fraction of time that reloads may take, within those bounds."""
 IDLE_POLL_INTERVAL = 300.0
-"""Seconds after which a store without schedules is looked at, though it told of nothing new."""
+"""Seconds between polls of a store without schedules."""
 
 
 class Scheduler:
-    """Enqueues what the schedules of an app's store say, as long as no other scheduler does.
+    """Enqueues the due runs of a store's schedules while it is the leader.
 
-    Any number may run at once. `run` blocks until `stop`, which may be called from any thread and
-    from a signal handler; `start` does so in a thread. `step` is one round, for those who keep
-    the time themselves. While the store has no schedule, it waits to be told of one, and that is
-    all that it does.
+    Any number can run at once. `run` blocks until `stop`, which is safe from any thread or signal
+    handler; `start` runs it in a thread; `step` does one iteration. While the store has no
+    schedules, it only waits for one.
 
-    Schedules that the app defines (`App.schedule`) are written to the store when it starts,
-    whoever leads: the process that started last decides. ``program`` names the program that
-    defines them; those of the same name that it had defined before, and does not any more, are
-    taken out. Without a name none are.
+    At startup it stores the app's schedules (`App.schedule`), leader or not, so the last process to
+    start wins. Schedules that ``program`` used to define and no longer does are deleted; with an
+    empty ``program`` none are.
     """
 
     def __init__(self, app: App, *, program: str = "") -> None:
@@ -64,12 +62,12 @@ class Scheduler:
 
     @property
     def leads(self) -> bool:
-        """Whether it is the one that enqueues."""
+        """Whether this scheduler is the leader."""
         return self._lead.is_trusted
 
     @property
     def schedules(self) -> int:
-        """How many there were when it last looked."""
+        """The number of schedules at the last reload."""
         return len(self._records)
 
     def start(self) -> None:
@@ -81,7 +79,7 @@ class Scheduler:
         self._thread.start()
 
     def stop(self) -> None:
-        """Ask it to end; another one leads at once. Does not wait."""
+        """Ask the scheduler to stop and release leadership. Does not wait."""
         self._stopping = True
         listener = self._listener
         if listener is not None:
@@ -94,8 +92,8 @@ class Scheduler:
         return self._thread is None or not self._thread.is_alive()
 
     def run(self) -> None:
-        """Raises `StoreCorrupt` and `SchemaMismatch`; any other trouble of the store is waited
-        for."""
+        """Run until `stop`. Raises `StoreCorrupt` and `SchemaMismatch`; other store errors are
+        retried."""
         try:
             while not self._stopping:
                 if self._listener is not None:
@@ -150,7 +148,7 @@ class Scheduler:
                 time.sleep(RETRY_DELAY)
 
     def step(self) -> float:
-        """Do what is due now; seconds until there may be something to do again."""
+        """Enqueue due runs. Return the seconds until the next step is needed."""
         try:
             wait = self._step()
         except FATAL_ERRORS:

@@ -1,4 +1,4 @@
-"""The schedules of a store, and what became of their runs, as documents."""
+"""Store schedules and their run journals as documents."""
 
 from __future__ import annotations
 
@@ -27,12 +27,11 @@ _encode = msgspec.json.Encoder().encode
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A schedule, and what people decided about it.
+    """A stored schedule and its administrative state.
 
-    ``origin`` ``code``: ``program`` defines it, and it follows that. ``added``: somebody (``by``)
-    added it. Either was last written ``at``; what was due before ``since``, when its rule was
-    given, does not count. ``template`` is what its runs are made of; where there is none,
-    ``disabled`` says why. ``paused_by`` says who paused it.
+    ``origin`` is ``code`` if ``program`` defines it, or ``added`` if the user ``by`` added it.
+    ``at`` is the last write. ``since`` is when its rule was set; earlier due times are ignored.
+    ``template`` is the job that each run copies; without one, ``disabled`` says why.
     """
 
     schedule: Schedule
@@ -60,10 +59,10 @@ class Run(msgspec.Struct, frozen=True):
 
 
 class Journal(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """How far a schedule has come. Written by whoever leads.
+    """A schedule's progress, written by the leader.
 
-    What was due up to ``seen`` (epoch seconds) is dealt with. ``runs`` are the newest; ``skipped``
-    counts those that were left out because an earlier one had not ended.
+    Runs due up to ``seen`` (epoch seconds) have been handled. ``runs`` are the newest; ``skipped``
+    counts the runs that were skipped.
     """
 
     seen: float
@@ -106,7 +105,7 @@ class ScheduleStore:
         return [before.get(key) or _record(each) for key, each in zip(keys, documents, strict=True)]
 
     def journals(self, names: Sequence[str] | None = None) -> dict[str, tuple[Journal | None, str]]:
-        """How far each has come, with the revision; ``None`` for one that cannot be read."""
+        """Each journal and its revision; ``None`` for an unreadable journal."""
         found: dict[str, tuple[Journal | None, str]] = {}
         for document in self._store.documents(JOURNALS, names):
             _check_format(document)
@@ -121,12 +120,12 @@ class ScheduleStore:
         return self._store.write([_change(SCHEDULES, name, entry, expected)])[0]
 
     def note(self, journals: Iterable[tuple[str, Journal | None, str | None]]) -> list[bool]:
-        """Write how far several have come, each with what is believed to be there."""
+        """Write journals, each only if it still has the expected revision."""
         changes = [_change(JOURNALS, name, journal, known) for name, journal, known in journals]
         return self._store.write(changes) if changes else []
 
     def forget(self, name: str) -> None:
-        """Delete what is known of the runs of a schedule that is no more."""
+        """Delete the journal of a removed schedule."""
         self.note((name, None, each.revision) for each in self._store.documents(JOURNALS, [name]))
 
 

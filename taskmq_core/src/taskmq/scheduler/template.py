@@ -1,4 +1,4 @@
-"""What a run of a schedule is: decided once, by a program that has the task; used by any other."""
+"""Build the job for each run of a schedule from a stored template."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ SCHEDULE = "taskmq-schedule"
 DUE_AT = "taskmq-due-at"
 """Header: the instant it was due, as epoch seconds."""
 KEY_TTL = 7 * 86_400.0
-"""How long the key of a run stands for its job. A leader that was killed after it had enqueued and
-before it noted that is followed by another one long before."""
+"""The lifetime of a run's idempotency key. It must outlast a failover between enqueueing a run and
+recording it."""
 
 
 class Template(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A job without id and instants; those that it has are relative. What the task's policy says
-    is in it, and its encoded arguments: whoever leads needs neither the task nor its modules."""
+    """A job without an id, with relative times. It includes the task's policy and encoded
+    arguments, so the leader does not need the task's code."""
 
     envelope: Envelope
     capacity: Capacity | None = None
@@ -102,7 +102,7 @@ def job_of(
 
 
 def extra_job_of(app: App, schedule: Schedule, template: Template, now: float) -> ScheduledJob:
-    """A run that is due at no instant of the schedule. Raises as `job_of` does."""
+    """A manually triggered run. Raises as `job_of` does."""
     return _job(app, schedule, template, now, headers=_headers(schedule, template, now))
 
 

@@ -1,4 +1,4 @@
-"""One look at all schedules: enqueue what is due, note it, say when to look again."""
+"""One scheduler pass: enqueue due runs, record them and compute the next due time."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ logger = logging.getLogger("taskmq.scheduler")
 
 UTC = timezone.utc
 REJECTIONS = (QueueFull, IdempotencyConflict, UnknownDependency)
-"""Of one job, not of the store."""
+"""Errors that concern one job, not the whole store."""
 REJECTED_RETRY_DELAY = 5.0
 """Seconds after which a run that was refused is tried again."""
 JOURNAL_RUNS = 2
 """Runs that a journal remembers."""
 OVER_FOR = 7 * 86_400.0
-"""Seconds for which a schedule that somebody added is kept after its last run."""
+"""Seconds for which an added schedule is kept after its last run."""
 
 
 class _Due(msgspec.Struct):
@@ -56,10 +56,10 @@ class _Due(msgspec.Struct):
 
 
 class Tick:
-    """Looks through the schedules of an app's store, on behalf of whoever leads.
+    """Processes a store's schedules for the leader.
 
-    Enqueueing comes first, noting second, so that nothing is lost in between; what is enqueued
-    again is known by its key.
+    Runs are enqueued before they are recorded, so a crash loses none; idempotency keys prevent
+    duplicates.
     """
 
     def __init__(self, app: App) -> None:
@@ -173,7 +173,7 @@ class Tick:
             return None
 
     def _unfinished(self, due: Sequence[_Due]) -> set[str]:
-        """Of the runs that matter for those that must not overlap."""
+        """The ids of unfinished runs of the schedules that restrict overlap."""
         ids = [
             run.job_id
             for one in due
@@ -210,7 +210,7 @@ class Tick:
     def _forget_orphans(
         self, records: Sequence[ScheduleRecord], journals: Mapping[str, object]
     ) -> None:
-        """Somebody may have ended between taking a schedule out and forgetting its runs."""
+        """Delete journals left by a crash between removing a schedule and removing its journal."""
         known = {record.name for record in records}
         for name in journals.keys() - known:
             if not self._schedules.records([name]):  # it may have been added a moment ago
@@ -220,8 +220,8 @@ class Tick:
 def enqueue(
     app: App, jobs: Sequence[ScheduledJob], retried: tuple[type[Exception], ...] = ()
 ) -> Sequence[str]:
-    """Store jobs that were sealed already, and tell it; the jobs' ids. Does not wait for room.
-    After one of the errors ``retried``, the caller tries again, so middleware is not told."""
+    """Store sealed jobs, emit their events and return their ids. Never waits for queue capacity.
+    Middleware is not told of the errors in ``retried``, which the caller retries."""
     sealed = [job.sealed for job in jobs]
     try:
         stored = app.transport.enqueue(sealed)
@@ -243,8 +243,8 @@ def enqueue(
 
 
 def processed_until(entry: Entry, journal: Journal | None, now: float) -> float:
-    """Up to when the runs of a schedule are dealt with; later than ``now`` only where a clock was
-    put back."""
+    """The time up to which runs have been handled. It is after ``now`` only if a clock was set
+    back."""
     rule = entry.schedule.rule
     if isinstance(rule, At):  # it may have passed before somebody wanted it
         return rule.instant.timestamp() - 1.0 if journal is None else journal.seen
@@ -254,7 +254,7 @@ def processed_until(entry: Entry, journal: Journal | None, now: float) -> float:
 
 
 def _is_finished(entry: Entry, journal: Journal | None, now: float) -> bool:
-    """Whether it may be taken out: nothing will ever come, and nobody would define it again."""
+    """Whether an added schedule has had no run for long enough to be deleted."""
     return entry.origin == "added" and journal is not None and now - journal.seen > OVER_FOR
 
 

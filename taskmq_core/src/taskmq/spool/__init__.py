@@ -1,4 +1,4 @@
-"""Jobs that wait on this host until their store can be reached again (``Config.spool``)."""
+"""Keep jobs on this host while the store is unavailable (``Config.spool``)."""
 
 from .file import Batch, Refused, SpoolFile
 from .spool import Forwarded, Spool

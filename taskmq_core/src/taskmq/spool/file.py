@@ -1,7 +1,7 @@
-"""The file of a spool: batches of jobs in the order in which they were submitted.
+"""The spool's SQLite file, which holds batches of jobs in submission order.
 
-A connection lives for one step, so that threads and forked processes share nothing but the file.
-What was put in is on disk when `SpoolFile.put` returns.
+Each operation opens its own connection, so threads and forked processes share only the file. A
+batch is on disk when `SpoolFile.put` returns.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class Batch:
 
 @dataclass(frozen=True)
 class Refused:
-    """A job that the store did not take, and why."""
+    """A job that the store rejected, and why."""
 
     job_id: str
     task: str
@@ -68,8 +68,8 @@ class Refused:
 
 
 class SpoolFile:
-    """Raises `TransportUnavailable` if it cannot be written or read, `StoreFull` if the disk is
-    full, `StoreCorrupt` if it is no spool."""
+    """A spool file. Methods raise `TransportUnavailable` for I/O errors, `StoreFull` if the disk is
+    full, and `StoreCorrupt` if the file is not a spool."""
 
     def __init__(self, path: str) -> None:
         self.path = Path(path).absolute()
@@ -86,7 +86,7 @@ class SpoolFile:
             )
 
     def batches(self, after: int, jobs: int) -> list[Batch]:
-        """The next that wait behind a batch: about so many jobs, but whole batches."""
+        """The next whole batches after number ``after``, about ``jobs`` jobs in all."""
         if not self.exists:
             return []
         with self._open() as connection:
@@ -102,7 +102,7 @@ class SpoolFile:
         return [Batch(number, tuple(jobs)) for number, jobs in found.items()]
 
     def remove(self, batches: Iterable[Batch]) -> None:
-        """The store has them."""
+        """Delete batches that have been forwarded."""
         with self._open(write=True) as connection:
             connection.executemany(
                 "DELETE FROM jobs WHERE batch = ? AND refused IS NULL",
@@ -110,14 +110,14 @@ class SpoolFile:
             )
 
     def refuse(self, batch: Batch, reason: str) -> None:
-        """The store will not have it. It is kept, for people to decide."""
+        """Mark a batch as rejected by the store. It is kept for an operator to resolve."""
         with self._open(write=True) as connection:
             connection.execute(
                 "UPDATE jobs SET refused = ? WHERE batch = ?", (reason, batch.number)
             )
 
     def reconsider(self) -> int:
-        """Let what was refused wait again; how many jobs."""
+        """Queue the rejected jobs again. Return the count."""
         return self._change("UPDATE jobs SET refused = NULL WHERE refused IS NOT NULL")
 
     def discard(self, job_ids: Sequence[str]) -> int:
@@ -162,7 +162,8 @@ class SpoolFile:
 
     @contextmanager
     def forwarding(self) -> Iterator[bool]:
-        """Whether it is up to us: one process at a time forwards, so that the order stays."""
+        """Try to take the forwarding lock; yield whether it was taken. One process forwards at a
+        time, to preserve order."""
         with ExitStack() as stack:
             try:  # SQLite's lock works on every system, and ends with its process
                 lock = sqlite3.connect(f"{self.path}.lock", timeout=0, isolation_level=None)

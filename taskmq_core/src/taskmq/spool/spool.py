@@ -1,4 +1,4 @@
-"""Submitting through a spool, and forwarding what is in it."""
+"""Spool jobs during a store outage, and forward them afterwards."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ CHUNK = 500
 """About how many jobs are forwarded at once."""
 JOIN_TIMEOUT = 5.0
 JOB_ERRORS = (IdempotencyConflict, UnknownDependency)
-"""The store is well: it will not have these jobs."""
+"""Errors caused by the jobs, not by an outage."""
 
 
 @dataclass(frozen=True)
@@ -44,12 +44,11 @@ class Forwarded:
 
 
 class Spool:
-    """What `taskmq.App` submits through if ``Config.spool`` is set.
+    """The spool that `taskmq.App` submits through if ``Config.spool`` is set.
 
-    ``send`` stores jobs, and raises what `taskmq.transport.Producer.enqueue` does.
-
-    From the first job that is kept here on, all that this process submits is kept too, until the
-    spool is empty: so its jobs stay in order, and only the first waits for the store in vain.
+    ``send`` stores jobs, and raises as `taskmq.transport.Producer.enqueue` does. Once a job is
+    spooled, all later jobs of this process are spooled too until the spool is empty. That preserves
+    their order, and only the first waits for a timeout.
     """
 
     def __init__(self, path: str, send: Callable[[Sequence[Sealed]], object]) -> None:
@@ -66,11 +65,11 @@ class Spool:
         self._thread: threading.Thread | None = None
 
     def submit(self, jobs: Sequence[Sealed], store: Callable[[], list[Enqueued]]) -> list[Enqueued]:
-        """Store jobs, or keep them here if the store cannot be reached or is full, or if one of
-        them waits for a job that is here.
+        """Store jobs, or spool them if the store is unavailable or full, or a dependency is
+        spooled.
 
-        Raises what ``store`` does; `TransportUnavailable`, `StoreFull` or `StoreCorrupt` if they
-        can neither be stored nor kept: then they are nowhere, as far as is known.
+        Raises what ``store`` raises. If the jobs can be neither stored nor spooled, raises
+        `TransportUnavailable`, `StoreFull` or `StoreCorrupt`.
         """
         if self._pid != os.getpid():
             self._begin()  # the thread is the parent's
@@ -94,7 +93,7 @@ class Spool:
                     return [Enqueued(each.envelope.id, True) for each in jobs]
 
     def look(self) -> None:
-        """Forward what is here, in a thread, if there is anything. Cheap if not."""
+        """Start forwarding in a thread if the spool has jobs."""
         try:
             waits = self.file.waiting() > 0
         except TransportError as error:
@@ -105,15 +104,15 @@ class Spool:
                 self._run()
 
     def flush(self) -> Forwarded | None:
-        """Forward everything now, in order; ``None`` if another process is at it.
+        """Forward all jobs now, in order. Return ``None`` if another process is forwarding.
 
-        Raises `TransportError` if the store cannot be reached: what was not stored is still here.
+        Raises `TransportError` if the store is unavailable; the remaining jobs stay spooled.
         """
         with self.file.forwarding() as is_ours:
             return self._forward_all() if is_ours else None
 
     def close(self) -> None:
-        """End the thread. What is in the file stays there for others."""
+        """Stop the forwarding thread. Spooled jobs stay in the file."""
         thread = self._thread if self._pid == os.getpid() else None
         self._closing.set()
         if thread is not None:

@@ -1,4 +1,4 @@
-"""How long calls to a store may take, where the caller knows better than the store's settings.
+"""Let a caller set a deadline for calls to a store.
 
 >>> with within(5.0):
 ...     transport.enqueue(sealed)
@@ -20,8 +20,8 @@ _until: ContextVar[float] = ContextVar("taskmq_until", default=FOREVER)
 
 
 class within:  # noqa: N801  # read as a statement
-    """What this thread does in here may take ``seconds`` in all; less, where it is within another
-    such block that ends earlier."""
+    """Limit the store calls in this block to ``seconds`` in total, or less if an outer block ends
+    earlier."""
 
     # A class: each call to a store is in such a block, and a generator costs twice as much.
     __slots__ = ("_seconds", "_token")
@@ -38,8 +38,8 @@ class within:  # noqa: N801  # read as a statement
 
 
 def left(most: float) -> float:
-    """Seconds that the next step may wait: ``most``, or what is left of the block it is in. More
-    than 0, so that what is late fails as anything does that takes too long."""
+    """Seconds that the next step may wait: at most ``most``, within the current deadline. Always
+    positive, so that a late call fails with an ordinary timeout."""
     until = _until.get()
     if until == FOREVER:
         return most

@@ -1,4 +1,4 @@
-"""What coroutines ask of a thread."""
+"""Run a blocking call in a thread, for the async API."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ R = TypeVar("R")
 
 
 async def in_thread(function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
-    """Call it in a thread of asyncio's, and wait for what it returns or raises."""
+    """Await ``function`` in asyncio's default executor."""
     import asyncio  # four MiB, which producers and workers without coroutines need not have
 
     return await asyncio.to_thread(function, *args, **kwargs)

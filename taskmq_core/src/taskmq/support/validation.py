@@ -1,5 +1,4 @@
-"""Checks of what callers pass. Each raises `ConfigError` with one line: what is wrong, and what
-would be right."""
+"""Validate settings and options. Each check raises a one-line `ConfigError`."""
 
 from __future__ import annotations
 
@@ -65,13 +64,13 @@ def number(name: str, value: object) -> float:
 
 
 def positive(name: str, value: object) -> None:
-    """Seconds, more than none."""
+    """A duration greater than zero."""
     if number(name, value) <= 0:
         raise ConfigError(f"{name} must be > 0 seconds, got {value!r}")
 
 
 def limits_in_order(timeout: float | None, hard_timeout: float | None) -> None:
-    """The soft limit has to come before the hard one, or it never would."""
+    """The soft time limit must be less than the hard one."""
     if timeout is not None and hard_timeout is not None and timeout >= hard_timeout:
         raise ConfigError(
             f"timeout ({timeout:g} s) must be less than hard_timeout ({hard_timeout:g} s): the "
@@ -80,7 +79,7 @@ def limits_in_order(timeout: float | None, hard_timeout: float | None) -> None:
 
 
 def not_negative(name: str, value: object) -> None:
-    """Seconds, or none."""
+    """A duration of zero or more."""
     if number(name, value) < 0:
         raise ConfigError(f"{name} must be >= 0 seconds, got {value!r}")
 
@@ -106,7 +105,7 @@ def boolean(name: str, value: object) -> None:
 
 
 def name_of(name: str, value: object) -> None:
-    """Text that can name something: not empty, no blanks around it."""
+    """A non-empty string without surrounding whitespace."""
     if not isinstance(value, str) or not value or value != value.strip():
         raise ConfigError(f"{name} must be a name without surrounding whitespace, got {value!r}")
     identifier(name, value)
@@ -120,7 +119,7 @@ def identifier(name: str, value: object) -> None:
 
 
 def text(name: str, value: object) -> None:
-    """Any text but the empty one."""
+    """A non-empty string."""
     if not isinstance(value, str) or not value:
         raise ConfigError(f"{name} must be a non-empty str, got {value!r}")
 

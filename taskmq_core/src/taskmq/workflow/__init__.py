@@ -1,4 +1,4 @@
-"""Workflows: calls that wait for each other, stored as one, finished without anybody watching."""
+"""Workflows: graphs of dependent jobs that are stored atomically and need no coordinator."""
 
 from taskmq.model.workflow_plans import Head, Plan, PlannedNode
 from taskmq.records import LostJob

@@ -1,4 +1,4 @@
-"""Workflows as programs build them: calls, and which of them wait for which."""
+"""`Workflow`: build a graph of calls and submit it."""
 
 from __future__ import annotations
 
@@ -27,26 +27,26 @@ if TYPE_CHECKING:
 __all__ = ["OnFailure", "Workflow"]
 
 OnFailure = Literal["finish", "cancel", "continue"]
-"""What the failure of a node means for the others, besides those that need its result: they are
-run to their end; they are revoked; those that need it run too, with a `LostJob` in its place."""
+"""What a node's failure does. ``finish``: its dependents are skipped and other nodes run.
+``cancel``: the other nodes are revoked. ``continue``: its dependents run too, with a `LostJob` in
+place of its result."""
 
 
 class Workflow:
-    """A graph of calls. Build it, then `submit` it, or nest it in another one.
+    """A graph of calls. Build it, then `submit` it or nest it in another workflow.
+
+    A node passed as an argument becomes a dependency, and its result replaces it. A list of nodes
+    becomes the list of their results. ``after=`` adds a dependency without passing a result. The
+    workflow's result is that of its final node, or a list if there are several.
+
+    All jobs are stored atomically, and each becomes ready in the step that settles its last
+    dependency. Raises `ConfigError` for an invalid graph.
 
     >>> flow = Workflow("thumbnails")
     >>> page = flow.add(fetch, url)
     >>> sizes = [flow.add(resize, page, width) for width in (100, 200)]
     >>> flow.add(publish, sizes)
     >>> flow.submit().get(timeout=60)
-
-    A node among the arguments of a call makes it wait; what the node gives takes its place. A list
-    of nodes is a list of what they give, in order. ``after=`` waits for order alone. The result of
-    the workflow is that of its last node, the one that nothing waits for: if there are several, a
-    list of theirs.
-
-    All jobs are stored in one step, and what becomes ready is enqueued in the step that settles
-    what it waited for. Raises `ConfigError` for what cannot be a workflow.
     """
 
     def __init__(self, name: str = "workflow", *, on_failure: OnFailure = "finish") -> None:
@@ -74,14 +74,14 @@ class Workflow:
         run_if: RunIf | None = None,
         **kwargs: Any,
     ) -> Node:
-        """A call, a task with its arguments, or a whole workflow, as a node; it waits for the
-        nodes among its arguments and for those of ``after``. ``name`` is for people (the task's by
-        default, with a number).
+        """Add a call, a task with arguments, or a nested workflow, and return its node.
+
+        The node depends on the nodes among its arguments and in ``after``. For a nested workflow,
+        ``after`` applies to its root nodes. ``name`` is a display name; the default is the task's
+        name, numbered if repeated.
 
         >>> flow.add(resize, page, 100)
         >>> flow.add(resize.call(page, 100).options(queue="images"), after=warm_up)
-
-        Of a nested workflow every node waits for ``after`` that would wait for nothing else.
         """
         waits = [after] if isinstance(after, Node) else list(after)
         if isinstance(work, Workflow):
@@ -96,10 +96,10 @@ class Workflow:
     def map(
         self, task: Any, over: Node | Iterable[Any], *, name: str | None = None, **options: Any
     ) -> list[Node] | Node:
-        """Run a task for each of some values.
+        """Run a task for each item.
 
-        ``over`` a list that is known: a node each, in a list. ``over`` a node: it gives the list
-        when it runs; one node, whose result is the list of results. ``options`` as in
+        For an iterable, return a list with one node per item. For a node that returns a list,
+        return one node whose result is the list of results. ``options`` are those of
         `Call.options`.
         """
         if isinstance(over, Node):
@@ -116,9 +116,9 @@ class Workflow:
         of: Node | Iterable[Node] = (),
         **kwargs: Any,
     ) -> Node:
-        """Run a task if some of these nodes is lost (of all, if none is named), once all have
-        ended. Its first argument is the list of the `LostJob` s, with their ids, errors and
-        tracebacks; ``args`` and ``kwargs`` follow.
+        """Run a task after the nodes in ``of`` (default: all) finish, if any did not succeed.
+
+        Its first argument is the list of `LostJob` values; ``args`` and ``kwargs`` follow.
 
         >>> flow.on_error(alert, "#ops")
         """
@@ -133,15 +133,14 @@ class Workflow:
         of: Node | Iterable[Node] = (),
         **kwargs: Any,
     ) -> Node:
-        """Run a call, or a task with its arguments, once all of these nodes (all, if none is
-        named) have ended, however.
+        """Run a call or task after the nodes in ``of`` (default: all) finish, with any outcome.
 
         >>> flow.finally_(delete_folder, folder)
         """
         return self._add_handler(_call(work, args, kwargs), of, "finished", losses=False)
 
     def returns(self, node: Node) -> None:
-        """Let the workflow's result be that of a node, which others may wait for."""
+        """Use this node's result as the workflow's result."""
         if node not in self._members:
             raise ConfigError(f"{node!r} is not a node of workflow {self.name!r}")
         self._result = node
@@ -192,8 +191,8 @@ class Workflow:
         return calls, ids[result]
 
     def result_node(self) -> Node:
-        """The node whose result is the workflow's; of several last ones, one that collects
-        theirs, which is added. Raises `ConfigError` for a workflow without nodes."""
+        """The node that supplies the workflow's result. If there are several final nodes, add one
+        that collects them. Raises `ConfigError` for an empty workflow."""
         if self._result is not None:
             return self._result
         if not self.nodes:
@@ -280,8 +279,7 @@ class Workflow:
 
 
 def _store(workflow: Workflow, app: App) -> WorkflowRun:
-    """See `Workflow.submit`. The plan first: should the jobs not be stored, it is of no use, and
-    does no harm."""
+    """Store the plan and then the jobs. In this order, a crash leaves only a harmless plan."""
     id = app.new_id()
     calls, result = workflow.expand(id, app.new_id)
     places = {node: place for place, node in enumerate(workflow.nodes)}

@@ -44,7 +44,7 @@ REFERENCE = "result"
 
 
 class InvalidWorkflow(ConfigError):
-    """What a description has wrong: ``mistakes`` is a line for each."""
+    """A workflow description is invalid. ``mistakes`` has one line per error."""
 
     def __init__(self, mistakes: list[str]) -> None:
         super().__init__("; ".join(mistakes))

@@ -1,4 +1,4 @@
-"""A workflow as a picture: Mermaid and DOT as text, SVG by Graphviz."""
+"""Render a workflow as Mermaid, DOT or SVG."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The workflows of a store, for those who look after them."""
+"""List, look up and prune the workflows in a store."""
 
 from __future__ import annotations
 
@@ -15,12 +15,10 @@ DEFAULT_LIMIT = 20
 
 
 class Workflows:
-    """What was submitted to an app's store and has not been forgotten. Methods raise
-    `TransportError`.
+    """The workflows in an app's store. Methods raise `TransportError`.
 
-    A workflow is known for as long as any of its jobs is: successes by their ``result_ttl``, dead
-    letters until they are buried. Then its plan is deleted too, by a worker in passing and by
-    `all`.
+    A workflow is kept while any of its jobs is: successes for ``result_ttl``, dead letters until
+    they are deleted. Workers and `all` then delete its plan.
 
     >>> for head, state in Workflows(app).all():
     ...     print(head.id, head.name, state)
@@ -32,7 +30,7 @@ class Workflows:
     def all(
         self, limit: int = DEFAULT_LIMIT, *, name: str | None = None
     ) -> list[tuple[Head, WorkflowState]]:
-        """The newest ones (with this name), newest first, and how they go."""
+        """The newest workflows and their states, newest first, optionally filtered by ``name``."""
         store = self._app.transport
         found: list[Head] = []
         known = [head for head in workflow_plans.heads(store) if name is None or head.name == name]
@@ -48,5 +46,5 @@ class Workflows:
         return WorkflowRun.find(self._app, workflow_id)
 
     def prune(self) -> int:
-        """Delete the plans of those none of whose jobs is left; how many there were."""
+        """Delete the plans of workflows that have no jobs left. Return the count."""
         return len(workflow_plans.prune(self._app.transport, self._app.clock.now()))

@@ -1,5 +1,4 @@
-"""Calls of the tasks that every app has: they make a list of what others give, and a node of each
-item of a list that is known only when it is there."""
+"""Build calls of the built-in map and collect tasks."""
 
 from __future__ import annotations
 

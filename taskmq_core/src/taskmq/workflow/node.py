@@ -1,4 +1,4 @@
-"""One step of a workflow, and what it waits for."""
+"""A workflow node and its dependencies."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class Node:
     slots: list[Slot] = field(default_factory=list)
     run_if: RunIf = "succeeded"
     sees_to: bool = False
-    """Whether it is there for what the others come to, and is no part of that."""
+    """Whether this is an error or cleanup handler, which does not contribute to the result."""
 
     def __repr__(self) -> str:
         return f"<node {self.name}>"

@@ -1,4 +1,4 @@
-"""A workflow that was submitted: what was stored of it, how it goes, and what can be done."""
+"""`WorkflowRun`: inspect and control a submitted workflow."""
 
 from __future__ import annotations
 
@@ -67,8 +67,8 @@ class WorkflowRun:
         return list(jobs_of(self.app.transport, self.id))
 
     def status(self) -> WorkflowStatus:
-        """How it goes: every node's state, attempts and instants, what was added to it, its
-        critical path, and how much is done. Reads each of its jobs once, a thousand at a time."""
+        """Each node's state, attempts and times, the progress and the critical path. Reads every
+        job once, in pages of 1,000."""
         return status_of(self.app.transport, self.plan, self.app.clock.now())
 
     def states(self) -> dict[str, JobState]:
@@ -81,14 +81,13 @@ class WorkflowRun:
         return not any(jobs_of(self.app.transport, self.id, UNFINISHED))
 
     def pause(self, *, reason: str = "", by: str | None = None) -> bool:
-        """Let nothing more of it be begun, until `resume`; false if it is paused already, which
-        then stays as it is (who, when, why), or has been forgotten.
+        """Stop starting the workflow's jobs until `resume`. Return false if it is already paused or
+        no longer stored.
 
-        From then on no worker takes a job of it from the store: nodes, those of workflows nested
-        in it, and what they replace themselves by or add. What runs goes on, is settled and
-        retried later; what expires, does. What a worker has fetched and not begun it may begin
-        within half a second, and gives back then, uncounted. Raises `ConfigError` where the store
-        cannot (`Capabilities.workflow_pauses`).
+        The pause covers nested workflows and jobs added at run time. Running jobs continue, and
+        jobs still expire. A prefetched job may start within half a second; after that it is
+        released without counting an attempt. Raises `ConfigError` if the store lacks
+        `Capabilities.workflow_pauses`.
 
         >>> run.pause(reason="wrong prices")
         True
@@ -98,19 +97,22 @@ class WorkflowRun:
         return self.app.transport.pause_workflow(self.id, by=author(by), reason=reason)
 
     def resume(self) -> bool:
-        """End a pause: all of it has its place back, and waiting workers take it at once. False if
-        it is not paused."""
+        """Resume the workflow; its jobs keep their queue positions. Return false if it was not
+        paused."""
         check_workflow_pauses(self.app.store_name, self.app.transport.capabilities)
         return self.app.transport.resume_workflow(self.id)
 
     def cancel(self, *, terminate: bool = False, by: str | None = None) -> int:
-        """Revoke all that has not ended; how many jobs that were."""
+        """Revoke all unfinished jobs. Return the count."""
         return self.app.revoke(workflow=self.id, terminate=terminate, by=by)
 
     def retry(self, nodes: Sequence[str] = ()) -> int:
-        """Replay its dead letters (of these nodes and what they have added, if named): what was
-        skipped because of them waits again, and the workflow goes on. How many there were. Raises
-        `ConfigError` for a name that is no node of it."""
+        """Replay the workflow's dead letters, and return the count. Jobs skipped because of them
+        wait again.
+
+        ``nodes`` restricts this to the named nodes and the jobs they added. Raises `ConfigError`
+        for an unknown name.
+        """
         names = {node.name: node.id for node in self.plan.nodes}
         for name in nodes:
             if name not in names:

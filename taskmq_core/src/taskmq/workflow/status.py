@@ -1,4 +1,4 @@
-"""How a workflow goes: its state, every node's, and what it spends its time on."""
+"""Compute a workflow's state, node states and critical path."""
 
 from __future__ import annotations
 
@@ -30,10 +30,11 @@ BROKEN = (JobState.FAILED, JobState.EXPIRED)
 
 
 class WorkflowState(str, Enum):
-    """RUNNING while a job of it runs or will, or PAUSED, if no more of it is begun; what runs may
-    still run then. After that as the job whose result is the workflow's;
-    where that was skipped: FAILED if a job of it failed or expired, REVOKED otherwise. UNKNOWN if
-    the store has forgotten that job."""
+    """RUNNING or PAUSED while any job is unfinished; after that, the state of the result job.
+
+    If that job was skipped, the state is FAILED if any job failed or expired, and otherwise
+    REVOKED. It is UNKNOWN if that job is no longer stored.
+    """
 
     RUNNING = "RUNNING"
     PAUSED = "PAUSED"
@@ -64,7 +65,7 @@ class NodeStatus(msgspec.Struct, frozen=True, kw_only=True):
     error: str = ""
     """Of its last attempt that failed; one line."""
     added: Mapping[str, int] = {}
-    """The jobs that it, or what it added, has added to the workflow: how many in which state."""
+    """Counts by state of the jobs that this node added, directly or indirectly."""
 
     def seconds(self, now: float) -> float:
         """From when it could run until it ended, or until now."""
@@ -82,7 +83,7 @@ class Leg(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class WorkflowStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """All of it, at one time."""
+    """A snapshot of a workflow."""
 
     id: str
     name: str
@@ -96,9 +97,9 @@ class WorkflowStatus(msgspec.Struct, frozen=True, kw_only=True):
     """How many jobs are in which state."""
     nodes: tuple[NodeStatus, ...]
     paused: PausedWorkflow | None
-    """Who wants that no more of it is begun, since when and why."""
+    """Who paused the workflow, when and why; ``None`` if it is not paused."""
     critical_path: tuple[Leg, ...]
-    """The chain of nodes that took longest up to now; the rest had time."""
+    """The longest-running chain of dependent nodes so far."""
 
     @property
     def critical_seconds(self) -> float:
@@ -180,7 +181,7 @@ def _has(store: Transport, workflow: str, states: tuple[JobState, ...]) -> bool:
 
 
 def _final_state(result: JobRecord | None, failed: bool) -> WorkflowState:
-    """What has become of one that has ended."""
+    """The state of a finished workflow."""
     if result is None:
         return WorkflowState.FAILED if failed else WorkflowState.UNKNOWN
     if result.state in BROKEN:
