@@ -280,7 +280,7 @@ class App(QueueOperations):
             self._setup()
             self._setup = None
         self.include(*self._include)
-        self._include = []  # only now: after a failure the next call fails as well
+        self._include = []  # cleared last, so that a failed import fails again
         if (loaded := sys.modules.get("django.apps")) is not None and loaded.apps.ready:
             importlib.import_module("taskmq.integrations.django").manage_connections(self)
         for task in self.tasks:
@@ -411,7 +411,7 @@ class App(QueueOperations):
         if self._eager is not None:
             self._eager.run(self.transport)
         return [
-            Result(self, one.job_id, call.task, one.created)  # by place: half of the time
+            Result(self, one.job_id, call.task, one.created)  # positional is twice as fast
             for one, call in zip(stored, calls, strict=True)
         ]
 

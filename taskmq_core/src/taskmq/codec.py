@@ -172,7 +172,7 @@ class CodecRegistry:
             return None
         try:
             lines = self._lines(values).split(b"\n")[:-1]
-            if len(lines) != len(values):  # one that was encoded already, with line breaks
+            if len(lines) != len(values):  # a pre-encoded value contains line breaks
                 return None
             for value, data in zip(values, lines, strict=True):
                 if b"null" in data:
@@ -241,7 +241,7 @@ class CodecRegistry:
 
     def _no_plain_form(self, value: Any) -> Any:
         if type(value) in self._types:
-            raise _NeedsTag  # it sits inside of a dataclass or struct, where nobody looked before
+            raise _NeedsTag  # nested in a dataclass or struct, which was not inspected
         return self._tag(value)
 
     def _needs_tag(self, value: Any) -> bool:
@@ -298,7 +298,7 @@ class CodecRegistry:
 def _encode_custom(codec: Codec, value: Any) -> bytes:
     data = codec.encode(value)
     if codec.is_json:
-        msgspec.json.decode(data.decode(), type=msgspec.Raw)  # or no envelope could hold it
+        msgspec.json.decode(data.decode(), type=msgspec.Raw)  # an envelope embeds it, so validate
     return data
 
 

@@ -413,7 +413,7 @@ def _payload_url(name: str, value: object) -> None:
 def _zone(name: str, value: object) -> None:
     if value == "UTC":
         return  # known without a time zone database, which slim containers lack
-    import zoneinfo  # with it Python reads how it was built, half a MiB; most configs need it not
+    import zoneinfo  # imported lazily: it costs half a MiB, and most configs use UTC
 
     try:
         zoneinfo.ZoneInfo(str(value))

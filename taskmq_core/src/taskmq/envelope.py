@@ -169,7 +169,7 @@ def seal_alike(
         if pattern.headers:
             refuse_non_finite(pattern.headers)
     except (EncodeError, TypeError, ValueError, OverflowError, RecursionError):
-        lines = []  # `seal` says what is wrong, and with which
+        lines = []  # `seal` below reports the failing envelope
     if len(lines) != len(envelopes) or max(map(len, lines), default=0) > limit:
         lines = [seal(each, limit).data for each in envelopes]
     return [

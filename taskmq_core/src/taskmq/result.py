@@ -226,7 +226,7 @@ class _Wait:
         """Whether the job is too new for a read before listening to be worthwhile."""
         try:
             age = self._result.app.clock.now() - timestamp_of(self._result.id)
-        except ValueError:  # an id of the caller's
+        except ValueError:  # not a ULID
             return False
         return age < JUST_SUBMITTED
 
@@ -244,7 +244,7 @@ class _Wait:
                     raise timed_out(record, self._timeout)
                 listener.wait(left)
                 ended: JobRecord | None = getattr(listener, "ended", None)
-                if ended is not None:  # a store may tell with the news what a look would find
+                if ended is not None:  # some stores send the record with the wake-up
                     return ended
         finally:
             listener.close()

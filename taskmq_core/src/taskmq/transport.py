@@ -5,7 +5,7 @@ transaction or one script, whatever the batch's size. A failed operation raises 
 `taskmq.errors.TransportError` and has changed nothing. All methods are blocking, safe to call
 from several threads at once, and take the time from the transport's `Clock`.
 
-The promises behind the signatures, each checked by ``taskmq.testing.conformance``:
+The guarantees, each checked by ``taskmq.testing.conformance``:
 
 * at most one holder of a job at a time; a job is reservable again once its lease has run out;
 * a settled job is never delivered again, and settling twice changes nothing;
@@ -13,21 +13,21 @@ The promises behind the signatures, each checked by ``taskmq.testing.conformance
 * strict priority over all queues asked for, FIFO within one queue and priority, weighted turns
   between queues whose heads have the same priority;
 * state, result, dead letter, workflow progress and acknowledgement are one atomic step;
-* an error never pretends success.
+* a failure is never reported as success.
 
-Details that all stores decide alike:
+Rules that all stores follow:
 
-* *Order.* Within one exchange, settlements come first, in their order, then housekeeping, then
-  the reservation. A settlement counts although its lease has run out, unless someone reserved or
+* *Order.* Within one exchange, settlements come first, in their order, then maintenance, then
+  the reservation. A settlement counts although its lease has run out, unless a worker reserved or
   took back the job since; so does `Reserver.extend`.
-* *Place.* A job keeps its place in the store's sequence for life: delayed, retried, released,
+* *Position.* A job keeps its place in the store's sequence for life: delayed, retried, released,
   reclaimed and replayed jobs do not queue up again at the end.
 * *Visibility.* ``visible_at`` is the later of now and ``eta`` at enqueue and when dependencies
   are met; now + delay after `RetryLater`, `Nack`, `Defer`; now after unpark and replay; the lease's
   end after a reclaim, or now if that is earlier; unchanged by `Release`. A job is reservable from
   ``visible_at`` on, expired from ``expires_at`` on, and a lease is over from ``lease_until`` on:
   each instant included.
-* *Together.* Housekeeping takes back ended leases first and drops expired jobs then. Jobs that
+* *Maintenance.* It reclaims expired leases first and drops expired jobs then. Jobs that
   expire in one step, or are revoked in one call, all end so, although one may wait for another.
 * *Stopping.* A running job that was revoked never goes back to its queue: a retry, nack, defer,
   release or reclaim makes it REVOKED. A success stays a success.
@@ -39,8 +39,8 @@ Details that all stores decide alike:
 * *Failure.* ``JobRecord.failure`` is that of the last attempt that reported one; a success and a
   replay clear it; a dead letter that nobody reported (worker_lost, parked too long) leaves it.
 * *History.* One entry each for a retry, nack, reclaim, death and replay; ``event`` is the value of
-  the `taskmq.states.Event`, ``attempt`` the one that ended, ``detail`` what is known in words (the
-  reason, for a death). A nack or reclaim that is the last straw is entered as the death alone;
+  the `taskmq.states.Event`, ``attempt`` the one that ended, ``detail`` a description (the
+  reason, for a death). A nack or reclaim that reaches the limit is entered only as ``dead``;
   one that ends a job asked to stop is not entered, nor is any other revocation or expiry.
 * *Dependencies.* ``pending`` counts distinct jobs. A job whose dependency has failed already is
   stored SKIPPED. A dependency that is unknown is refused (`UnknownDependency`). Deleting a job
@@ -50,7 +50,7 @@ Details that all stores decide alike:
   only if none of its other dependencies is lost.
 * *Conditions.* `Envelope.run_if` says when a job with dependencies runs. It decides when the last
   of them has ended; with ``succeeded``, at the first one that is lost. A replayed dead letter is
-  awaited again by whoever still waits, and by those that were skipped because of it.
+  awaited again by waiting dependents, and by those that were skipped because of it.
 * *Failing fast.* Where a job with ``Envelope.fail_fast`` becomes FAILED or EXPIRED, all others of
   its workflow are revoked in the same step (``revoked_by`` ``workflow``), except those whose
   ``run_if`` is not ``succeeded``. Those that wait for it are SKIPPED.
@@ -76,7 +76,7 @@ Details that all stores decide alike:
   whomever they are stored: those that are ready are held, as if behind a limit, once they are
   about to be reserved, and until then count as ready. What leases them goes on. The step that ends
   the pause gives them their places back. A pause is forgotten with the last job of its workflow.
-* *Turns.* In a queue and priority with an `Envelope.fair`, jobs are reserved by start-time fair
+* *Fairness.* In a queue and priority with an `Envelope.fair`, jobs are reserved by start-time fair
   queueing over its keys; those without one are a key of their own, and those that were there
   before the first come first. A job keeps its turn for life; one that never ran costs its key
   nothing.
@@ -435,7 +435,7 @@ class Transport(
     def capabilities(self) -> Capabilities: ...
 
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
-        """Housekeeping, at most ``limit`` jobs of each kind: take back ended leases, drop
+        """Maintenance, at most ``limit`` jobs of each kind: take back ended leases, drop
         expired jobs, dead-letter jobs parked for too long, delete what is past its retention,
         drop the entries of workers that were silent for a day.
         Any process may call it at any time, several at once too."""

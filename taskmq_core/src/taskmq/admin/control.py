@@ -23,7 +23,7 @@ SELECTION = ("task", "queue", "key", "workflow")
 
 def whoami() -> str:
     """``user@host``, with the numeric uid if the user has no name."""
-    import getpass  # with termios, for those who are about to be named
+    import getpass  # imported lazily: it loads termios
 
     try:
         user = getpass.getuser()
@@ -61,7 +61,7 @@ def revoke_where(
     if all(getattr(wanted, name) is None for name in SELECTION):
         raise ConfigError(f"no jobs selected: pass at least one of {', '.join(SELECTION)}")
     count = 0
-    if terminate:  # also those that were asked before, but not to be ended by force
+    if terminate:  # include jobs that were already revoked without terminate
         running = msgspec.structs.replace(wanted, states=(JobState.RUNNING,), limit=MAX_RUNNING)
         count += sum(store.revoke([job.id for job in store.find(running)], terminate=True, by=by))
     page = msgspec.structs.replace(wanted, states=OPEN, stopping=False, limit=BATCH, after=None)

@@ -119,7 +119,7 @@ class DeadLetterBox:
         for number, letter in enumerate(self.list()):
             if number < excess or (letter.finished_at or math.inf) <= cutoff:
                 expired.append(letter.id)
-            elif letter.enqueued_at > cutoff:  # so are all behind it, and they failed even later
+            elif letter.enqueued_at > cutoff:  # later letters are newer still
                 break
             if len(expired) == MAX_PRUNED:
                 break

@@ -110,7 +110,7 @@ class EnvelopeBuilder:
                 own = self._arguments(call, named)
             elif call.after or call.feeds:
                 own = {"args": Raw(args)}
-            else:  # nearly always, and without a dict a third quicker
+            else:  # the common case; a third faster without the dict
                 envelopes.append(replace(pattern, id=job_id, enqueued_at=now, args=Raw(args)))
                 continue
             if call.after or call.feeds:

@@ -63,7 +63,7 @@ class ResultWatcher:
 
     async def finished(self, job_id: str, timeout: float | None) -> JobRecord:
         """The job once it has ended. Raises `ResultTimeout`, `UnknownJob`, `TransportError`."""
-        import asyncio  # as in `aside`
+        import asyncio  # imported lazily to save memory
 
         if self._pid != os.getpid():
             self._reset()
@@ -102,7 +102,7 @@ class ResultWatcher:
         """The current waiters. If there are none, the thread ends."""
         listener = self._listener
         if listener is not None and self._waiters:
-            listener.clear()  # first: whoever comes from now on wakes it
+            listener.clear()  # before reading the waiters, so that a new one wakes it
         with self._lock:
             waiters = list(self._waiters)
             if waiters:

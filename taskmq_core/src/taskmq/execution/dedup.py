@@ -109,7 +109,7 @@ class Dedup:
 
         def close_and_notify(ended: Ended) -> None:
             envelope = _load(ended.settlement.delivery)
-            if envelope is not None and ended.runtime > 0:  # else it was skipped, or put back
+            if envelope is not None and ended.runtime > 0:  # otherwise it was skipped or deferred
                 self._close(ended.settlement, envelope)
             done(ended)
 
@@ -162,7 +162,7 @@ class Dedup:
 
 def _is_final(settlement: Settlement, envelope: Envelope) -> bool:
     """Whether the job ends so, without a success."""
-    if isinstance(settlement, Nack):  # the store buries it if this was the last straw
+    if isinstance(settlement, Nack):  # the store dead-letters it at max_deliveries
         reclaims = settlement.delivery.reclaims + 1
         return envelope.ack == "on_receipt" or reclaims >= envelope.max_deliveries
     return isinstance(settlement, (DeadLetter, Expire, Revoke))

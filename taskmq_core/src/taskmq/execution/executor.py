@@ -232,7 +232,7 @@ class Executor:
             self._outcomes.after_run(run, settlement, state)
         if self._emitter.active:
             self._report(settlement, delivery, envelope, runtime, reason="revoked")
-            if state is not None:  # lost: no verdict on the task
+            if state is not None:  # the process was lost, so `_report` emitted no failure
                 self._emit(
                     JobFailed,
                     delivery,
@@ -279,7 +279,7 @@ class Executor:
             if self._offload is not None:
                 settlement = self._offload_result(settlement, envelope)
         except KeyboardInterrupt:
-            raise  # of whoever sits at the terminal, not of the task
+            raise  # from the terminal, not from the task
         except BaseException as error:
             if _is_signature_mismatch(error, task, args, kwargs):
                 if envelope.dedup is not None:
@@ -562,7 +562,7 @@ async def _interruptible(
 
 
 def _run_coroutine(coroutine: Coroutine[Any, Any, Any]) -> Any:
-    import asyncio  # as in `aside`
+    import asyncio  # imported lazily to save memory
 
     try:
         return asyncio.run(coroutine)

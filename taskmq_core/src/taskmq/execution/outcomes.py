@@ -94,7 +94,7 @@ class OutcomeResolver:
             payload = None
             if envelope.store_result or envelope.feeds:
                 payload = self._payload(envelope, result)
-        except PayloadUnavailable as error:  # what it adds cannot be stored now, but later
+        except PayloadUnavailable as error:  # the added jobs can be stored later
             logger.warning("job %s is deferred: %s", delivery.job_id, error)
             return Defer(delivery, OUTAGE_DELAY)
         except EncodeError as error:  # running again would not help

@@ -109,7 +109,7 @@ def following(limit: Limit, until: float, now: float) -> float:
     return max(until, now) + limit.interval
 
 
-# -- how people write them -----------------------------------------------------------------------
+# -- parsing -------------------------------------------------------------------------------------
 
 
 @dataclass(frozen=True, slots=True)

@@ -211,7 +211,7 @@ def _info(record: ScheduleRecord, journal: Journal | None, now: float) -> Schedu
             following = entry.schedule.next_after(datetime.fromtimestamp(now, UTC))
             seen = min(processed_until(entry, journal, now), now)
             overdue = entry.schedule.next_after(datetime.fromtimestamp(seen, UTC))
-        except Exception as error:  # of one schedule: the others are to be seen
+        except Exception as error:  # one broken schedule must not hide the others
             broken = f"its next run cannot be computed: {error}"
     if overdue is not None and overdue.timestamp() > now - OVERDUE_AFTER:
         overdue = None

@@ -142,7 +142,7 @@ class Scheduler:
             except FATAL_ERRORS as error:
                 logger.error("the scheduler is stopping: %s", error)
                 return
-            except Exception:  # the worker beside it goes on, and so must the schedules
+            except Exception:  # an embedded scheduler must keep running with its worker
                 logger.exception("the scheduler failed and is restarting")
                 self._stale = True
                 time.sleep(RETRY_DELAY)
@@ -179,7 +179,7 @@ class Scheduler:
         # A clock that was put back must not leave us waiting for what was next before.
         if self._next is None or self._next <= now or now < self._ticked_at:
             if not self._lead.is_trusted:
-                return 0.0  # it took long to come here
+                return 0.0  # the lease may have expired meanwhile
             self._ticked_at = now
             self._next = self._tick.take(self._records, now) or float("inf")
         return min(RENEW, max(0.0, self._next - self.app.clock.now()))
@@ -196,7 +196,7 @@ class Scheduler:
     def _listen(self) -> Listener:
         if self._listener is None:
             self._listener = self.app.transport.listen(kinds=[SCHEDULES])
-            self._listener.wake()  # for what came before
+            self._listener.wake()  # catch changes made before listening
         return self._listener
 
     def _reload(self) -> None:

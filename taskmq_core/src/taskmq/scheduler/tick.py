@@ -163,7 +163,7 @@ class Tick:
         """A queue that is full, for instance, must not keep the others from being enqueued."""
         try:
             return enqueue(self._app, [job])[0]
-        except IdempotencyConflict as error:  # it had other arguments when it was enqueued first
+        except IdempotencyConflict as error:  # already enqueued with other arguments
             return error.job_id
         except REJECTIONS as error:
             logger.error(
@@ -183,7 +183,7 @@ class Tick:
         found = self._app.transport.get(ids) if ids else []
         return {job.id for job in found if job is not None and job.state not in TERMINAL}
 
-    # -- noting ------------------------------------------------------------------------------
+    # -- journals ----------------------------------------------------------------------------
 
     def _save_progress(self, due: Sequence[_Due], now: float) -> None:
         notes = [
@@ -191,7 +191,7 @@ class Tick:
             for one in due
         ]
         for one, noted in zip(due, self._schedules.note(notes), strict=True):
-            if not noted:  # whatever is enqueued again for it is known by its key
+            if not noted:  # idempotency keys prevent duplicate runs
                 logger.info("schedule %r was updated by another process", one.schedule.name)
 
     def _disable(self, record: ScheduleRecord, reason: str) -> None:

@@ -198,7 +198,7 @@ class SpoolFile:
             raise TransportUnavailable(f"spool {self.path}: {error.strerror}") from error
 
     def _connect(self) -> sqlite3.Connection:
-        if not self.exists:  # it has arguments of jobs in it
+        if not self.exists:  # owner-only, because it holds job arguments
             os.close(os.open(self.path, os.O_RDWR | os.O_CREAT, 0o600))
         connection = sqlite3.connect(self.path, timeout=BUSY_TIMEOUT, isolation_level=None)
         try:

@@ -205,7 +205,7 @@ class Spool:
         if isinstance(error, UnknownDependency) and self.file.holds_any(
             [job_id for job_id in others if job_id not in own]
         ):
-            return Forwarded()  # it comes after what it waits for
+            return Forwarded()  # retry after its spooled dependency is forwarded
         self.file.refuse(batch, str(error))
         logger.error(
             "spool: %d jobs were refused and remain in the spool: %s", len(batch.jobs), error

@@ -13,6 +13,6 @@ R = TypeVar("R")
 
 async def in_thread(function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
     """Await ``function`` in asyncio's default executor."""
-    import asyncio  # four MiB, which producers and workers without coroutines need not have
+    import asyncio  # imported lazily: it costs four MiB, and sync programs do not need it
 
     return await asyncio.to_thread(function, *args, **kwargs)

@@ -36,7 +36,7 @@ INT_MAX = 2**63 - 1
 
 def nearest(name: str, known: Iterable[str]) -> str:
     """`` did you mean 'x'?`` for the closest of ``known``, or an empty string."""
-    import difflib  # only for those who have misspelt something
+    import difflib  # imported lazily: only errors need it
 
     match = difflib.get_close_matches(name, list(known), n=1, cutoff=0.6)
     return f"; did you mean {match[0]!r}?" if match else ""
