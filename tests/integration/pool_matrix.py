@@ -38,35 +38,35 @@ COLUMNS = {
     "`asyncio`, `def`": ("asyncio", "def"),
 }
 TOPICS = {
-    "It ends by itself": {
+    "The task returns or raises": {
         "returns": "it returns",
-        "result has no wire form": "what it returns has no wire form",
+        "result has no wire form": "the result cannot be encoded",
         "raises": "it raises, no `retry`",
         "raises, with retry": "it raises, `max_attempts=2`",
         "before_start raises": "`before_start` raises",
         "asks for a retry": "`raise ctx.retry()`, `max_attempts=2`",
         "rejects itself": "`raise RejectJob()`",
     },
-    "It takes too long": {
-        "timeout": "`timeout`, no `retry`; the task does not look",
+    "The task times out": {
+        "timeout": "`timeout`, no `retry`; the task ignores it",
         "timeout, with retry": "`timeout`, `max_attempts=2`",
         "hard_timeout, refused": "`hard_timeout`",
         "hard_timeout": '… with `unsupported_limits="warn"`',
         "hard_timeout, with retry": "… and `max_attempts=2`",
     },
-    "The process that runs it is killed": {
+    "The process is killed": {
         "killed once": "once",
         "killed too often": "as often as `max_deliveries` allows",
     },
-    "It is revoked": {
+    "The job is revoked": {
         "revoked before": "before a worker took it",
         "revoked unstarted": "while it waits for a slot of its worker",
-        "revoked while it runs": "while it runs; plain functions look",
+        "revoked while it runs": "while it runs; plain functions check for it",
         "terminated while it runs": "`terminate=True`, while it runs",
     },
-    "It never starts": {
-        "expired before": "`expires` is over",
-        "unknown": "no worker has its task, until `park_ttl` is over",
+    "The job never starts": {
+        "expired before": "`expires` has passed",
+        "unknown": "no worker has its task, for `park_ttl`",
         "async def": "its body is `async def`",
     },
 }

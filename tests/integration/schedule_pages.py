@@ -129,8 +129,8 @@ def title(change: Change) -> str:
     day, zone = first.strftime("%Y-%m-%d"), change.zone
     span = f"{first:%H:%M} to {last:%H:%M}"
     if change.is_gap:
-        return f"{zone}, {day}: {span} is left out"
-    return f"{zone}, {day}: {span} comes twice"
+        return f"{zone}, {day}: {span} is skipped"
+    return f"{zone}, {day}: {span} is repeated"
 
 
 def shown(instants: Sequence[datetime], zone: str) -> str:
@@ -161,7 +161,7 @@ def celery_page() -> str:
     """Where the two differ. Raises `NoCelery`."""
     parts = [(HERE / "schedule_celery_head.md").read_text()]
     wanted = cases()
-    for is_gap, heading in ((True, "Where time is left out"), (False, "Where time comes twice")):
+    for is_gap, heading in ((True, "Skipped times"), (False, "Repeated times")):
         parts.append(f"\n## {heading}\n\n| zone | expression | only taskmq | only Celery |\n")
         parts.append("|---|---|---|---|\n")
         for (change, _, text), theirs in zip(wanted, celery_near(wanted), strict=True):
