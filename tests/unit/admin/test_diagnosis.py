@@ -68,7 +68,7 @@ def test_delayed() -> None:
 def test_its_queue_is_paused() -> None:
     pause = PausedQueue(queue="money", by="ann@desk", paused_at=NOW - 300, reason="audit\nof may")
     other = PausedQueue(queue="email", by="bob@desk", paused_at=NOW)
-    text = "its queue 'money' was paused by ann@desk 5 min ago (audit); to continue: "
+    text = "its queue 'money' was paused by ann@desk 5 min ago (audit); to resume: "
     text += "taskmq resume money"
     assert told(job(), worker(), paused=[other, pause]) == {"paused": text}
     assert list(told(job(visible_at=NOW + 45), paused=[pause])) == [

@@ -95,7 +95,7 @@ def _paused(pause: PausedQueue, now: float) -> Finding:
     why = f" ({_first_line(pause.reason)})" if pause.reason else ""
     age = format_duration(now - pause.paused_at)
     text = f"its queue {pause.queue!r} was paused by {pause.by} {age}"
-    return Finding("paused", f"{text} ago{why}; to continue: taskmq resume {pause.queue}")
+    return Finding("paused", f"{text} ago{why}; to resume: taskmq resume {pause.queue}")
 
 
 def _workflow_paused(pause: PausedWorkflow, now: float) -> Finding:
@@ -103,7 +103,7 @@ def _workflow_paused(pause: PausedWorkflow, now: float) -> Finding:
     text = (
         f"its workflow was paused by {pause.by} {format_duration(now - pause.paused_at)} ago{why}"
     )
-    go_on = f"to continue: taskmq workflow resume {pause.workflow}"
+    go_on = f"to resume: taskmq workflow resume {pause.workflow}"
     return Finding("workflow_paused", f"{text}; {go_on}")
 
 
