@@ -13,12 +13,6 @@ from taskmq.support.validation import nearest
 
 from .exits import Exit
 from .options.common import AddCommand, name_list
-from .options.control import add_control_commands
-from .options.dead_letters import add_dlq_commands
-from .options.jobs import add_job_commands
-from .options.maintenance import add_maintenance_commands, add_payload_commands, add_spool_commands
-from .options.worker import add_worker_commands
-from .options.workflow import add_workflow_commands
 
 __all__ = ["build_parser"]
 
@@ -78,7 +72,8 @@ def build_parser(words: Collection[str] | None = None) -> argparse.ArgumentParse
     """Build the parser. Each command sets ``command``, a function of the parsed arguments.
 
     If the ``words`` of a command line are given, groups that they do not name get no
-    subcommands. This shortens a worker's start by a few milliseconds.
+    subcommands. ``taskmq worker`` gets no other command groups at all, which keeps their modules
+    out of a worker's memory.
     """
     common = _common()
     parser = Parser(
@@ -105,16 +100,18 @@ def build_parser(words: Collection[str] | None = None) -> argparse.ArgumentParse
         made.set_defaults(command=Command(command))
         return made
 
-    add_worker_commands(commands, add)
-    add_job_commands(commands, add)
-    add_control_commands(commands, add)
-    for name, (text, arguments) in GROUPS.items():
+    _load("worker.add_worker_commands")(commands, add)
+    if words and next(iter(words)) == "worker":
+        return parser
+    _load("jobs.add_job_commands")(commands, add)
+    _load("control.add_control_commands")(commands, add)
+    for name, (text, path) in GROUPS.items():
         group = commands.add_parser(name, help=text, description=text, parents=[common])
         if words is None or name in words:
-            arguments(
+            _load(path)(
                 group.add_subparsers(metavar="ACTION", required=True, parser_class=Parser), add
             )
-    add_maintenance_commands(commands, add)
+    _load("maintenance.add_maintenance_commands")(commands, add)
     return parser
 
 
@@ -152,17 +149,26 @@ def _common(*, top: bool = False) -> Parser:
     return parser
 
 
-def _add_schedule_commands(actions: Any, add: AddCommand) -> None:
-    from .options.schedule import add_schedule_commands  # imports taskmq.schedule, which is slow
+def _load(path: str) -> Callable[[Any, AddCommand], None]:
+    """Import ``module.function`` from `options`: a function that adds commands."""
+    module, _, name = path.partition(".")
+    found: Callable[[Any, AddCommand], None] = getattr(
+        importlib.import_module(f"{__package__}.options.{module}"), name
+    )
+    return found
 
-    add_schedule_commands(actions, add)
 
-
-GROUPS: dict[str, tuple[str, Callable[[Any, AddCommand], None]]] = {
-    "dlq": ("list, show, replay and purge dead letters", add_dlq_commands),
-    "schedule": ("list, add, pause, resume and run schedules", _add_schedule_commands),
-    "workflow": ("submit, list, show, draw, cancel and retry workflows", add_workflow_commands),
-    "payloads": ("clean up the payload store", add_payload_commands),
-    "spool": ("manage jobs spooled on this host during a store outage", add_spool_commands),
+GROUPS = {
+    "dlq": ("list, show, replay and purge dead letters", "dead_letters.add_dlq_commands"),
+    "schedule": ("list, add, pause, resume and run schedules", "schedule.add_schedule_commands"),
+    "workflow": (
+        "submit, list, show, draw, cancel and retry workflows",
+        "workflow.add_workflow_commands",
+    ),
+    "payloads": ("clean up the payload store", "maintenance.add_payload_commands"),
+    "spool": (
+        "manage jobs spooled on this host during a store outage",
+        "maintenance.add_spool_commands",
+    ),
 }
 """Command groups: the help text of each, and the function that adds its subcommands."""

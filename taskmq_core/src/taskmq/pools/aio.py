@@ -107,8 +107,10 @@ class AsyncioPool(InProcess):
         """Nothing: the loop has its own thread."""
 
     def abort(self) -> list[Delivery]:
-        """Cancel every coroutine, and wait a moment for it: those that end of it. Threads, and
-        coroutines that do not let themselves be cancelled, go on."""
+        """Cancel every coroutine, wait briefly, and return the deliveries that stopped.
+
+        Threads, and coroutines that ignore cancellation, keep running.
+        """
         if self._loop is None:
             return []
         given_back: list[Delivery] = []
@@ -152,8 +154,7 @@ class AsyncioPool(InProcess):
             return None
 
     def _fill(self) -> None:
-        """Have runners for what waits: where jobs do not wait themselves, one has enough to do
-        that others would come too late."""
+        """Start runners for pending deliveries. If jobs never suspend, one runner is enough."""
         if self._stopping:
             return
         wanted = min(len(self._pending), self.slots - self._taken)
@@ -202,7 +203,7 @@ class AsyncioPool(InProcess):
     def _begin(
         self, todo: Attempt | Delivery, canceller: CoroutineCanceller
     ) -> Outcome | Suspended | None:
-        """Up to where the job first stands still, or its end; ``None``: it is a thread's."""
+        """Run a job until it first suspends or finishes. ``None`` if it moved to a thread."""
         if isinstance(todo, Attempt):
             attempt = todo
         elif REFERENCE in todo.envelope:  # its arguments have to be fetched, which may take long
@@ -232,7 +233,7 @@ class AsyncioPool(InProcess):
         canceller: CoroutineCanceller,
         variables: Context,
     ) -> None:
-        """To the end of a job that has to wait."""
+        """Wait for a suspended job and report its outcome."""
         self._wait = True
         if self._pending:
             self._fill()
@@ -350,7 +351,7 @@ class Continuation:
 
 
 def _is_as_new(task: asyncio.Task[None]) -> bool:
-    """Whether nothing of one job is left to the next: it may have cancelled the task it ran in."""
+    """Whether the task can be reused: the previous job may have cancelled it."""
     return sys.version_info >= (3, 11) and not task.cancelling()
 
 

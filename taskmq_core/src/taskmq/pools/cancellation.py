@@ -53,7 +53,7 @@ class CoroutineCanceller:
             self._arm(self.task, context)
 
     def attach(self, task: asyncio.Task[None]) -> None:
-        """Its coroutine stands still, in ``task``: from now on it can be interrupted."""
+        """Attach to the task in which the coroutine is suspended, so it can be cancelled."""
         self.task = task
         if self._context is not None:
             self._arm(task, self._context)
@@ -74,7 +74,7 @@ class CoroutineCanceller:
         return self._cause.with_traceback(error.__traceback__)
 
     def give_back(self, given_back: list[Delivery]) -> None:
-        """The worker has no more time."""
+        """Cancel the coroutine because the shutdown timeout has expired."""
         self.given_back = given_back
         self._cancel(ReleaseJob("the worker stops"))
 

@@ -10,7 +10,7 @@ __all__ = ["HelperThreads"]
 
 
 class HelperThreads:
-    """Daemon threads that are made when they are needed, and kept. One thread uses them."""
+    """Daemon threads, started on demand and reused. Only one thread may submit work."""
 
     def __init__(self) -> None:
         self.busy = 0

@@ -126,12 +126,12 @@ class ThreadPool(InProcess):
                 return
 
     def _wake_all(self) -> None:
-        """The lead has met a long job: another slot takes it over."""
+        """Wake the other slots, because the lead slot is running a long job."""
         self._lead = None
         self._wake(len(self._pending))
 
     def _slot(self) -> None:
-        """The life of one slot."""
+        """The main loop of one slot's thread."""
         wakeup = threading.Lock()
         wakeup.acquire()
         take, execute, done = self._pending.popleft, self._execute, self._done
@@ -206,8 +206,10 @@ class ShortJobDetector:
 
 
 class LongJobMonitor:
-    """Wakes all slots when nothing has ended for a while and something waits. Asleep while nothing
-    does; its thread is made when it is first needed."""
+    """Wakes all slots when deliveries are waiting and no job has finished recently.
+
+    Its thread starts on first use and sleeps while nothing waits.
+    """
 
     def __init__(
         self,

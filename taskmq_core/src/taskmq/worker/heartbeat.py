@@ -30,7 +30,7 @@ class Heartbeat:
         """The entry as it was when the worker began, or was last resized."""
         self.registered = False
         self.anonymous = False
-        """Leave out what others could tell the death of this process by."""
+        """Omit the process mark by which other workers detect that this one has exited."""
         self._app = app
         self._load = load
 

@@ -68,32 +68,32 @@ class Inbox:
         self._wakeups.put(None)
 
     def notice(self) -> None:
-        """The store may have something new."""
+        """Record that the store may have new work."""
         self._changed = True
         self.wake()
 
     def recall(self, deliveries: Iterable[tuple[Delivery, Recall]]) -> None:
-        """These must not start any more, and why."""
+        """Report deliveries that must not start, each with its reason."""
         self._recalled.extend(deliveries)
         self.wake()
 
     def withdraw(self, releases: Iterable[Release]) -> None:
-        """These were taken out of the pool; the store does not know yet."""
+        """Report deliveries removed from the pool but not yet released in the store."""
         self._withdrawn.extend(releases)
         self._signal_updates()
 
     def give_back(self, releases: Iterable[Release]) -> None:
-        """These were taken out of the pool, and the store knows."""
+        """Report deliveries removed from the pool and already released in the store."""
         self._given_back.extend(releases)
         self._signal_updates()
 
     def drop(self, dropped: Iterable[Dropped]) -> None:
-        """These are over, in the store, and nobody has been told."""
+        """Report jobs that ended in the store, so the loop can announce them."""
         self._dropped.extend(dropped)
         self._signal_updates()
 
     def settle(self, settlements: Iterable[Settlement]) -> None:
-        """This became of what a hook has taken."""
+        """Queue a hook's settlements for deliveries that it took."""
         self._settled.extend(settlements)
         self.wake()
 

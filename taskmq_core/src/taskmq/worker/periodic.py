@@ -13,8 +13,9 @@ logger = logging.getLogger("taskmq.worker")
 
 
 class PeriodicRunner:
-    """Calls functions at intervals (real seconds) until it is stopped. None may hurt the others:
-    an exception is logged, and the function is called again at its next time."""
+    """Calls functions at real-time intervals until stopped. An exception is logged, and the
+    function is called again at its next time.
+    """
 
     def __init__(self) -> None:
         self._stop = threading.Event()

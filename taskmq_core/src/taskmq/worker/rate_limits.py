@@ -27,7 +27,7 @@ MOST_EXTRA = 500
 
 
 class Throttle:
-    """Lets deliveries pass, or says for how long to put them off."""
+    """Admits deliveries under their rate limits, or computes how long to defer them."""
 
     def __init__(
         self,
@@ -53,8 +53,9 @@ class Throttle:
         time, and as many again, so that what is behind them comes soon."""
 
     def keep(self, task: str, rate: Rate | None) -> bool:
-        """A rate of a task from now on; ``None``: it has none. Whether that is another one than
-        before. From any thread."""
+        """Set a task's rate, or remove it with ``None``. Returns whether it changed.
+        Thread-safe.
+        """
         limit = None if rate is None else rate.limit(f"task:{task}")
         if self._tasks.get(task) == limit:
             return False
@@ -73,7 +74,7 @@ class Throttle:
     def sort(
         self, deliveries: Sequence[Delivery]
     ) -> tuple[list[Delivery], list[tuple[Delivery, float]]]:
-        """Those that may start now, and the others with the seconds for which to put them off."""
+        """Split deliveries into those that may start and those to defer, with their delays."""
         now = self._clock.now()
         passed: list[Delivery] = []
         put_off: list[tuple[Delivery, float]] = []
@@ -88,7 +89,7 @@ class Throttle:
         return passed, put_off
 
     def refund(self, deliveries: Iterable[Delivery]) -> None:
-        """These have not started, and go back."""
+        """Return the rate budget of deliveries that are released unstarted."""
         if not self:
             return
         for delivery in deliveries:

@@ -17,7 +17,7 @@ logger = logging.getLogger("taskmq.worker")
 
 
 class WakeupWatcher:
-    """Calls ``on_change`` once after each `watch`, when the store may have something new.
+    """Calls ``on_change`` once after each `watch`, when the store may have new work.
 
     A `Listener` wants clear, look, wait, in this order, from one thread at a time. The look is the
     loop's. Where the listener calls back, the store's own thread is the one that tells the loop:

@@ -8,7 +8,7 @@ __all__ = ["Recall"]
 
 
 class Recall(Enum):
-    """The value is what people are told."""
+    """Each value is the reason shown in events and logs."""
 
     LOST = "its lease is lost"
     REVOKED = "revoked"

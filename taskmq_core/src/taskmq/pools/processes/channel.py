@@ -140,7 +140,7 @@ class Channel:
                 return reports
 
     def send_command(self, command: Command, number: int, value: int = 0) -> None:
-        """Interrupt the child with message of the delivery that it runs."""
+        """Interrupt the child with a command about its running delivery."""
         with contextlib.suppress(OSError):  # it has gone, or looks at nothing any more
             os.write(self._control, CONTROL.pack(command, number, value))
 

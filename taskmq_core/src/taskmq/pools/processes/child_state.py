@@ -16,8 +16,7 @@ __all__ = ["ChildState", "RemoteJob", "is_given_up_when_lost"]
 
 
 class RemoteJob:
-    """A job that runs in a child, to those who look after it: the part of a `TaskContext` that
-    the worker uses. Setting ``cancelled`` tells the task."""
+    """The worker's view of a job running in a child. Setting ``cancelled`` notifies the task."""
 
     __slots__ = ("_cancelled", "_on_cancel", "delivery", "lease_lost", "pid", "started_at")
 
@@ -65,11 +64,11 @@ class ChildState:
         self.born_at = time.monotonic()
         self.ready = False
         self.retiring = False
-        """Gets nothing more: it is to be replaced, or is one too many, or is dying."""
+        """Gets no more work: it is being replaced, is surplus, or is exiting."""
         self.disconnected = False
         """Its end of the socket is closed."""
         self.exit_reason = ""
-        """Why it said that it goes."""
+        """The reason that the child gave for exiting."""
         self.outstanding: dict[int, Delivery] = {}
         self.weight = 0  # bytes of these
         self.dispatched = 0
@@ -84,7 +83,7 @@ class ChildState:
         self.grace_until: float | None = None
         """Set while a task that was sent a signal has time to clean up."""
         self.killed_for: int | None = None
-        """The delivery on whose account it is being killed; 0 for whatever it runs."""
+        """The delivery that it is being killed for; 0 at shutdown."""
         self.cause: HardTimeLimit | JobCancelled | None = None
 
     @property
@@ -106,7 +105,7 @@ class ChildState:
         self.channel.send(works)
 
     def take(self, number: int) -> Delivery:
-        """One that it has no more."""
+        """Remove and return an outstanding delivery."""
         delivery = self.outstanding.pop(number)
         self.weight -= len(delivery.envelope)
         self.limits.pop(number, None)
@@ -114,7 +113,7 @@ class ChildState:
         return delivery
 
     def take_back(self) -> list[tuple[int, Delivery]]:
-        """All that it has not started and will not start any more."""
+        """Remove and return all deliveries that the child has not started."""
         numbers = self.channel.take_back()
         self.dispatched -= len(numbers)
         return [(number, self.take(number)) for number in numbers]

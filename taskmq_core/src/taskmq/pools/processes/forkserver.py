@@ -56,7 +56,7 @@ class Opcode(IntEnum):
     KILL = 2  # request: SIGKILL
     STARTED = 3  # answer: process id
     EXITED = 4  # answer: wait status, NO_CHILD if it never lived
-    BROKEN = 5  # answer: no child will ever be born; a text of that size follows
+    BROKEN = 5  # answer: children cannot be started; a text of that size follows
 
 
 class Fds(NamedTuple):

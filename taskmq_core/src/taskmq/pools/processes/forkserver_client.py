@@ -44,7 +44,7 @@ class ChildStarted:
 class ChildExited:
     number: int
     status: int
-    """As of ``os.waitpid``; negative for a child that was never born."""
+    """As of ``os.waitpid``; negative for a child that never started."""
 
 
 def choose_method(wanted: Method | None) -> Method:

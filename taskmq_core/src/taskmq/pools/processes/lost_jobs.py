@@ -21,8 +21,7 @@ logger = logging.getLogger("taskmq.pools")
 
 
 class LostJobSettler:
-    """Gives the outcome of each delivery that it is told of to ``done``. Starts its thread with
-    the first one."""
+    """Computes each lost job's outcome and passes it to ``done``, in a lazily started thread."""
 
     def __init__(self, executor: Executor, done: Done) -> None:
         self._executor = executor

@@ -11,11 +11,13 @@ FIRST, LONGEST = 0.1, 5.0
 
 
 class RespawnBackoff:
-    """The first child that dies is replaced at once, and so is each that has run a job; the others
-    wait, from 0.1 s to 5 s, until one lives."""
+    """Delays respawning by 0.1 s to 5 s while children crash before finishing a job.
+
+    There is no delay after the first crash, or after a child that had finished a job.
+    """
 
     MAX_STARTUP_FAILURES = 3
-    """So many in a row, and none before that ever lived: there is no point in going on."""
+    """The pool gives up after this many consecutive crashes if no child ever became ready."""
 
     def __init__(self, monotonic: Callable[[], float] = time.monotonic) -> None:
         self.failures = 0
@@ -23,7 +25,7 @@ class RespawnBackoff:
         self._monotonic = monotonic
 
     def failed(self, *, lived: bool) -> float:
-        """A child died by itself; the seconds until the next may be made."""
+        """Record a crash; return the seconds to wait before the next spawn."""
         self.failures = 1 if lived else self.failures + 1
         if self.failures < 2:
             return 0.0
@@ -32,10 +34,10 @@ class RespawnBackoff:
         return wait
 
     def refused(self) -> float:
-        """A child could not even be made; the seconds until the next try."""
+        """Record a failure to spawn; return the seconds to wait before the next attempt."""
         self.failures = max(1, self.failures)
         return self.failed(lived=False)
 
     def reset(self) -> None:
-        """A child has run a job, or could be made."""
+        """Clear the backoff after a success."""
         self.failures, self.until = 0, 0.0

@@ -131,7 +131,7 @@ class Supervisor:
         return self._respawner.fork_server.pid
 
     def children(self) -> tuple[int, ...]:
-        """Process ids of those that have been born. From any thread."""
+        """The process ids of the started children. Thread-safe."""
         return tuple(child.pid for child in list(self._children.values()) if child.pid)
 
     def wake(self) -> None:

@@ -1,7 +1,9 @@
 """Reserve jobs: claim those that the broker announced by id, and ask the state store for the
 rest.
 
-The second is what makes the others safe. A message that was lost or never sent, a job that became
+Jobs that a settlement makes ready are announced to the broker after it commits.
+
+The fallback to the store makes this safe. A message that was lost or never sent, a job that became
 due, free or visible in the store with nobody there to send a message, a broker that is down: each
 costs an exchange a moment of waiting, and no job.
 """
