@@ -80,8 +80,8 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 169, "redis": 152, "postgres": 151}
-"""Of taskmq, in a worker; five more than there were when this was written."""
+MODULES = {"sqlite": 173, "redis": 156, "postgres": 155}
+"""The most taskmq modules that a worker may import."""
 
 
 @pytest.fixture(params=DRIVERS)

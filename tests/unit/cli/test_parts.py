@@ -250,10 +250,12 @@ def test_every_command_is_there() -> None:
 
 def test_groups_that_a_command_line_does_not_name_are_empty() -> None:
     everything = {command.module for command in commands(build_parser())}
-    none = {command.module for command in commands(build_parser(["worker", "--once"]))}
+    none = {command.module for command in commands(build_parser(["status", "--json"]))}
     assert everything - none == {"dead_letters", "payloads", "schedule", "spool", "workflow"}
     named = {command.module for command in commands(build_parser(["--app", "a:b", "dlq", "list"]))}
     assert named - none == {"dead_letters"}
+    worker = {command.module for command in commands(build_parser(["worker", "--once"]))}
+    assert worker == {"beat", "probe", "run"}
     assert build_parser([]).format_help() == build_parser().format_help()
 
 
