@@ -240,9 +240,7 @@ def test_pause_and_resume(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
     assert "(wrong prices)" in shown
     assert "0 of 2 jobs (1 queued, 1 waiting)" in shown
     assert main(["inspect", flow.plan.nodes[0].id]) == 0
-    assert (
-        f"(wrong prices); to resume: taskmq workflow resume {flow.id}" in capsys.readouterr().out
-    )
+    assert f"(wrong prices); to resume: taskmq workflow resume {flow.id}" in capsys.readouterr().out
     assert main(["status"]) == 0
     status = capsys.readouterr().out
     assert "Paused workflows\n  WORKFLOW                    BY" in status
