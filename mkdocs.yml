@@ -16,6 +16,7 @@ plugins:
         python:
           paths: [taskmq_core/src]
           options:
+            inherited_members: true
             show_source: false
             show_root_heading: true
             show_signature_annotations: true
