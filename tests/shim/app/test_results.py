@@ -21,7 +21,7 @@ from celery.result import AsyncResult, EagerResult, result_from_tuple
 from taskmq.records import Failure
 from taskmq.transport import Nack, Reservation
 from taskmq_celery.engine import engine_for
-from taskmq_celery.results.records import rebuilt
+from taskmq_celery.results.exceptions import rebuilt
 
 pytestmark = pytest.mark.unit
 

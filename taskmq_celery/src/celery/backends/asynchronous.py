@@ -24,7 +24,7 @@ from kombu.utils.compat import detect_environment
 from celery import states
 from celery.exceptions import TimeoutError
 from celery.utils.log import get_logger
-from taskmq_celery.results.records import LOOK_AGAIN
+from taskmq_celery.results.waiting import LOOK_AGAIN
 
 from .waiting import EngineWaits
 

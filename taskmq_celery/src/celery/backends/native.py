@@ -17,7 +17,7 @@ from celery.app.outcomes import is_from_message
 from celery.exceptions import TimeoutError
 from celery.result import result_from_tuple
 from celery.result.polling import poll
-from taskmq_celery.results import custom_states, progress, records
+from taskmq_celery.results import custom_states, progress, records, waiting
 from taskmq_celery.wire.mode import Wire, broker_kind, wire_of
 
 from .store_chords import StoreChords
@@ -57,7 +57,7 @@ class NativeBackend(StoreChords):
             return dict(self._watch([task_id], timeout, interval, on_interval))[task_id]
         deadline = None if timeout is None else time.monotonic() + timeout
         with properly_configured():
-            meta = records.wait(
+            meta = waiting.wait(
                 self.app, task_id, timeout=timeout, interval=interval, on_interval=on_interval
             )
             if meta is None:
@@ -195,7 +195,7 @@ class NativeBackend(StoreChords):
             yield from self._watch(ids, timeout, interval, on_interval, on_message)
             return
         with properly_configured():
-            yield from records.wait_many(
+            yield from waiting.wait_many(
                 self.app,
                 ids,
                 timeout=timeout,

@@ -8,7 +8,8 @@ from typing import Any
 from celery.exceptions import ImproperlyConfigured
 from celery.result import AsyncResult, ResultSet
 from celery.result.polling import poll
-from taskmq_celery.results.records import are_held, ended_among, wait_many
+from taskmq_celery.results.records import are_held, ended_among
+from taskmq_celery.results.waiting import wait_many
 from taskmq_celery.wire.mode import first_url
 
 from .payloads import Payloads

@@ -15,7 +15,8 @@ from celery._state import app_or_default
 from celery.exceptions import TimeoutError
 from celery.local import Subscriptable
 from celery.utils.time import maybe_iso8601
-from taskmq_celery.results.records import LOOK_AGAIN, are_held, ended, forget, is_known, wait
+from taskmq_celery.results.records import are_held, ended, forget, is_known
+from taskmq_celery.results.waiting import LOOK_AGAIN, wait
 
 from .blocking import assert_will_not_block
 from .relatives import Relatives, ResultBase

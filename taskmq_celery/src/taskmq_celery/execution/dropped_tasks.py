@@ -12,7 +12,7 @@ from taskmq.records import JobFilter, JobRecord
 from taskmq_celery.control.inspection import pages
 from taskmq_celery.engine import OWN_TASKS, engine_for
 from taskmq_celery.message import ERRBACKS, JOINS, LINKS, TOMBSTONE
-from taskmq_celery.results.records import (
+from taskmq_celery.results.meta import (
     FAILURE,
     LOST,
     PENDING,
@@ -21,8 +21,8 @@ from taskmq_celery.results.records import (
     SUCCESS,
     envelope_of,
     meta_of,
-    records_of,
 )
+from taskmq_celery.results.records import records_of
 
 from .received_job import Received
 from .request_fields import delivery_of

@@ -72,9 +72,9 @@ EXCEPTIONS, ENDS = "celery.exceptions", "celery.worker.ends"
 REQUEST = "celery.worker.request:Request"
 """What ``Task.Request`` is unless a program has a class of its own."""
 
-RESULTS = "taskmq_celery.results.records"
-"""Where tracers are made. By name, at the time of use: libraries replace the function there, and
-this package stands below ``celery``."""
+RESULTS = "taskmq_celery.results.meta"
+"""These modules are looked up by name on each use: libraries patch the tracer factory, and this
+package is a layer below ``celery``."""
 
 
 def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dict[str, Any]) -> Any:

@@ -1,0 +1,75 @@
+"""Rebuild exceptions from the failures that the engine stores.
+
+Only a class that is already imported and derives from ``BaseException`` is ever called, and its
+arguments are plain literals.
+"""
+
+from __future__ import annotations
+
+import ast
+import sys
+from typing import Any
+
+from billiard.exceptions import TimeLimitExceeded
+from kombu.exceptions import EncodeError
+
+from taskmq.records import Failure
+
+__all__ = ["class_named", "rebuilt"]
+
+
+def rebuilt(failure: Failure) -> BaseException:
+    """The exception that a failure tells of, of its own class where that is imported here.
+
+    Otherwise it is of a class of the same name, made here.
+    """
+    if failure.type == "taskmq.errors.EncodeError":
+        return EncodeError(failure.message)
+    if failure.type == "taskmq.errors.HardTimeLimit":
+        over: BaseException = TimeLimitExceeded(_literal(failure.args[-1]))
+        return over
+    kind = class_named(failure.type)
+    arguments = tuple(_literal(text) for text in failure.args)
+    made = _made(kind, arguments)
+    if made is None or (not arguments and str(made) != failure.message):
+        made = _made(kind, (failure.message,))
+    return made or Exception(f"{failure.type}({failure.message})")
+
+
+def _made(kind: type[BaseException], arguments: tuple[Any, ...]) -> BaseException | None:
+    try:
+        return kind(*arguments)
+    except Exception:  # its constructor wants something else
+        return None
+
+
+def class_named(path: str) -> type[BaseException]:
+    """An exception class by its path. Only imported modules are looked into."""
+    parts = path.split(".")
+    for cut in range(len(parts) - 1, 0, -1):
+        module = sys.modules.get(".".join(parts[:cut]))
+        if module is None:
+            continue
+        found = _attribute(module, parts[cut:])
+        if isinstance(found, type) and issubclass(found, BaseException):
+            return found
+        break
+    module_name, _, name = path.rpartition(".")
+    return type(name or path, (Exception,), {"__module__": module_name or __name__})
+
+
+def _attribute(module: Any, names: list[str]) -> Any:
+    """What is found without running anything: no descriptor, no ``__getattr__``."""
+    found: Any = module
+    for name in names:
+        found = vars(found).get(name) if hasattr(found, "__dict__") else None
+        if not isinstance(found, type):
+            return None
+    return found
+
+
+def _literal(text: str) -> Any:
+    try:
+        return ast.literal_eval(text)
+    except (ValueError, SyntaxError, MemoryError, RecursionError):
+        return text

@@ -1,0 +1,104 @@
+"""Block until tasks finish in the engine, and return their result metadata."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
+
+from taskmq.states import TERMINAL
+from taskmq_celery.engine import engine_for, translated
+from taskmq_celery.results.exceptions import class_named
+from taskmq_celery.results.meta import FAILURE, PENDING, REVOKED, SUCCESS, meta_of
+
+__all__ = ["LOOK_AGAIN", "wait", "wait_many"]
+
+LOOK_AGAIN = 1.0
+"""Seconds between polls for an unknown id, whose job may not be stored yet."""
+
+
+def wait(
+    app: Any,
+    task_id: str,
+    *,
+    timeout: float | None = None,
+    interval: float = LOOK_AGAIN,
+    on_interval: Callable[[], Any] | None = None,
+) -> dict[str, Any] | None:
+    """Block until a task is finished and give its record; ``None`` after ``timeout`` seconds.
+
+    It wakes when the job ends; ``on_interval`` is called every ``interval`` seconds meanwhile. The
+    record of a task that is unknown, ignored or behind an ignored one is ``PENDING``.
+    """
+    with translated():
+        engine = engine_for(app)
+        deadline = None if timeout is None else time.monotonic() + timeout
+        record = engine.transport.get([task_id])[0]
+        if record is not None and record.state not in TERMINAL:
+            listener = engine.transport.listen(jobs=[task_id])
+            try:
+                while True:
+                    listener.clear()
+                    record = engine.transport.get([task_id])[0]
+                    if record is None or record.state in TERMINAL:
+                        break
+                    left = None if deadline is None else deadline - time.monotonic()
+                    if left is not None and left <= 0:
+                        return None
+                    pause = interval if on_interval else None
+                    listener.wait(
+                        min((each for each in (pause, left) if each is not None), default=None)
+                    )
+                    if on_interval is not None:
+                        on_interval()
+            finally:
+                listener.close()
+        return meta_of(app, engine, task_id, record)
+
+
+def wait_many(
+    app: Any,
+    task_ids: Sequence[str],
+    *,
+    timeout: float | None = None,
+    interval: float = LOOK_AGAIN,
+    on_interval: Callable[[], Any] | None = None,
+    told: Callable[[str], dict[str, Any]],
+) -> Iterator[tuple[str, dict[str, Any]]]:
+    """Ids and records of tasks, as they end. Raises `celery.exceptions.TimeoutError`.
+
+    It wakes when a job ends; one round trip looks at all that are left. ``told`` gives what a
+    program has said of a task: of one that is ignored the engine has nothing to tell.
+    """
+    left = list(dict.fromkeys(task_ids))
+    deadline = None if timeout is None else time.monotonic() + timeout
+    with translated():
+        engine = engine_for(app)
+        listener = engine.transport.listen(jobs=left)
+    try:
+        while left:
+            listener.clear()
+            with translated():
+                records = engine.transport.get(left)
+            pairs, ignored = list(zip(left, records, strict=True)), False
+            for task_id, record in pairs:
+                if record is None or record.state in TERMINAL:
+                    meta = meta_of(app, engine, task_id, record)
+                    if meta["status"] == PENDING:
+                        meta = told(task_id)
+                    if meta["status"] not in (SUCCESS, FAILURE, REVOKED):
+                        ignored = True
+                        continue
+                    left.remove(task_id)
+                    yield task_id, meta
+            if not left:
+                return
+            if on_interval is not None:
+                on_interval()
+            remaining = None if deadline is None else deadline - time.monotonic()
+            if remaining is not None and remaining <= 0:
+                raise class_named("celery.exceptions.TimeoutError")("The operation timed out.")
+            pause = interval if on_interval else LOOK_AGAIN if ignored else None
+            listener.wait(min((e for e in (pause, remaining) if e is not None), default=None))
+    finally:
+        listener.close()
