@@ -21,8 +21,8 @@ from taskmq.codec import FINITE
 __all__ = [
     "PREFIX",
     "JsonCodec",
-    "Kept",
     "KombuCodec",
+    "StoredResult",
     "accepts_codec",
     "codec_name",
     "content_types",
@@ -60,7 +60,7 @@ def accepts_codec(accept: Iterable[str] | None, codec: str) -> bool:
     return allowed is None or registry.name_to_type.get(serializer, serializer) in allowed
 
 
-class Kept(NamedTuple):
+class StoredResult(NamedTuple):
     """A result with the results of what the task has called, as tuples. Whoever decodes it gets
     the value alone, unless they ask for both."""
 
@@ -86,7 +86,7 @@ class JsonCodec:
         return encoder is kombu_json.dumps and decoder is kombu_json.loads
 
     def encode(self, value: Any) -> bytes:
-        if type(value) is Kept:
+        if type(value) is StoredResult:
             head = _KEPT + _encode_ascii(value.children) + _VALUE
             return head.encode() + self.encode(value.value) + b"}"
         kind = type(value)
@@ -113,7 +113,7 @@ class JsonCodec:
                 pass
         return self.decode_kept(data).value
 
-    def decode_kept(self, data: bytes) -> Kept:
+    def decode_kept(self, data: bytes) -> StoredResult:
         """The value, and what was kept with it."""
         text = data.decode()
         children: list[Any] = []
@@ -123,11 +123,11 @@ class JsonCodec:
         if text.startswith(_WRAP):
             text = _decode_plain(text)["__json_text__"]
         if _TAG in text:  # a type that JSON does not have
-            return Kept(kombu_json.loads(text), children)
+            return StoredResult(kombu_json.loads(text), children)
         try:
-            return Kept(_decode_quickly(text), children)
+            return StoredResult(_decode_quickly(text), children)
         except ValueError:  # of what Python reads and JSON does not have, or of a number too large
-            return Kept(_decode_plain(text), children)
+            return StoredResult(_decode_plain(text), children)
 
 
 def _wrapped(value: Any) -> bytes:
@@ -151,7 +151,7 @@ class KombuCodec:
         self._accept = accept
 
     def encode(self, value: Any) -> bytes:
-        if type(value) is Kept:
+        if type(value) is StoredResult:
             value = {CHILDREN: value.children, VALUE: value.value}
         _, _, data = registry.dumps(value, serializer=self._serializer)
         return data.encode() if isinstance(data, str) else bytes(data)
@@ -159,7 +159,7 @@ class KombuCodec:
     def decode(self, data: bytes) -> Any:
         return self.decode_kept(data).value
 
-    def decode_kept(self, data: bytes) -> Kept:
+    def decode_kept(self, data: bytes) -> StoredResult:
         """The value, and what was kept with it."""
         content_type = registry.name_to_type.get(self._serializer, self._serializer)
         if self._serializer not in self._accept and content_type not in self._accept:
@@ -170,5 +170,5 @@ class KombuCodec:
         encoding = registry._encoders[self._serializer].content_encoding  # kombu has no other way
         value = registry.loads(data, content_type, encoding, accept={content_type})
         if type(value) is dict and value.keys() == {CHILDREN, VALUE}:
-            return Kept(value[VALUE], value[CHILDREN])
-        return Kept(value, [])
+            return StoredResult(value[VALUE], value[CHILDREN])
+        return StoredResult(value, [])

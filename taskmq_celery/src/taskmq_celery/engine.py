@@ -25,14 +25,13 @@ from taskmq.codec import Payload
 from taskmq.execution.builtin_tasks import COLLECT, MAP
 from taskmq.transport import Delivery
 
-from .codec import JsonCodec, Kept, KombuCodec, codec_name
+from .codec import JsonCodec, KombuCodec, StoredResult, codec_name
 from .configuration.checks import check_settings
 from .configuration.engine_config import native_config
 from .execution.rate_limits import rate_of_task
-from .execution.received_job import Received
-from .execution.run_job import ENDS, MEMBER_TASK, call_unreached, run_job, run_member
-from .execution.worker_lost import premature
-from .message import waits_longer
+from .execution.received_job import ReceivedJob
+from .execution.run_job import MEMBER_TASK, TASK_REPORTING, call_unreached, run_job, run_member
+from .message import remaining_countdown
 from .wire.mode import BrokerKind, wire_of
 from .wire.opening import connection_settings, open_transport
 from .wire.policy import WorkerPolicy
@@ -71,7 +70,7 @@ class CeleryJob(taskmq.Task[..., Any]):
 
     def run(self, /, *args: Any, **kwargs: Any) -> Any:
         ctx = current_task()
-        wait = waits_longer(ctx)
+        wait = remaining_countdown(ctx)
         if wait is None:
             self._late.add(ctx.id)
             raise errors.JobCancelled("expired")
@@ -86,36 +85,36 @@ class CeleryJob(taskmq.Task[..., Any]):
                     raise
                 os.kill(os.getpid(), signal.SIGTERM)  # the child exits after this job
             lost = lost_error(f"exit code {error.code if isinstance(error.code, int) else 1}", ctx)
-            import_module(ENDS).tell_lost(*self._subject(ctx), lost)
+            import_module(TASK_REPORTING).report_lost(*self._subject(ctx), lost)
             raise lost from None
 
     def on_failure(self, ctx: taskmq.TaskContext, error: BaseException) -> None:
         # The tracer has reported every other failure, in the process where the task ran.
         if isinstance(error, errors.HardTimeLimit):
-            import_module(ENDS).tell_hard_limit(*self._subject(ctx), error.seconds)
+            import_module(TASK_REPORTING).report_hard_limit(*self._subject(ctx), error.seconds)
         elif isinstance(error, errors.WorkerLost):
-            import_module(ENDS).tell_lost(*self._subject(ctx), lost_error(error, ctx))
+            import_module(TASK_REPORTING).report_lost(*self._subject(ctx), lost_error(error, ctx))
 
     def on_lost(self, ctx: taskmq.TaskContext, error: BaseException) -> None:
         self._losses[ctx.id] = lost_error(error, ctx)
 
     def after_return(self, ctx: taskmq.TaskContext, state: JobState) -> None:
         lost = self._losses.pop(ctx.id, None)
-        if lost is not None and state is JobState.QUEUED:  # `tell_lost` logs the last one
+        if lost is not None and state is JobState.QUEUED:  # `report_lost` logs the last one
             logger.error(RAISED, lost)
         if state is JobState.REVOKED:
             signum = None if ctx.id in self._late else ctx.app.termination_signal(ctx.delivery)
             self._late.discard(ctx.id)
-            import_module(ENDS).tell_revoked(*self._subject(ctx), signum)
+            import_module(TASK_REPORTING).report_revoked(*self._subject(ctx), signum)
 
-    def _subject(self, ctx: taskmq.TaskContext) -> tuple[Any, Received, str]:
-        job = Received(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
+    def _subject(self, ctx: taskmq.TaskContext) -> tuple[Any, ReceivedJob, str]:
+        job = ReceivedJob(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
         return self._celery_app._tasks[self.name], job, ctx.worker
 
 
 def lost_error(told: object, ctx: taskmq.TaskContext) -> Exception:
     """What Celery's users get where the process of a task died, from what the engine says."""
-    error: Exception = WorkerLostError(f"{premature(told)} Job: {ctx.id}.")
+    error: Exception = WorkerLostError(f"{worker_lost_message(told)} Job: {ctx.id}.")
     return error
 
 
@@ -216,11 +215,11 @@ class CeleryEngine(taskmq.App):
         for name in list(self._celery_app._tasks):
             self.add_job(name)
 
-    def kept(self, payload: Payload) -> Kept:
+    def kept(self, payload: Payload) -> StoredResult:
         """A result with what was kept beside it. Raises `taskmq.errors.DecodeError`."""
         codec = self._result_codecs.get(payload.codec)
         if codec is None:  # there is nothing beside it
-            return Kept(self.codecs.decode(payload), [])
+            return StoredResult(self.codecs.decode(payload), [])
         try:
             return codec.decode_kept(payload.data)
         except Exception as error:

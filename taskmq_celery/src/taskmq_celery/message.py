@@ -27,13 +27,13 @@ __all__ = [
     "are_listed",
     "call_of",
     "job_priority",
+    "remaining_countdown",
     "renamed",
     "requeued_envelope",
     "retry_envelope",
     "stamp_values",
     "stamps_of",
     "task_id_of",
-    "waits_longer",
     "with_id",
 ]
 
@@ -95,12 +95,12 @@ TYPED = "taskmq_typed"
 """The headers whose types JSON lacks, in kombu's tagged JSON."""
 TOMBSTONE = "taskmq_celery.revoked"
 """The task and queue of a job that stands for a revoked message which is still in Redis."""
-NOBODY = "taskmq_celery.nobody"
+NO_JOB_ID = "taskmq_celery.nobody"
 """No job has this id. A task that raises `Ignore` leaves its result to that one."""
 JOINED, SPREAD, WITHIN = 1, 2, 3
 """What a task that waits for a group is: one for all, one of several, or one for all of a group
 that is itself one of several."""
-OF_OURS = frozenset(
+INTERNAL_HEADERS = frozenset(
     {PROPERTIES, ERRBACKS, RELATIVE, CHILDREN, JOINS, ABOVE, CHORD, REPRS, LISTED, REQUEUED}
     | {PRIORITY, NEXT, LINKS, TYPED}
 )
@@ -113,7 +113,7 @@ class Member(NamedTuple):
     place: Any
 
 
-class Growth:
+class WorkflowAdditions:
     """What one run of a task adds to its workflow."""
 
     def __init__(self, is_in_workflow: bool = False) -> None:
@@ -162,7 +162,7 @@ class Message:
 
     def as_request(self) -> dict[str, Any]:
         """What error callbacks are told of the task, if it never runs."""
-        headers = {k: v for k, v in self.headers.items() if k not in OF_OURS}
+        headers = {k: v for k, v in self.headers.items() if k not in INTERNAL_HEADERS}
         return {
             **headers,
             "args": list(self.args),
@@ -237,7 +237,7 @@ def _packed(message: Message) -> dict[str, Any]:
         headers.pop(RETRIES, None)
     if message.headers.get(ID, message.id) != message.id:
         headers[ID] = message.headers[ID]
-    typed = {k: v for k, v in headers.items() if k not in OF_OURS and _is_typed(v)}
+    typed = {k: v for k, v in headers.items() if k not in INTERNAL_HEADERS and _is_typed(v)}
     if typed:
         headers[TYPED] = dumps(typed)
     extra = {
@@ -359,7 +359,7 @@ def _encoded(engine: taskmq.App, arguments: tuple[Any, Any], codec: str) -> dict
 # -- delays that count from the end of the job before --------------------------------------------
 
 
-def waits_longer(ctx: TaskContext) -> float | None:
+def remaining_countdown(ctx: TaskContext) -> float | None:
     """Seconds for which a job of a chain has still to wait, for a ``countdown`` of its own.
 
     ``None`` if its ``expires`` has passed. 0 for every job without such a delay, at no cost.

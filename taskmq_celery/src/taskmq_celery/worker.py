@@ -22,8 +22,8 @@ from .control.inspection import Inspection
 from .control.revocation import REVOKED_HEADER
 from .engine import OWN_TASKS, close_engine, engine_for
 from .execution.custom_strategies import TakenJob, TakenJobs
-from .execution.dropped_tasks import tell_backend, tell_of_skipped
-from .execution.received_job import ANNOUNCED_HEADER, Received
+from .execution.dropped_tasks import report_dropped, report_skipped
+from .execution.received_job import ANNOUNCED_HEADER, ReceivedJob
 from .message import limits
 from .wire.policy import at_most_once_tasks
 
@@ -115,7 +115,7 @@ class WorkerObserver(Protocol):
     def wants_received(self) -> bool:
         """Whether anybody looks at arriving jobs; otherwise they are not even unpacked."""
 
-    def on_received(self, jobs: Sequence[Received]) -> None:
+    def on_received(self, jobs: Sequence[ReceivedJob]) -> None:
         """These have arrived, in the order in which they will start."""
 
     def on_dropped(self, task_id: str, task: str, reason: str) -> None:
@@ -125,7 +125,7 @@ class WorkerObserver(Protocol):
     def refuses_some(self) -> bool:
         """Whether there is anything that it does not let start: `refuses` is asked only then."""
 
-    def refuses(self, job: Received) -> bool:
+    def refuses(self, job: ReceivedJob) -> bool:
         """Whether a job that has arrived does not start: it ends as revoked."""
 
     @property
@@ -298,7 +298,7 @@ class _Hook(_ChildHook):
         refuses = observer.refuses_some or any(mark in each.envelope for each in deliveries)
         if not (refuses or wants):
             return []
-        unpack: Callable[[Delivery], Received | None] = self._received(worker.name)
+        unpack: Callable[[Delivery], ReceivedJob | None] = self._received(worker.name)
         jobs = [job for job in map(unpack, deliveries) if job]
         if wants:
             observer.on_received([job for job in jobs if not job.headers.get(ANNOUNCED_HEADER)])
@@ -332,25 +332,25 @@ class _Hook(_ChildHook):
         )
         failed = [one.delivery for one in ran if type(one) in (DeadLetter, Nack)]
         if steps := [one.job_id for one in failed if b'"workflow"' in one.envelope]:
-            tell_of_skipped(self._celery_app, steps)
+            report_skipped(self._celery_app, steps)
 
     def on_dropped(self, worker: Worker, dropped: Sequence[Dropped]) -> None:
-        tell_backend(self._celery_app, [each.job_id for each in dropped])
+        report_dropped(self._celery_app, [each.job_id for each in dropped])
         for each in dropped:
             self._observer.on_dropped(each.job_id, each.task, each.reason)
         if lost := [each.job_id for each in dropped if each.reason == "worker_lost"]:
-            tell_of_skipped(self._celery_app, lost)
+            report_skipped(self._celery_app, lost)
 
     def on_stop(self, worker: Worker, report: WorkerReport) -> None:
         self._observer.on_stopped()
 
-    def _received(self, worker: str) -> Callable[[Delivery], Received | None]:
-        def unpack(delivery: Delivery) -> Received | None:
+    def _received(self, worker: str) -> Callable[[Delivery], ReceivedJob | None]:
+        def unpack(delivery: Delivery) -> ReceivedJob | None:
             try:
                 envelope = load(delivery.envelope)
                 if envelope.task in OWN_TASKS:
                     return None
-                return Received(self._engine, delivery, envelope, worker)
+                return ReceivedJob(self._engine, delivery, envelope, worker)
             except MessageError as error:  # the engine deals with it; there is nothing to tell
                 logger.warning("Cannot read job %s: %s", delivery.job_id, error)
                 return None

@@ -21,7 +21,7 @@ from celery.result import AsyncResult, EagerResult, result_from_tuple
 from taskmq.records import Failure
 from taskmq.transport import Nack, Reservation
 from taskmq_celery.engine import engine_for
-from taskmq_celery.results.exceptions import rebuilt
+from taskmq_celery.results.exceptions import rebuild_exception
 
 pytestmark = pytest.mark.unit
 
@@ -243,7 +243,7 @@ def test_how_a_worker_was_lost(app: Any, add: Any, told: str, manner: str) -> No
 def test_only_exceptions_are_rebuilt_and_nothing_else_is_called(
     failure: Failure, kind: str, text: str
 ) -> None:
-    error = rebuilt(failure)
+    error = rebuild_exception(failure)
     assert isinstance(error, Exception)
     assert type(error).__name__ == kind
     assert text in str(error)
@@ -251,7 +251,7 @@ def test_only_exceptions_are_rebuilt_and_nothing_else_is_called(
 
 def test_no_module_is_imported_to_rebuild_an_exception() -> None:
     before = set(sys.modules)
-    rebuilt(Failure(type="antigravity.Flying", message="m"))
+    rebuild_exception(Failure(type="antigravity.Flying", message="m"))
     assert set(sys.modules) == before
 
 

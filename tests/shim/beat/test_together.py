@@ -17,7 +17,7 @@ from celery.beat import PersistentScheduler
 from celery.schedules import crontab
 from taskmq.errors import SchemaMismatch
 from taskmq.model.documents import DocumentChange
-from taskmq_celery.control.beat_state import KIND, Journal
+from taskmq_celery.control.beat_state import KIND, LastRuns
 from taskmq_celery.engine import engine_for
 
 EVERY_MINUTE = crontab()
@@ -186,7 +186,7 @@ def test_whoever_ticks_and_whenever(
 
 def test_released_beat_state_is_read_and_a_newer_format_is_refused(make_beat, store):
     beat = make_beat(store, EVERY_MINUTE)
-    journal, entry = Journal(beat.app), beat.schedule["a"]
+    journal, entry = LastRuns(beat.app), beat.schedule["a"]
 
     def write(fields, revision, expected):
         data, name = msgspec.msgpack.encode(fields), journal.name_of(entry)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from celery.utils.saferepr import saferepr
-from taskmq_celery.execution.request_state import OF_RUN, SUCCESSORS, as_given
+from taskmq_celery.execution.request_state import RUN_STATE_KEYS, SUCCESSORS, as_given
 
 __all__ = ("Context",)
 
@@ -147,4 +147,4 @@ class Context:
         }
 
 
-_ATTRIBUTES = frozenset(dir(Context)) | NOT_CUSTOM | OF_RUN
+_ATTRIBUTES = frozenset(dir(Context)) | NOT_CUSTOM | RUN_STATE_KEYS

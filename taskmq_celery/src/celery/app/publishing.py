@@ -21,7 +21,7 @@ from celery.utils.dispatch import Signal
 from celery.utils.functional import maybe_list
 from celery.utils.saferepr import saferepr
 from taskmq_celery.engine import engine_for
-from taskmq_celery.graph import Graph, More, Place, make_room
+from taskmq_celery.graph import Graph, Inherited, Place, free_ids
 from taskmq_celery.graph.submission import Policy, like, submit, submit_call
 from taskmq_celery.message import CHORD, PRIORITY, REPRS, Message
 from taskmq_celery.wire.messages import EMBEDDED
@@ -36,7 +36,7 @@ from .message_publishing import build_message, send_message
 from .patched_producer import is_patched, publish_patched
 from .redis_publishing import keep_template, push_from_template
 from .republishing import policy_with
-from .sent_events import tell_sent
+from .sent_events import send_sent_events
 from .stepwise import in_steps, send_step
 
 if TYPE_CHECKING:
@@ -203,7 +203,7 @@ def publish_canvas(
     Raises what `taskmq_celery.graph.submission.submit` raises; nothing was stored then.
     """
     with properly_configured():
-        taken = make_room(app, used)
+        taken = free_ids(app, used)
     graph = graph_of(app, canvas, args, kwargs, options, taken=taken, in_slices=True)
     _store(app, graph, _policy_of(app, options), producer=options.get("producer"))
     return graph.renamed
@@ -224,7 +224,7 @@ def graph_of(
     all the same. ``in_slices``: of a generator that takes its time, what there is is
     stored from time to time."""
     options = dict(options or {})
-    more = More(
+    more = Inherited(
         args=tuple(args or ()),
         kwargs=dict(kwargs or {}),
         links=tuple(maybe_list(options.pop("link", None)) or ()),
@@ -279,7 +279,7 @@ def _store(
     with properly_configured():
         submit(app, graph, unfinished=unfinished, policy=policy)
     if app.conf.task_send_sent_event and messages:
-        tell_sent(app, messages, producer)
+        send_sent_events(app, messages, producer)
 
 
 def _policy_of(app: Celery, options: Mapping[str, Any]) -> Policy:

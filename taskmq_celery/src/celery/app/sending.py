@@ -88,7 +88,7 @@ def send_task_message(
     if signals.after_task_publish.receivers:
         signals.after_task_publish.send(headers=sent_headers, **told)
     if signals.task_sent.receivers:
-        _tell_task_sent(name, sent_headers, body)
+        _send_task_sent_signal(name, sent_headers, body)
     if sent_event:
         dispatcher = event_dispatcher or amqp._event_dispatcher
         event = {**sent_event, "queue": getattr(queue, "name", queue), "routing_key": key}
@@ -134,7 +134,7 @@ def _delivery_mode(queue: Any, given: Any, default: Any) -> Any:
     return of_exchange or default
 
 
-def _tell_task_sent(name: str, headers: Mapping[str, Any], body: Any) -> None:
+def _send_task_sent_signal(name: str, headers: Mapping[str, Any], body: Any) -> None:
     """The signal that came before ``after_task_publish``."""
     if isinstance(body, tuple):
         about = {"task_id": headers["id"], "args": body[0], "kwargs": body[1]}

@@ -14,12 +14,12 @@ if TYPE_CHECKING:
 
     from .base import Celery
 
-__all__ = ("send_events", "tell_sent")
+__all__ = ("send_events", "send_sent_events")
 
 logger = get_logger(__name__)
 
 
-def tell_sent(app: Celery, messages: Sequence[Message], producer: Any = None) -> None:
+def send_sent_events(app: Celery, messages: Sequence[Message], producer: Any = None) -> None:
     """Send ``task-sent`` for native jobs that have just been stored."""
     send_events(app, [_fields(message) for message in messages], producer)
 

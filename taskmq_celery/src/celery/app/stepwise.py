@@ -17,7 +17,7 @@ from kombu.messaging import Producer
 from kombu.utils.encoding import str_to_bytes
 from kombu.utils.functional import retry_over_time
 
-from taskmq_celery.graph.submission import PACE
+from taskmq_celery.graph.submission import RETRY_POLICY_KEYS
 from taskmq_celery.wire.messages import BrokerMessage
 from taskmq_celery.wire.stored_messages import store_message
 
@@ -107,5 +107,5 @@ class _StepProducer(Producer):
         if not options.pop("retry", False):
             return publish(*args, **options)
         policy = options.get("retry_policy") or {}
-        pace = {name: policy[name] for name in PACE if name in policy}
+        pace = {name: policy[name] for name in RETRY_POLICY_KEYS if name in policy}
         return retry_over_time(publish, OperationalError, args, options, **pace)

@@ -91,7 +91,7 @@ class Worker(WorkController):
             self.app.log.redirect_stdouts(self.redirect_stdouts_level)
         if self.sizing:
             logger.info("%s", self.sizing)
-        self._tell_differences()
+        self._log_differences()
         self.install_platform_tweaks(self)
 
     def on_consumer_ready(self, consumer: Any) -> None:
@@ -183,7 +183,7 @@ class Worker(WorkController):
         wanted = (name for name in self.app.tasks if include_builtins or not name.startswith(int_))
         return sep.join(f"  . {name}" for name in sorted(wanted))
 
-    def _tell_differences(self) -> None:
+    def _log_differences(self) -> None:
         """One line for each thing that was asked for and is done another way, or not at all."""
         if self.unpatched_pool:
             logger.warning(NOT_PATCHED, self.unpatched_pool, self.concurrency)

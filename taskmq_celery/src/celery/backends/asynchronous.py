@@ -24,7 +24,7 @@ from kombu.utils.compat import detect_environment
 from celery import states
 from celery.exceptions import TimeoutError
 from celery.utils.log import get_logger
-from taskmq_celery.results.waiting import LOOK_AGAIN
+from taskmq_celery.results.waiting import RESULT_POLL_INTERVAL
 
 from .waiting import EngineWaits
 
@@ -299,15 +299,15 @@ class AsyncBackendMixin(EngineWaits):
             yield self._pair(bucket.popleft())
         looked = time.monotonic()
         for _ in self._wait_for_pending(result, no_ack=no_ack, **kwargs):
-            if time.monotonic() - looked >= LOOK_AGAIN and self._polls_both:
-                self._look_for_missed(result)
+            if time.monotonic() - looked >= RESULT_POLL_INTERVAL and self._polls_both:
+                self._poll_for_missed(result)
                 looked = time.monotonic()
             while bucket:
                 yield self._pair(bucket.popleft())
         while bucket:
             yield self._pair(bucket.popleft())
 
-    def _look_for_missed(self, result: Any) -> None:
+    def _poll_for_missed(self, result: Any) -> None:
         """Find results that were not announced: only the engine has them, or they came early."""
         left = [each.id for each in result.results if getattr(each, "_cache", self) is None]
         for meta in self._finished_anywhere(left).values() if left else ():

@@ -155,12 +155,12 @@ class Backend(Chords):
         self.thread_safe = conf.get("result_backend_thread_safe", False)
         self.compression = self.prepare_compression(conf.get("result_compression", None))
         if conf.get("result_failure_expires", None) is not None:
-            self._tell_of_failure_expires()
+            self._warn_of_failure_expires()
         self._pending_results = pending_results_t({}, {})
         self._pending_messages = BufferMap(MESSAGE_BUFFER_MAX)
         self.url = url
 
-    def _tell_of_failure_expires(self) -> None:
+    def _warn_of_failure_expires(self) -> None:
         if not self.supports_failure_expires:
             warnings.warn(
                 f"{type(self).__name__} does not support result_failure_expires: failures are "

@@ -151,11 +151,11 @@ class NativeBackend(StoreChords):
         return result
 
     def remove_pending_result(self, result: Any) -> Any:
-        waiting = self._pending_results.concrete
-        members = waiting.get(result.id, {})
+        pending = self._pending_results.concrete
+        members = pending.get(result.id, {})
         members.pop(id(result), None)
         if not members:
-            waiting.pop(result.id, None)
+            pending.pop(result.id, None)
         return result
 
     def wait_for_pending(self, result: Any, **kwargs: Any) -> Any:  # type: ignore[override]  # the same
@@ -170,11 +170,11 @@ class NativeBackend(StoreChords):
 
     def _resolve_others(self) -> None:
         """Whoever else is to be called is, now that somebody has waited."""
-        waiting = self._pending_results.concrete
-        if not waiting:
+        pending = self._pending_results.concrete
+        if not pending:
             return
-        for task_id, meta in self._finished(waiting).items():
-            for each in list(waiting.pop(task_id, {}).values()):
+        for task_id, meta in self._finished(pending).items():
+            for each in list(pending.pop(task_id, {}).values()):
                 each._maybe_set_cache(dict(meta))
 
     # -- many --------------------------------------------------------------------------------

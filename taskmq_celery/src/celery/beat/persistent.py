@@ -18,7 +18,7 @@ from kombu.exceptions import OperationalError
 from celery import __version__, beat
 from celery.schedules import schedstate
 from celery.utils.time import maybe_make_aware
-from taskmq_celery.control.beat_state import Journal, Run
+from taskmq_celery.control.beat_state import LastRuns, Run
 from taskmq_celery.message import KEY
 
 from .entries import ScheduleEntry
@@ -34,7 +34,7 @@ UNREADABLE: tuple[type[BaseException], ...] = (
 
 CLOCK_SKEW = 60.0
 """Seconds by which the clocks of two beats may differ."""
-STORE_AWAY = 1.0
+STORE_RETRY_INTERVAL = 1.0
 """Seconds after which to look again, when the store did not answer."""
 
 STAMPS = ("__version__", "tz", "utc_enabled")
@@ -143,9 +143,9 @@ class PersistentScheduler(Scheduler):
     # -- with others -------------------------------------------------------------------------
 
     @cached_property
-    def _journal(self) -> Journal | None:
+    def _journal(self) -> LastRuns | None:
         """What all beats of the app have run; ``None`` for a store of this process alone."""
-        journal = Journal(self.app)
+        journal = LastRuns(self.app)
         return journal if journal.is_shared else None
 
     def is_due(self, entry: Any) -> Any:
@@ -163,7 +163,7 @@ class PersistentScheduler(Scheduler):
                 return schedstate(False, random.uniform(0.05, 0.5))  # both may have lost
         except OperationalError as exc:
             beat.warning("beat: %s is due, and waits for the store: %s", entry.name, exc)
-            return schedstate(False, STORE_AWAY)
+            return schedstate(False, STORE_RETRY_INTERVAL)
         return due
 
     def tick(self, *args: Any, **kwargs: Any) -> Any:

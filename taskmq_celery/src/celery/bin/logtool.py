@@ -19,7 +19,7 @@ TASK = (
     r"^Task (?P<name>\S+)\[(?P<id>[^\]]+)\] "
     r"(?P<what>received|succeeded|raised|retry|ignored|rejected|revoked|discarded)"
 )
-ENDS = ("succeeded", "raised", "ignored", "rejected", "revoked", "discarded")
+TASK_REPORTING = ("succeeded", "raised", "ignored", "rejected", "revoked", "discarded")
 
 REPORT = """
 Report
@@ -91,7 +91,7 @@ def stats(ctx: click.Context, files: tuple[TextIO, ...]) -> None:
             total=ends["received"],
             errors=ends["raised"],
             success=ends["succeeded"],
-            completed=sum(ends[one] for one in ENDS),
+            completed=sum(ends[one] for one in TASK_REPORTING),
             tasks="\n".join(f"{name}: {count}" for name, count in names.most_common()),
         )
     )
@@ -126,7 +126,7 @@ def incomplete(ctx: click.Context, files: tuple[TextIO, ...]) -> None:
     for entry in entries(files):
         if entry.task is None:
             continue
-        if entry.what in ENDS:
+        if entry.what in TASK_REPORTING:
             waiting.pop(entry.task["id"], None)
         else:
             waiting[entry.task["id"]] = None

@@ -11,14 +11,14 @@ from celery.app.publishing import in_messages, publish_canvas
 from celery.app.stepwise import as_steps, in_steps
 from celery.result import EagerResult, GroupResult
 from celery.states import IGNORED, REJECTED
-from taskmq_celery.graph import make_room
+from taskmq_celery.graph import free_ids
 
 from .messages import publish_messages, travels_in_messages, travels_in_steps
 from .signatures import Signature, maybe_signature
 
 __all__ = ("app_of", "apply_in_turn", "below_header", "first_of", "launch", "of_one")
 
-ENDS = frozenset({IGNORED, REJECTED})
+TASK_REPORTING = frozenset({IGNORED, REJECTED})
 """After a task that ended like this nothing of a chain runs."""
 
 
@@ -45,7 +45,7 @@ def _publish(canvas: Any, args: Any, kwargs: Any, options: dict[str, Any]) -> An
     canvas._take_your_time()
     used = [] if is_messages else canvas._ids_in_use()
     if is_messages and in_steps() and not in_messages():
-        make_room(canvas.app, canvas._ids_in_use())  # a frozen canvas is applied again
+        free_ids(canvas.app, canvas._ids_in_use())  # a frozen canvas is applied again
     result = canvas.freeze(options.pop("task_id", None))
     if result is None:
         return None
@@ -99,7 +99,7 @@ def apply_in_turn(
             _link_last(task, links)
         result = task.apply(() if last is None else (last.get(),), **options)
         first_of(result).parent, last = last, result
-        if isinstance(result, EagerResult) and result.state in ENDS:
+        if isinstance(result, EagerResult) and result.state in TASK_REPORTING:
             break
         given, kwargs = (), None
     return last

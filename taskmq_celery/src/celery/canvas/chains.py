@@ -11,7 +11,7 @@ from kombu.utils.functional import maybe_list
 from celery.utils.functional import is_list
 
 from .applying import app_of, apply_in_turn, below_header, first_of, launch
-from .showing import without_module
+from .formatting import without_module
 from .signatures import Signature, maybe_signature
 
 if TYPE_CHECKING:

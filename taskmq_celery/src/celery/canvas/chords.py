@@ -17,8 +17,8 @@ from celery.utils.sequences import is_concrete, regen
 
 from .applying import app_of, below_header, first_of, launch
 from .chains import _chain
+from .formatting import without_module
 from .groups import group
-from .showing import without_module
 from .signatures import Signature, maybe_signature, signature
 
 if TYPE_CHECKING:

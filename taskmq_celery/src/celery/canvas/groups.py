@@ -14,7 +14,7 @@ from celery.utils.abstract import CallableSignature
 from celery.utils.sequences import is_concrete, regen
 
 from .applying import app_of, launch, of_one
-from .showing import without_module
+from .formatting import without_module
 from .signatures import Signature, maybe_signature
 
 if TYPE_CHECKING:

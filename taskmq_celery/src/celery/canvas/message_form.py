@@ -22,14 +22,14 @@ from taskmq_celery.graph.signatures import (
     CHAIN,
     CHORD,
     GROUP,
-    More,
-    anew,
+    Inherited,
     holds_a_group,
     immutable,
     listed,
     members_of,
     steps_of,
     tasks_of,
+    without_id,
 )
 
 from .walking import header_of, last_tasks
@@ -63,7 +63,7 @@ def message_steps(
         options.pop(name, None)
     if outer.get("root_id"):
         options["root_id"] = outer["root_id"]
-    more = More(
+    more = Inherited(
         args=tuple(args or ()),
         kwargs=dict(kwargs or {}),
         links=tuple(listed(options.pop("link", None))),
@@ -114,7 +114,7 @@ def _pass_membership(last: Step, membership: dict[str, Any]) -> None:
 # -- from a tree to stages that run one after the other ------------------------------------------
 
 
-def _stages(app: Any, signature: Any, more: More) -> list[Any]:
+def _stages(app: Any, signature: Any, more: Inherited) -> list[Any]:
     if signature["task"] == CHAIN:
         return _chain_stages(app, signature, more.within(signature))
     if signature["task"] == CHORD:
@@ -127,12 +127,12 @@ def _stages(app: Any, signature: Any, more: More) -> list[Any]:
     return [task]
 
 
-def _chain_stages(app: Any, chain: Any, more: More) -> list[Any]:
+def _chain_stages(app: Any, chain: Any, more: Inherited) -> list[Any]:
     steps = [step for each in tasks_of(chain) for step in steps_of(each)]
     stages = []
     for index, step in enumerate(steps):
         is_last = index == len(steps) - 1
-        given = More(errbacks=more.errbacks) if index else more
+        given = Inherited(errbacks=more.errbacks) if index else more
         given = replace(given, links=more.links if is_last else ())
         if step["task"] == GROUP:
             if not index or steps[index - 1]["task"] != GROUP:
@@ -143,7 +143,7 @@ def _chain_stages(app: Any, chain: Any, more: More) -> list[Any]:
     return stages
 
 
-def _chord_stages(app: Any, chord: Any, more: More) -> list[Any]:
+def _chord_stages(app: Any, chord: Any, more: Inherited) -> list[Any]:
     parts = chord["kwargs"]
     header = parts["header"]
     if not isinstance(header, Mapping):
@@ -156,18 +156,20 @@ def _chord_stages(app: Any, chord: Any, more: More) -> list[Any]:
     return [first._replace(polling=_pick(chord["options"], POLLING)), *body]
 
 
-def _for_header(app: Any, more: More) -> More:
+def _for_header(app: Any, more: Inherited) -> Inherited:
     errbacks = more.errbacks if app.conf.task_allow_error_cb_on_chord_header else ()
     return replace(more, links=(), errbacks=errbacks)
 
 
-def _parallel(app: Any, group: Any, more: More) -> _Parallel:
+def _parallel(app: Any, group: Any, more: Inherited) -> _Parallel:
     members = _members(app, group, more.within(group), more.for_each)
     group_id = group["options"].get("task_id") or uuid()
     return _Parallel(group_id, list(members) if is_concrete(tasks_of(group)) else members, {})
 
 
-def _members(app: Any, group: Any, more: More, for_each: tuple[Any, ...]) -> Iterator[list[Any]]:
+def _members(
+    app: Any, group: Any, more: Inherited, for_each: tuple[Any, ...]
+) -> Iterator[list[Any]]:
     for_first = tuple(map(immutable, more.links))  # as `group.link` does
     for member, given in members_of(group, more):
         stages = _stages(app, member, replace(given, links=(*for_first, *for_each)))
@@ -175,7 +177,7 @@ def _members(app: Any, group: Any, more: More, for_each: tuple[Any, ...]) -> Ite
             stages = [_Parallel(uuid(), [], {})]
         if stages:
             yield stages
-            for_first, for_each = (), tuple(map(anew, for_each))
+            for_first, for_each = (), tuple(map(without_id, for_each))
 
 
 # -- from stages to steps ------------------------------------------------------------------------

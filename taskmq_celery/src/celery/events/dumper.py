@@ -13,8 +13,8 @@ from celery.utils.time import humanize_seconds
 
 __all__ = ("Dumper", "evdump")
 
-MOST_NAMES = 4095
-TASK_NAMES: Any = LRUCache(limit=MOST_NAMES)
+MAX_NAMES = 4095
+TASK_NAMES: Any = LRUCache(limit=MAX_NAMES)
 """Names and arguments of tasks, by id: only the first event of a task has them."""
 
 HUMAN_TYPES = {

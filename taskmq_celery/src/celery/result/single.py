@@ -16,7 +16,7 @@ from celery.exceptions import TimeoutError
 from celery.local import Subscriptable
 from celery.utils.time import maybe_iso8601
 from taskmq_celery.results.records import are_held, ended, forget, is_known
-from taskmq_celery.results.waiting import LOOK_AGAIN, wait
+from taskmq_celery.results.waiting import RESULT_POLL_INTERVAL, wait
 
 from .blocking import assert_will_not_block
 from .relatives import Relatives, ResultBase
@@ -137,7 +137,7 @@ class AsyncResult(Relatives, Subscriptable):
         if self._cache is None:
             self.backend.add_pending_result(self)
             if _asks_engine(self.backend):
-                on_interval = _both(on_interval, self._look_at_engine(on_message))
+                on_interval = _both(on_interval, self._engine_poller(on_message))
             try:
                 return self.backend.wait_for_pending(
                     self,
@@ -166,13 +166,13 @@ class AsyncResult(Relatives, Subscriptable):
             return False
         return are_held(self.app, [self.id])
 
-    def _look_at_engine(self, on_message: Callable[..., Any] | None) -> Callable[[], None]:
+    def _engine_poller(self, on_message: Callable[..., Any] | None) -> Callable[[], None]:
         """What looks there once in a while: no record may ever come of a task that was revoked."""
         looked = time.monotonic()
 
         def look() -> None:
             nonlocal looked
-            if time.monotonic() - looked >= LOOK_AGAIN:
+            if time.monotonic() - looked >= RESULT_POLL_INTERVAL:
                 if on_message is None or not self.backend.is_async:
                     self._get_task_meta()
                 elif (meta := ended(self.app, self.id)) and self._told(meta) is meta:

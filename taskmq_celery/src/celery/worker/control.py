@@ -27,13 +27,13 @@ from celery.utils.saferepr import saferepr
 from celery.utils.serialization import jsonify, strtobool
 from taskmq_celery.control import revocation
 from taskmq_celery.control.revocation import revoke_stamped, revoked_ids
-from taskmq_celery.execution.dropped_tasks import tell_of_unknown
+from taskmq_celery.execution.dropped_tasks import report_unknown_revoked
 from taskmq_celery.execution.rate_limits import rate_for
 
 from . import state as worker_state
-from .ends import announce_unheld
 from .request import Request
 from .strategy import active_request, request_of
+from .task_reporting import announce_unheld
 
 __all__ = ("Panel",)
 
@@ -341,7 +341,7 @@ def revoke(
     for each in ids:
         worker_state.revoked.add(each)
     revocation.revoke(state.app, list(ids | _job_ids(state, ids)), **how)
-    tell_of_unknown(state.app, list(ids))
+    report_unknown_revoked(state.app, list(ids))
     announce_unheld(state.app, state.hostname)
     if terminate:
         return ok(f"terminate: {_ended(state, ids, signal)}")

@@ -213,17 +213,17 @@ class WorkerEvents:
     # -- tasks -------------------------------------------------------------------------------
 
     @property
-    def tells_of_tasks(self) -> bool:
+    def sends_task_events(self) -> bool:
         """Whether anybody wants to hear of tasks."""
         dispatcher = self.dispatcher
         return dispatcher is not None and dispatcher.groups.has_task and dispatcher.enabled
 
-    def tells_of(self, task: Any) -> bool:
+    def sends_events_for(self, task: Any) -> bool:
         """Whether anybody wants to hear of this one."""
-        return self.tells_of_tasks and bool(getattr(task, "send_events", True))
+        return self.sends_task_events and bool(getattr(task, "send_events", True))
 
     def tell(self, type: str, **fields: Any) -> None:
-        """Have an event sent: `tells_of` has been asked."""
+        """Have an event sent: `sends_events_for` has been asked."""
         if self.dispatcher is not None:
             self.dispatcher.tell(type, fields)
 

@@ -7,10 +7,10 @@ from threading import Thread
 from typing import TYPE_CHECKING
 
 from taskmq_celery.execution.custom_strategies import TakenJob
-from taskmq_celery.execution.received_job import Received
+from taskmq_celery.execution.received_job import ReceivedJob
 
 from . import state, strategy
-from .ends import announce_dropped
+from .task_reporting import announce_dropped
 
 if TYPE_CHECKING:
     from .worker import WorkController
@@ -31,7 +31,7 @@ class Observer:
     def wants_received(self) -> bool:
         controller = self._controller
         asked = controller.consumer is not None and bool(controller.consumer.on_task_message)
-        return asked or strategy.is_heard() or controller.events.tells_of_tasks
+        return asked or strategy.is_heard() or controller.events.sends_task_events
 
     def on_child_start(self, index: int) -> None:
         self._controller.children.on_child_start(index)
@@ -42,7 +42,7 @@ class Observer:
     def on_dropped(self, task_id: str, task: str, reason: str) -> None:
         announce_dropped(self._controller.app, self._controller.hostname, task_id, task, reason)
 
-    def on_received(self, jobs: Sequence[Received]) -> None:
+    def on_received(self, jobs: Sequence[ReceivedJob]) -> None:
         theirs = self._controller.strategies.names
         if theirs:
             jobs = [job for job in jobs if job.name not in theirs]
@@ -69,7 +69,7 @@ class Observer:
     def refuses_some(self) -> bool:
         return strategy.remembers_revoked()
 
-    def refuses(self, job: Received) -> bool:
+    def refuses(self, job: ReceivedJob) -> bool:
         return strategy.is_revoked(self._controller.consumer, job)
 
     def on_stopped(self) -> None:

@@ -435,7 +435,7 @@ class Request(PooledRequest):
         ):
             return self.reject(requeue=True)  # not the end: another worker runs it
         if lost or isinstance(exc, TimeLimitExceeded):
-            self._tell_backend(exc)  # the tracer could not
+            self._report_to_backend(exc)  # the tracer could not
         if lost:
             send_failure(self.task, self._context, exc, exc_info)
         if self.task.acks_late:
@@ -458,7 +458,7 @@ class Request(PooledRequest):
         """Tell of a failure that happened to the task from outside."""
         task, args, kwargs = self.task, self._context.args, self._context.kwargs
         einfo = exception_info(exc)
-        self._tell_backend(exc)
+        self._report_to_backend(exc)
         hooks: list[Callable[[], Any]] = [
             lambda: task.on_failure(exc, self.id, args, kwargs, einfo),
             lambda: send_failure(task, self._context, exc),
@@ -472,7 +472,7 @@ class Request(PooledRequest):
         fields = {"exception": safe_repr(exc), "traceback": safe_str(einfo.traceback)}
         self.send_event("task-failed", **fields)
 
-    def _tell_backend(self, exc: BaseException) -> None:
+    def _report_to_backend(self, exc: BaseException) -> None:
         """Have the failure stored, and the error callbacks called."""
         backend, context = self.task.backend, self._context
         try:

@@ -94,7 +94,7 @@ def is_heard() -> bool:
 
 
 def announce(consumer: Any, jobs: Sequence[Any]) -> None:
-    """Log and signal jobs that have just arrived (each a `taskmq_celery.worker.Received`)."""
+    """Log and signal jobs that have just arrived (each a `taskmq_celery.worker.ReceivedJob`)."""
     events = consumer.controller.events
     for job in jobs:
         task = consumer.app.tasks.get(job.name)
@@ -106,7 +106,7 @@ def announce(consumer: Any, jobs: Sequence[Any]) -> None:
             signals.task_received.send(sender=consumer, request=request)
             for told in list(consumer.on_task_message):
                 told(request)
-        if events.tells_of(task):
+        if events.sends_events_for(task):
             events.tell("task-received", **_event_fields(job))
         if logger.isEnabledFor(logging.INFO):
             fields = {"id": job.id, "name": job.name, "eta": job.eta, **_texts(job)}
@@ -284,7 +284,7 @@ def default(
                 when = to_timestamp(to_system_tz(request.eta))
             except (OverflowError, ValueError) as exc:
                 error("ETA %r of %s is no time: %r", request.eta, request, exc)
-                request._tell_backend(exc)
+                request._report_to_backend(exc)
                 request.reject(requeue=False)
                 return
             begin, what = (

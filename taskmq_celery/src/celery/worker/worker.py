@@ -24,13 +24,13 @@ from taskmq_celery.worker import EngineWorker, WorkerReport
 from . import state
 from .children import Children
 from .consumer import Consumer
-from .decided import Decided
-from .ends import announce_unheld
 from .events import WorkerEvents
 from .observer import Observer
 from .reconnecting import NO_RETRY, Tries
+from .startup_options import StartupOptions
 from .strategies import Strategies
 from .strategy import active_request, request_of
+from .task_reporting import announce_unheld
 
 __all__ = ("WorkController",)
 
@@ -40,7 +40,7 @@ ASK_EVERY = 0.5
 """Seconds for which what waits in the store is taken to be what it was."""
 
 
-class WorkController(Decided):
+class WorkController(StartupOptions):
     """A worker of one app.
 
     Everything is decided when it is made, in this order: the modules with tasks are imported,

@@ -22,7 +22,7 @@ logger = logging.getLogger("celery.worker")
 TOLD: set[str] = set()
 """Files that were told of: once for a process is enough."""
 
-CHOOSE = (
+STORE_HINT = (
     "say where they are to be, with broker_transport_options={'state': 'postgresql://…'} or a "
     "result_backend in Redis, PostgreSQL or another database"
 )
@@ -40,7 +40,7 @@ def local_store(broker: str) -> tuple[str, Mapping[str, str]]:
             "The broker only delivers: jobs are kept in %s, which programs on other machines and "
             "of other users do not see; %s",
             path,
-            CHOOSE,
+            STORE_HINT,
         )
     node = re.sub(r"[^A-Za-z0-9.-]", "-", platform.node())
     return f"sqlite:///{quote(str(path))}", {"namespace": f"taskmq-{_user_id()}-{node}"[:64]}
@@ -65,7 +65,7 @@ def writable_file(broker: str) -> Path:
             continue
         if os.access(folder, os.W_OK):
             return folder / _file_name(broker)
-    raise OSError(f"no folder to keep jobs in: {CHOOSE}")
+    raise OSError(f"no folder to keep jobs in: {STORE_HINT}")
 
 
 def _file_name(broker: str) -> str:

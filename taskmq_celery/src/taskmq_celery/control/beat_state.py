@@ -19,7 +19,7 @@ from taskmq_celery.engine import engine_for, translated
 from taskmq_celery.wire.broker.beat_log import BeatLog
 from taskmq_celery.wire.mode import wire_of
 
-__all__ = ["Journal", "Run"]
+__all__ = ["LastRuns", "Run"]
 
 KIND = "celery-beat"
 FORMAT = 1
@@ -50,7 +50,7 @@ class Run:
     revision: str
 
 
-class Journal:
+class LastRuns:
     """The last runs of the entries of one app: an app of another name, on the same store, has its
     own. An entry is known by its name and its task. All methods raise
     `kombu.exceptions.OperationalError` when the store does not answer."""

@@ -18,7 +18,7 @@ from taskmq_celery.wire.policy import at_most_once_tasks
 
 __all__ = ["Finding", "examine"]
 
-MOST_NAMES = 5
+MAX_NAMES = 5
 
 
 class Finding(NamedTuple):
@@ -103,5 +103,5 @@ def _backend(app: Any) -> Iterator[Finding]:
 
 
 def _some(names: list[str]) -> str:
-    more = f" and {len(names) - MOST_NAMES} more" if len(names) > MOST_NAMES else ""
-    return ", ".join(sorted(names)[:MOST_NAMES]) + more
+    more = f" and {len(names) - MAX_NAMES} more" if len(names) > MAX_NAMES else ""
+    return ", ".join(sorted(names)[:MAX_NAMES]) + more

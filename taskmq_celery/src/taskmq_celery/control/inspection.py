@@ -15,14 +15,14 @@ from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import Delivery, Transport
 from taskmq.worker import Worker
 from taskmq_celery.engine import translated
-from taskmq_celery.execution.received_job import Received
+from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of
 
 __all__ = ["Active", "Inspection", "pages"]
 
 DELAYED = (JobState.QUEUED, JobState.RETRYING)
 PAGE = 1000
-MOST_LOOKED_AT = 10_000
+MAX_SCANNED = 10_000
 """Jobs of a queue that are looked at for those which wait for a time."""
 
 
@@ -30,7 +30,7 @@ MOST_LOOKED_AT = 10_000
 class Active:
     """A job that runs. ``started_at`` is epoch seconds, ``pid`` the process it runs in."""
 
-    job: Received
+    job: ReceivedJob
     started_at: float
     pid: int
 
@@ -52,26 +52,26 @@ class Inspection:
             if (job := self._received(each.delivery)) is not None
         ]
 
-    def reserved(self) -> list[Received]:
+    def reserved(self) -> list[ReceivedJob]:
         """What it holds and has not started."""
         running = {each.delivery.job_id for each in self._worker.running()}
         waiting = [each for each in self._worker.in_flight() if each.job_id not in running]
         return [job for each in waiting if (job := self._received(each)) is not None]
 
-    def scheduled(self) -> list[Received]:
+    def scheduled(self) -> list[ReceivedJob]:
         """What waits in the store for its time, in the queues of this worker; of each queue as far
-        as `MOST_LOOKED_AT` jobs go."""
+        as `MAX_SCANNED` jobs go."""
         with translated():
             found = [
                 self._waiting(record)
                 for queue in self._worker.queues
                 for record in pages(
-                    self._engine.transport, JobFilter(states=DELAYED, queue=queue), MOST_LOOKED_AT
+                    self._engine.transport, JobFilter(states=DELAYED, queue=queue), MAX_SCANNED
                 )
             ]
         return sorted((job for job in found if job is not None), key=lambda job: job.eta or 0.0)
 
-    def scheduled_among(self, ids: Sequence[str]) -> list[Received]:
+    def scheduled_among(self, ids: Sequence[str]) -> list[ReceivedJob]:
         """Those of these that wait for their time, in the queues of this worker."""
         with translated():
             records = self._engine.transport.get(ids)
@@ -107,19 +107,19 @@ class Inspection:
         """Ids of the processes that its tasks run in."""
         return self._worker.children() or (os.getpid(),)
 
-    def _waiting(self, record: JobRecord) -> Received | None:
+    def _waiting(self, record: JobRecord) -> ReceivedJob | None:
         if record.state not in DELAYED or record.visible_at <= self._engine.clock.now():
             return None
         return self._received(delivery_of(record), eta=record.visible_at)
 
-    def _received(self, delivery: Delivery, eta: float | None = None) -> Received | None:
+    def _received(self, delivery: Delivery, eta: float | None = None) -> ReceivedJob | None:
         try:
             envelope = load(delivery.envelope)
         except MessageError:  # the worker deals with it; there is nothing to tell
             return None
         if envelope.eta is not None and envelope.eta > self._engine.clock.now():
             eta = envelope.eta  # the store's due time can be a round trip later
-        return Received(self._engine, delivery, envelope, self._worker.name, eta=eta)
+        return ReceivedJob(self._engine, delivery, envelope, self._worker.name, eta=eta)
 
 
 def pages(store: Transport, wanted: JobFilter, most: int | None = None) -> Iterator[JobRecord]:

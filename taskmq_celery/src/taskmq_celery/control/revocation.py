@@ -16,7 +16,7 @@ from taskmq.envelope import load
 from taskmq.errors import MessageError
 from taskmq.records import JobFilter, JobRecord
 from taskmq_celery.engine import engine_for, translated
-from taskmq_celery.execution.dropped_tasks import job_of, tell_backend
+from taskmq_celery.execution.dropped_tasks import job_of, report_dropped
 from taskmq_celery.message import stamp_values, stamps_of
 from taskmq_celery.results import custom_states
 from taskmq_celery.results.records import records_of
@@ -36,7 +36,7 @@ REVOKED_HEADER = "taskmq_revoked"
 """Set by a transport on a delivery whose task was revoked while its message was in the broker."""
 UNFINISHED = (JobState.WAITING, JobState.QUEUED, JobState.RUNNING, JobState.RETRYING)
 SIGNALS, UNANNOUNCED = "celery.signal", "celery.unannounced"
-MOST_REVOKED = 50_000
+MAX_REVOKED = 50_000
 DEFER_TIMEOUT = 1.0
 
 
@@ -47,7 +47,7 @@ def revoke(app: Any, job_ids: list[str], *, terminate: bool = False, signum: int
     with translated():
         done = engine_for(app).transport.revoke(job_ids, terminate=terminate)
     ended = _ended_records(app, list(compress(job_ids, done)))
-    tell_backend(app, [record.id for record in ended])
+    report_dropped(app, [record.id for record in ended])
     for record in ended:
         if job_of(app, record):
             custom_states.write(app, UNANNOUNCED, record.id, "")
@@ -89,7 +89,7 @@ def claim_unannounced(app: Any) -> list[JobRecord]:
 def revoked_ids(app: Any) -> list[str]:
     """The tasks that somebody has taken out, and of which the store still knows."""
     with translated():
-        found = pages(engine_for(app).transport, JobFilter(revoked=True), MOST_REVOKED)
+        found = pages(engine_for(app).transport, JobFilter(revoked=True), MAX_REVOKED)
         return [record.id for record in found]
 
 

@@ -20,7 +20,7 @@ from taskmq.records import JobFilter, WorkerRecord
 from taskmq.worker.process_liveness import has_ended, mark_of_this_process
 from taskmq_celery.codec import PREFIX
 from taskmq_celery.engine import OWN_TASKS, engine_for
-from taskmq_celery.execution.received_job import Received
+from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of
 from taskmq_celery.wire.mode import wire_of
 from taskmq_celery.wire.opening import PACKAGES
@@ -111,7 +111,7 @@ def _return_jobs(app: Any, store: Transport, producer: Any, report: Report) -> N
             elif record.reclaims and record.task in at_most_once:
                 report.left[record.id] = "it has acks_late=False and may have started"
             else:
-                job = Received(engine_for(app), delivery_of(record), envelope, "")
+                job = ReceivedJob(engine_for(app), delivery_of(record), envelope, "")
                 publish_job(app, producer, record, job)
                 store.revoke([record.id], by="rollback")
                 store.forget([record.id])

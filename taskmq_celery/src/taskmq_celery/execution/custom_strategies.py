@@ -15,12 +15,12 @@ from taskmq.transport import Ack, DeadLetter, Nack, Release, Settlement
 from taskmq.worker import Worker
 from taskmq_celery.results import custom_states
 
-from .received_job import Received
+from .received_job import ReceivedJob
 
 __all__ = ["TakenJob", "TakenJobs"]
 
 EXCEPTIONS = "celery.exceptions"
-NOTED = "celery.state"
+CUSTOM_STATE_KIND = "celery.state"
 """The kind of the notes that a program writes by ``backend.mark_as_done`` and the like, where the
 results of tasks are in the engine's store."""
 
@@ -28,7 +28,7 @@ results of tasks are in the engine's store."""
 class TakenJob:
     """One of them. What is said first of it counts. From any thread."""
 
-    def __init__(self, jobs: TakenJobs, received: Received) -> None:
+    def __init__(self, jobs: TakenJobs, received: ReceivedJob) -> None:
         self.received = received
         self._jobs = jobs
 
@@ -73,7 +73,7 @@ class TakenJobs:
     def __len__(self) -> int:
         return len(self._held)
 
-    def take(self, received: Iterable[Received]) -> list[TakenJob]:
+    def take(self, received: Iterable[ReceivedJob]) -> list[TakenJob]:
         """Hold these."""
         taken = [TakenJob(self, each) for each in received]
         with self._lock:
@@ -112,5 +112,5 @@ class TakenJobs:
         backend = self._celery_app.backend
         if getattr(backend, "written_by_worker", True):
             return {}  # it is there that programs write, and read
-        noted = custom_states.read(self._celery_app, NOTED, task_id)
+        noted = custom_states.read(self._celery_app, CUSTOM_STATE_KIND, task_id)
         return {} if noted is None else dict(backend.decode_result(noted))

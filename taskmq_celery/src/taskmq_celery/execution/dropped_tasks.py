@@ -24,35 +24,35 @@ from taskmq_celery.results.meta import (
 )
 from taskmq_celery.results.records import records_of
 
-from .received_job import Received
+from .received_job import ReceivedJob
 from .request_fields import delivery_of
-from .run_job import ENDS
+from .run_job import TASK_REPORTING
 
-__all__ = ["job_of", "tell_backend", "tell_of_skipped", "tell_of_unknown"]
+__all__ = ["job_of", "report_dropped", "report_skipped", "report_unknown_revoked"]
 
 logger = logging.getLogger(__name__)
 
 
-def job_of(app: Any, record: JobRecord | None) -> Received | None:
+def job_of(app: Any, record: JobRecord | None) -> ReceivedJob | None:
     """The task of a record, if it has a readable one."""
     envelope = None if record is None else envelope_of(record)
     if record is None or envelope is None or record.task == TOMBSTONE:
         return None
-    return Received(engine_for(app), delivery_of(record), envelope, record.worker or "")
+    return ReceivedJob(engine_for(app), delivery_of(record), envelope, record.worker or "")
 
 
-def tell_backend(app: Any, task_ids: Sequence[str]) -> None:
+def report_dropped(app: Any, task_ids: Sequence[str]) -> None:
     """Write the ends of tasks that no run of theirs could tell of (revoked, expired, lost) to the
     result backend, for those who read there alone. A backend that fails is logged."""
     for record in records_of(app, task_ids):
         if record is not None and record.state in LOST:
             try:
-                _tell_end(app, record)
+                _report_outcome(app, record)
             except Exception:
                 logger.exception("The result backend was not told of the end of task %s", record.id)
 
 
-def tell_of_skipped(app: Any, job_ids: Sequence[str]) -> None:
+def report_skipped(app: Any, job_ids: Sequence[str]) -> None:
     """Store the failure of each workflow step that these jobs kept from running.
 
     As in Celery, a link gets no result. A chord body with errbacks gets its own when they run.
@@ -73,13 +73,13 @@ def tell_of_skipped(app: Any, job_ids: Sequence[str]) -> None:
                 _store_skipped(app, job, meta_of(app, engine, record.id, record))
 
 
-def _needs_row(job: Received) -> bool:
+def _needs_row(job: ReceivedJob) -> bool:
     if job.name in OWN_TASKS or job.headers.get("ignore_result"):
         return False
     return not (JOINS in job.headers and ERRBACKS in job.headers) and not job.delivery.deliveries
 
 
-def _store_skipped(app: Any, job: Received, meta: dict[str, Any]) -> None:
+def _store_skipped(app: Any, job: ReceivedJob, meta: dict[str, Any]) -> None:
     if meta["status"] != PENDING:
         fields = {**job.reported_request, "hostname": None, "delivery_info": None}
         request = import_module("celery.app.context").Context(fields)
@@ -88,14 +88,14 @@ def _store_skipped(app: Any, job: Received, meta: dict[str, Any]) -> None:
         )
 
 
-def _tell_end(app: Any, record: JobRecord) -> None:
+def _report_outcome(app: Any, record: JobRecord) -> None:
     engine, job = engine_for(app), job_of(app, record)
     meta = meta_of(app, engine, record.id, record)
     state, error = meta["status"], meta["result"]
     if state == PENDING:
         return
     if job is not None:
-        import_module(ENDS).tell_unfinished(app, job.reported_request, state, error)
+        import_module(TASK_REPORTING).report_unfinished(app, job.reported_request, state, error)
     elif getattr(app.backend, "written_by_worker", False):
         if state == REVOKED:
             stored = app.backend.get_state(record.id)
@@ -105,7 +105,7 @@ def _tell_end(app: Any, record: JobRecord) -> None:
         app.backend.store_result(record.id, error, state, traceback=meta["traceback"])
 
 
-def tell_of_unknown(app: Any, task_ids: Sequence[str]) -> None:
+def report_unknown_revoked(app: Any, task_ids: Sequence[str]) -> None:
     """Write to the result backend that tasks are revoked which the store does not know: they may
     come yet. What others have written of one that has started stays."""
     backend = app.backend

@@ -12,13 +12,13 @@ from taskmq_celery.wire.messages import decode_body
 
 from .request_fields import message_parts, request_dict
 
-__all__ = ["ANNOUNCED_HEADER", "Received"]
+__all__ = ["ANNOUNCED_HEADER", "ReceivedJob"]
 
 ANNOUNCED_HEADER = "taskmq_announced"
 """On a delivery whose task was already reported as received, while it waited in the worker."""
 
 
-class Received:
+class ReceivedJob:
     """A job as a worker was handed it. What is in it is decoded when it is asked for."""
 
     __slots__ = ("_app", "_envelope", "_eta", "_worker", "delivery")

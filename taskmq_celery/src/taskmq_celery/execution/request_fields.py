@@ -17,16 +17,16 @@ from taskmq_celery.message import (
     CHORD,
     DEFAULTS,
     ERRBACKS,
+    INTERNAL_HEADERS,
     LISTED,
     MESSAGE,
-    OF_OURS,
     PRIORITY,
     PROPERTIES,
     REPRS,
     REQUEUED,
     RETRIES,
     TYPED,
-    Growth,
+    WorkflowAdditions,
     task_id_of,
 )
 from taskmq_celery.wire.messages import EMBEDDED, decode_body
@@ -36,15 +36,15 @@ from .request_state import (
     FROM_MESSAGE,
     GIVEN_AS_LIST,
     GROWTH,
-    OF_RUN,
     PENDING_RETRY,
+    RUN_STATE_KEYS,
     TRAIL,
 )
 
 __all__ = ["delivery_of", "message_parts", "request_dict"]
 
 UTC = datetime.timezone.utc
-NOT_FROM_PRODUCERS = OF_RUN | {"compression"}
+NOT_FROM_PRODUCERS = RUN_STATE_KEYS | {"compression"}
 """Headers that a message cannot pass on: the worker's own state, and how its body was packed."""
 
 _decode = JsonCodec().decode
@@ -128,13 +128,13 @@ def _native_fields(envelope: Envelope, delivery: Delivery) -> dict[str, Any]:
     stored, task_id, growth = (
         envelope.headers,
         task_id_of(envelope),
-        Growth(bool(envelope.workflow)),
+        WorkflowAdditions(bool(envelope.workflow)),
     )
     properties, errbacks = stored.get(PROPERTIES, {}), stored.get(ERRBACKS)
     priority = stored.get(PRIORITY, delivery.priority)
     return {
         **DEFAULTS,
-        **{name: value for name, value in stored.items() if name not in OF_OURS},
+        **{name: value for name, value in stored.items() if name not in INTERNAL_HEADERS},
         **(loads(stored[TYPED]) if TYPED in stored else {}),
         **stored.get(REPRS, {}),
         "id": task_id,

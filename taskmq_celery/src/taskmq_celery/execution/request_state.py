@@ -9,21 +9,30 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-__all__ = ["OF_RUN", "as_given"]
+__all__ = ["RUN_STATE_KEYS", "as_given"]
 
 PENDING_RETRY = "_pending_retry"
 """The key of the retries that the body has asked for without raising them."""
 GROWTH, TRAIL, FOLLOWS, GIVEN_AS_LIST = "_growth", "_children", "_follows", "_given_as_list"
 CHECK_RESULT = "_check_result"
 """The key of what the tracer calls with the value that the body returned."""
-DONE_BEFORE = "_done_before"
+PREVIOUS_RESULT = "_done_before"
 """The key of where the tracer puts the result of a task that has succeeded before."""
 FROM_MESSAGE = "_from_message"
 """The key that is true if the task came in a Celery message, which carries its canvas."""
 SUCCESSORS = "_successors"
 """The key of a `successors.Successors`, while the body of a native job runs."""
-OF_RUN = frozenset(
-    {PENDING_RETRY, GROWTH, TRAIL, FOLLOWS, GIVEN_AS_LIST, CHECK_RESULT, DONE_BEFORE, FROM_MESSAGE}
+RUN_STATE_KEYS = frozenset(
+    {
+        PENDING_RETRY,
+        GROWTH,
+        TRAIL,
+        FOLLOWS,
+        GIVEN_AS_LIST,
+        CHECK_RESULT,
+        PREVIOUS_RESULT,
+        FROM_MESSAGE,
+    }
     | {SUCCESSORS}
 )
 

@@ -8,7 +8,7 @@ from kombu.exceptions import EncodeError
 
 from taskmq import TaskContext, errors
 from taskmq.codec import Payload
-from taskmq_celery.codec import Kept, codec_name
+from taskmq_celery.codec import StoredResult, codec_name
 
 __all__ = ["IGNORED", "ResultEncoder"]
 
@@ -50,7 +50,7 @@ class ResultEncoder:
             value = value.as_tuple()  # an AsyncResult or GroupResult
         try:
             payload: Payload = self._engine.codecs.encode(
-                Kept(value, children) if children else value, codec
+                StoredResult(value, children) if children else value, codec
             )
         except errors.EncodeError as error:
             raise EncodeError(str(error.__cause__ or error)) from error

@@ -6,7 +6,7 @@ Celery promises around the body, and says what came of it in the engine's terms:
 | Celery | engine |
 |---|---|
 | success | the return value, with the results of the tasks that it called |
-| `Ignore` | the job delegates to `NOBODY`: there is no result, and nothing behind it runs |
+| `Ignore` | the job delegates to `NO_JOB_ID`: there is no result, and nothing behind it runs |
 | ``Task.replace`` | the job delegates |
 | ``Task.add_to_chord`` | the job succeeds, and is extended |
 | `Retry` | `RetryJob`, with the envelope of the next attempt; or a new Celery message |
@@ -38,17 +38,17 @@ from taskmq_celery.message import (
     LINKS,
     MESSAGE,
     NEXT,
-    NOBODY,
-    Growth,
+    NO_JOB_ID,
     Member,
+    WorkflowAdditions,
     requeued_envelope,
     retry_envelope,
 )
 from taskmq_celery.wire.mode import wire_of
 
-from .received_job import Received
+from .received_job import ReceivedJob
 from .request_fields import request_dict
-from .request_state import CHECK_RESULT, DONE_BEFORE, GROWTH, PENDING_RETRY, SUCCESSORS, TRAIL
+from .request_state import CHECK_RESULT, GROWTH, PENDING_RETRY, PREVIOUS_RESULT, SUCCESSORS, TRAIL
 from .result_encoding import ResultEncoder
 from .successors import Successors
 
@@ -68,7 +68,7 @@ TRACE, CALLBACKS, REPLACING = (
     "celery.app.callbacks",
     "celery.app.replacing",
 )
-EXCEPTIONS, ENDS = "celery.exceptions", "celery.worker.ends"
+EXCEPTIONS, TASK_REPORTING = "celery.exceptions", "celery.worker.task_reporting"
 REQUEST = "celery.worker.request:Request"
 """What ``Task.Request`` is unless a program has a class of its own."""
 
@@ -88,19 +88,19 @@ def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dic
         del request["chain"], request["callbacks"]  # loaded on first use
     done: list[Any] = []
     if request["delivery_info"]["redelivered"]:
-        request[DONE_BEFORE] = done
+        request[PREVIOUS_RESULT] = done
     if request["ignore_result"] is None:  # called by name, and nobody said
         request["ignore_result"] = bool(celery_task.ignore_result)
     encoder = ResultEncoder(ctx, ignored=request["ignore_result"])
     request[CHECK_RESULT] = encoder.check
-    growth = request.get(GROWTH) or Growth()
+    growth = request.get(GROWTH) or WorkflowAdditions()
     request[TRAIL] = growth.trail
     eventer = celery_task.app._eventers.get(ctx.worker)
-    told = eventer is not None and eventer.tells_of(celery_task)
+    told = eventer is not None and eventer.sends_events_for(celery_task)
     own = None
     if celery_task.Request != REQUEST:
-        job = Received(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
-        own = import_module(ENDS).own_request(celery_task, job, ctx.worker)
+        job = ReceivedJob(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
+        own = import_module(TASK_REPORTING).own_request(celery_task, job, ctx.worker)
     if told:
         eventer.tell("task-started", uuid=request["id"])
     try:
@@ -108,12 +108,14 @@ def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dic
     except import_module(EXCEPTIONS).Reject as reject:  # by a hook, or a duplicate
         raise _rejection(ctx, reject) from reject
     if ctx.envelope.timeout and _reached_soft_limit(ctx, answer):
-        job = Received(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
-        import_module(ENDS).tell_soft_limit(celery_task, job, ctx.worker, ctx.envelope.timeout)
+        job = ReceivedJob(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
+        import_module(TASK_REPORTING).report_soft_limit(
+            celery_task, job, ctx.worker, ctx.envelope.timeout
+        )
     if told:
         eventer.ended(request["id"], answer, acked=celery_task.acks_late is False)
     if own is not None:
-        import_module(ENDS).tell_end(own, answer)
+        import_module(TASK_REPORTING).report_outcome(own, answer)
     growth.is_over = True
     outcome = answer.info
     if outcome is not None and outcome.state == "RETRY":
@@ -129,7 +131,7 @@ def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dic
     if outcome.state == "IGNORED":
         graph = getattr(outcome.retval, "graph", None)
         if graph is None:
-            return Replacement((), NOBODY)
+            return Replacement((), NO_JOB_ID)
         return _replacement(ctx, celery_task, graph)
     raise outcome.retval
 
@@ -147,7 +149,9 @@ def _replacement(ctx: TaskContext, celery_task: Any, graph: Any) -> Replacement:
     return Replacement(tuple(calls), graph.end.job)
 
 
-def _extended(ctx: TaskContext, growth: Growth, encoder: ResultEncoder, value: Any) -> Any:
+def _extended(
+    ctx: TaskContext, growth: WorkflowAdditions, encoder: ResultEncoder, value: Any
+) -> Any:
     """The value of a task, with what it has called."""
     kept = encoder.encode(value, [result.as_tuple() for result in growth.trail])
     if not growth.members and not growth.calls:
@@ -195,7 +199,7 @@ def call_unreached(
     losses = ctx.delivery.losses or {}
     if any(job in losses for job in before):
         return
-    error = import_module(RESULTS).error_behind(app, list(losses), joins)
+    error = import_module(RESULTS).upstream_error(app, list(losses), joins)
     if error is not None:
         called = [
             set(told[job]) if job in told and _never_ran(ctx, job) else set[int]() for job in losses
@@ -235,7 +239,7 @@ def _retry(ctx: TaskContext, celery_task: Any, retry: Any) -> Replacement:
     Celery has counted the retries already, so the engine's own limit is off.
     """
     if getattr(retry, "is_published", False):
-        return Replacement((), NOBODY)
+        return Replacement((), NO_JOB_ID)
     app, is_message = celery_task.app, MESSAGE in ctx.envelope.headers and retry.sig is not None
     if getattr(retry, "next_attempt", None):
         envelope = import_module(STORED).next_attempt(app, ctx, *retry.next_attempt)
@@ -261,7 +265,7 @@ def _publish_retry(ctx: TaskContext, signature: Any) -> Replacement:
     except Exception as error:  # each broker's client has errors of its own
         logger.error("Cannot publish the retry of task %s; it will run again: %r", ctx.id, error)
         raise errors.ReleaseJob("its retry was not published", delay=REPUBLISH_DELAY) from error
-    return Replacement((), NOBODY)
+    return Replacement((), NO_JOB_ID)
 
 
 def _seconds_until(when: float | datetime.datetime | None, now: float) -> float:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import re
 
-__all__ = ["premature"]
+__all__ = ["worker_lost_message"]
 
-MANNER = re.compile(r"(signal \d+(?: \(\w+\))?)|exit code (-?\d+)")
+EXIT_PATTERN = re.compile(r"(signal \d+(?: \(\w+\))?)|exit code (-?\d+)")
 """How the engine tells of it (`taskmq.errors.WorkerLost`)."""
 
 
-def premature(told: object) -> str:
+def worker_lost_message(told: object) -> str:
     """What Celery says of a child that died, from what the engine says.
 
     >>> premature("child 12 was killed by signal 9 (SIGKILL)")
@@ -18,7 +18,7 @@ def premature(told: object) -> str:
     >>> premature("child 12 ended with exit code 1")
     'Worker exited prematurely: exitcode 1'
     """
-    found = MANNER.search(str(told))
+    found = EXIT_PATTERN.search(str(told))
     if found is None:
         return f"Worker exited prematurely: {told}"
     return f"Worker exited prematurely: {found[1] or f'exitcode {found[2]}'}"

@@ -25,17 +25,16 @@ from taskmq_celery.message import (
 )
 
 from .calls import Node, calls_of
-from .ends import End, Many, One, Source, as_tuple, leaves, nothing_of, waited_for
+from .outputs import End, Many, One, Source, as_tuple, empty_result_of, leaves, waited_for
 from .signatures import (
     CHAIN,
     CHORD,
     GROUP,
-    NOTHING_MORE,
+    NOTHING_INHERITED,
     NOWHERE,
-    More,
+    Inherited,
     Place,
     Signature,
-    anew,
     as_written,
     ends_as_group,
     holds_a_group,
@@ -45,6 +44,7 @@ from .signatures import (
     reference,
     steps_of,
     tasks_of,
+    without_id,
 )
 
 __all__ = ["Graph"]
@@ -115,7 +115,7 @@ class Graph:
         source = Source(One(message.id))
         self._link(message.id, list(links))
         if chain:
-            self._follow(list(chain), source, NOWHERE, NOTHING_MORE, owner=message.id)
+            self._follow(list(chain), source, NOWHERE, NOTHING_INHERITED, owner=message.id)
         return message
 
     def _link(self, job: str, links: list[Signature]) -> None:
@@ -145,7 +145,7 @@ class Graph:
         signature: Signature,
         source: Source | None = None,
         place: Place = NOWHERE,
-        more: More = NOTHING_MORE,
+        more: Inherited = NOTHING_INHERITED,
         *,
         adopt: bool = True,
     ) -> End | None:
@@ -159,10 +159,15 @@ class Graph:
         return grow(signature, source, place, more, adopt)
 
     def _task(
-        self, signature: Signature, source: Source | None, place: Place, more: More, adopt: bool
+        self,
+        signature: Signature,
+        source: Source | None,
+        place: Place,
+        more: Inherited,
+        adopt: bool,
     ) -> End:
         signature = more.applied_to(signature)
-        nothing = None if source is None else nothing_of(source.end)
+        nothing = None if source is None else empty_result_of(source.end)
         if source is not None and nothing is not None:
             # A chord without a header: there is nothing to collect.
             if not signature.get("immutable"):
@@ -222,7 +227,12 @@ class Graph:
         return told
 
     def _chain(
-        self, signature: Signature, source: Source | None, place: Place, more: More, adopt: bool
+        self,
+        signature: Signature,
+        source: Source | None,
+        place: Place,
+        more: Inherited,
+        adopt: bool,
     ) -> End | None:
         steps = [step for each in tasks_of(signature) for step in steps_of(each)]
         more = more.within(signature)
@@ -233,7 +243,7 @@ class Graph:
         steps: list[Signature],
         source: Source | None,
         place: Place,
-        more: More,
+        more: Inherited,
         *,
         adopt: bool = True,
         owner: str | None = None,
@@ -244,7 +254,7 @@ class Graph:
         for number, step in enumerate(steps, 1):
             last = number == len(steps)
             given = replace(
-                more if number == 1 else More(errbacks=more.errbacks),
+                more if number == 1 else Inherited(errbacks=more.errbacks),
                 links=more.links if last else (),
             )
             here = place if last else Place(root_id=place.root_id, parent_id=place.parent_id)
@@ -276,7 +286,12 @@ class Graph:
         self._telling[end] += places
 
     def _group(
-        self, signature: Signature, source: Source | None, place: Place, more: More, adopt: bool
+        self,
+        signature: Signature,
+        source: Source | None,
+        place: Place,
+        more: Inherited,
+        adopt: bool,
     ) -> End:
         for_each, more = more.for_each, more.within(signature)
         links, more = more.links, replace(more, links=())
@@ -297,7 +312,7 @@ class Graph:
                 given = replace(given, links=tuple(map(immutable, links)))
             if for_each:
                 given = replace(given, links=(*given.links, *for_each))
-                for_each = tuple(map(anew, for_each))
+                for_each = tuple(map(without_id, for_each))
             end = self.grow(member, source, here, given, adopt=False)
             if end is None and holds_a_group(member):
                 end = Many(uuid(), ())  # it has a place in what is frozen, and gives a list
@@ -311,7 +326,12 @@ class Graph:
         return whole
 
     def _chord(
-        self, signature: Signature, source: Source | None, place: Place, more: More, adopt: bool
+        self,
+        signature: Signature,
+        source: Source | None,
+        place: Place,
+        more: Inherited,
+        adopt: bool,
     ) -> End | None:
         parts, body = signature["kwargs"], signature["kwargs"]["body"]
         more = more.within(signature)

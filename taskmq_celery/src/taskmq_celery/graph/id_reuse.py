@@ -8,10 +8,10 @@ from typing import Any
 from taskmq.states import TERMINAL
 from taskmq_celery.engine import engine_for, translated
 
-__all__ = ["make_room"]
+__all__ = ["free_ids"]
 
 
-def make_room(app: Any, ids: Iterable[str]) -> frozenset[str]:
+def free_ids(app: Any, ids: Iterable[str]) -> frozenset[str]:
     """See to it that these ids can be used once more: jobs that are finished are deleted. Gives
     the ids of those that are not."""
     wanted = list(ids)

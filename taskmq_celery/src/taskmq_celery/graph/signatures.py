@@ -7,9 +7,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 __all__ = [
-    *("CHAIN", "CHORD", "GROUP", "NOTHING_MORE", "NOWHERE", "More", "Place", "Signature"),
+    *("CHAIN", "CHORD", "GROUP", "NOTHING_INHERITED", "NOWHERE", "Inherited", "Place", "Signature"),
     *(
-        "anew",
+        "without_id",
         "as_written",
         "ends_as_group",
         "holds_a_group",
@@ -48,7 +48,7 @@ NOWHERE = Place()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class More:
+class Inherited:
     """What a task gets from the canvas around it, beside what is in its own signature."""
 
     args: tuple[Any, ...] = ()
@@ -71,12 +71,12 @@ class More:
         made["options"] = options
         return made
 
-    def within(self, canvas: Signature) -> More:
+    def within(self, canvas: Signature) -> Inherited:
         """For the parts of a canvas: what was given to it, and what it has of its own."""
         own = canvas["options"]
         passed = {k: v for k, v in own.items() if k not in NOT_PASSED and v is not None}
         fixed = bool(canvas.get("immutable"))
-        return More(
+        return Inherited(
             args=tuple(canvas["args"]) if fixed else (*self.args, *canvas["args"]),
             kwargs={} if fixed else self.kwargs,
             options={**passed, **self.options},
@@ -93,16 +93,16 @@ NOT_PASSED = frozenset(
 )
 """Options of a canvas that its parts do not get."""
 
-NOTHING_MORE = More()
+NOTHING_INHERITED = Inherited()
 
 
-def as_written(step: Signature, more: More) -> Signature:
+def as_written(step: Signature, more: Inherited) -> Signature:
     """A step of a chain with all that it inherits, so that it can be published alone."""
     if more.for_each:
         links, members = more.for_each, []
-        for member, given in members_of(step, NOTHING_MORE):
+        for member, given in members_of(step, NOTHING_INHERITED):
             members.append(replace(given, links=links).applied_to(member))
-            links = tuple(map(anew, links))
+            links = tuple(map(without_id, links))
         step = {**step, "kwargs": {**step["kwargs"], "tasks": members}}
     return more.applied_to(step)
 
@@ -132,13 +132,14 @@ def steps_of(step: Signature) -> Iterator[Signature]:
     """The steps that a step of a chain stands for: those of a chain, the only task of a group."""
     if step["task"] == CHAIN:
         steps = [found for each in tasks_of(step) for found in steps_of(each)]
-        more = NOTHING_MORE.within(step)
+        more = NOTHING_INHERITED.within(step)
         for number, found in enumerate(steps, 1):
             first, last = number == 1, number == len(steps)
             given = replace(
-                more if first else More(errbacks=more.errbacks), links=more.links if last else ()
+                more if first else Inherited(errbacks=more.errbacks),
+                links=more.links if last else (),
             )
-            yield found if given == NOTHING_MORE else given.applied_to(found)
+            yield found if given == NOTHING_INHERITED else given.applied_to(found)
     elif step["task"] == GROUP:
         tasks = list(tasks_of(step))
         if len(tasks) == 1:
@@ -149,7 +150,7 @@ def steps_of(step: Signature) -> Iterator[Signature]:
         yield step
 
 
-def members_of(group: Signature, more: More) -> Iterator[tuple[Signature, More]]:
+def members_of(group: Signature, more: Inherited) -> Iterator[tuple[Signature, Inherited]]:
     """The tasks of a group, with those of groups among them, and what they get."""
     for task in tasks_of(group):
         if task["task"] == GROUP:
@@ -190,7 +191,7 @@ def immutable(link: Signature) -> Signature:
     return {**link, "kwargs": parts, "immutable": True}
 
 
-def anew(link: Signature) -> Signature:
+def without_id(link: Signature) -> Signature:
     """A signature for one more task: without the id that it was given."""
     options = {name: value for name, value in link["options"].items() if name != "task_id"}
     return {**link, "options": options}

@@ -29,7 +29,7 @@ T = TypeVar("T")
 Policy = Callable[[], Mapping[str, Any] | None]
 """Gives ``max_retries`` (``None``: no end) and ``interval_start``, ``interval_step``,
 ``interval_max`` (seconds), or ``None``: it is tried once."""
-PACE = ("max_retries", "interval_start", "interval_step", "interval_max")
+RETRY_POLICY_KEYS = ("max_retries", "interval_start", "interval_step", "interval_max")
 
 
 def once() -> None:
@@ -118,6 +118,6 @@ def _again(store: Callable[[], T], error: TransportUnavailable, policy: Policy) 
             raise failed.pop()
         return store()
 
-    pace = {name: said[name] for name in PACE if name in said}
+    pace = {name: said[name] for name in RETRY_POLICY_KEYS if name in said}
     stored: T = retry_over_time(attempt, TransportUnavailable, **pace)
     return stored

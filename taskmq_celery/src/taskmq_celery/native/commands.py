@@ -75,7 +75,7 @@ def _has_shared_schedule(app: Any) -> bool:
     app.finalize(auto=True)
     if not app.conf.beat_schedule or app.conf.beat_scheduler != DEFAULT_SCHEDULER:
         return False
-    return bool(import_module("taskmq_celery.control.beat_state").Journal(app).is_shared)
+    return bool(import_module("taskmq_celery.control.beat_state").LastRuns(app).is_shared)
 
 
 def is_native_app(app: object) -> bool:

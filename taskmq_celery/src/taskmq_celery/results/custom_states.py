@@ -47,13 +47,13 @@ Payload = TypeVar("Payload", bound=str | bytes)
 _writes: dict[str, Iterator[int]] = defaultdict(lambda: itertools.count(1))
 
 
-class Note(msgspec.Struct, array_like=True):
+class StoredState(msgspec.Struct, array_like=True):
     at: float
     text: bool
     payload: bytes
 
 
-_pack, _unpack = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(Note).decode
+_pack, _unpack = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(StoredState).decode
 
 
 def _oldest(app: Any, kind: str) -> float:
@@ -111,7 +111,7 @@ def update(app: Any, kind: str, name: str, edit: Callable[[bytes | None], Payloa
         while True:
             old = next(iter(transport.documents(kind, [name])), None)
             new = edit(None if old is None else _unpack(old.data).payload)
-            data = _pack(Note(time.time(), isinstance(new, str), bytes(str_to_bytes(new))))
+            data = _pack(StoredState(time.time(), isinstance(new, str), bytes(str_to_bytes(new))))
             if transport.write([change(kind, name, data, old)])[0]:
                 return new
 

@@ -15,10 +15,10 @@ from kombu.exceptions import EncodeError
 
 from taskmq.records import Failure
 
-__all__ = ["class_named", "rebuilt"]
+__all__ = ["class_named", "rebuild_exception"]
 
 
-def rebuilt(failure: Failure) -> BaseException:
+def rebuild_exception(failure: Failure) -> BaseException:
     """The exception that a failure tells of, of its own class where that is imported here.
 
     Otherwise it is of a class of the same name, made here.

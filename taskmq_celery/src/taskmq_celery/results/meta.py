@@ -19,12 +19,12 @@ from taskmq.errors import MessageError
 from taskmq.execution.builtin_tasks import COLLECT
 from taskmq.records import JobFilter, JobRecord
 from taskmq.states import TERMINAL
-from taskmq_celery.codec import Kept
+from taskmq_celery.codec import StoredResult
 from taskmq_celery.engine import CeleryEngine, engine_for, translated
 from taskmq_celery.execution.result_encoding import IGNORED
-from taskmq_celery.execution.worker_lost import premature
-from taskmq_celery.message import ABOVE, EDITED, JOINED, JOINS, NOBODY, SPREAD, WITHIN
-from taskmq_celery.results.exceptions import class_named, rebuilt
+from taskmq_celery.execution.worker_lost import worker_lost_message
+from taskmq_celery.message import ABOVE, EDITED, JOINED, JOINS, NO_JOB_ID, SPREAD, WITHIN
+from taskmq_celery.results.exceptions import class_named, rebuild_exception
 
 __all__ = [
     "FAILURE",
@@ -34,14 +34,14 @@ __all__ = [
     "REVOKED",
     "SUCCESS",
     "envelope_of",
-    "error_behind",
     "meta_of",
+    "upstream_error",
 ]
 
 PENDING, STARTED, RETRY = "PENDING", "STARTED", "RETRY"
 SUCCESS, FAILURE, REVOKED = "SUCCESS", "FAILURE", "REVOKED"
 
-GIVEN_BACK = "celery.exceptions.Reject"
+REJECT_TYPE = "celery.exceptions.Reject"
 """What "failed" where a task gave itself back."""
 
 LOST = frozenset(TERMINAL) - {JobState.SUCCEEDED}
@@ -76,7 +76,7 @@ def meta_of(
     if record.result == IGNORED or record.revoked_by == EDITED:
         return found
     if state is JobState.SUCCEEDED:
-        kept = Kept(None, []) if record.result is None else engine.kept(record.result)
+        kept = StoredResult(None, []) if record.result is None else engine.kept(record.result)
         return {**found, "status": SUCCESS, "result": kept.value, "children": kept.children}
     if state is JobState.FAILED:
         return {**found, "status": FAILURE, **_failure(record)}
@@ -93,12 +93,12 @@ def _failure(record: JobRecord) -> dict[str, Any]:
     if record.dead_reason == "worker_lost" and not is_described:
         deaths = [each.detail for each in record.history if each.event == "nack" and each.detail]
         told = deaths[-1] if deaths else f"it was given out {record.deliveries} times"
-        error: BaseException = WorkerLostError(f"{premature(told)} Job: {record.id}.")
+        error: BaseException = WorkerLostError(f"{worker_lost_message(told)} Job: {record.id}.")
         return {"result": error, "traceback": failure.traceback if failure else None}
     if failure is None:
         reason = record.dead_reason or "failed"
         return {"result": class_named("celery.exceptions.TaskError")(reason), "traceback": None}
-    return {"result": rebuilt(failure), "traceback": failure.traceback}
+    return {"result": rebuild_exception(failure), "traceback": failure.traceback}
 
 
 def _revoked(state: JobState) -> dict[str, Any]:
@@ -115,15 +115,15 @@ def _skipped(app: Any, engine: CeleryEngine, record: JobRecord) -> dict[str, Any
     for _ in range(MAX_ANCESTORS):
         if current is None or current.state is not JobState.SKIPPED:
             break
-        if current.delegated_to == NOBODY:
+        if current.delegated_to == NO_JOB_ID:
             return {"status": PENDING}
-        above = _lost_above(engine, current)
+        above = _failed_before_group(engine, current)
         if above is not None:
             current = above
             continue
         joins, lost = _lost(engine, current)
         if joins in (JOINED, WITHIN) and lost:
-            error = _error_behind(app, engine, lost, joins)
+            error = _upstream_error(app, engine, lost, joins)
             return {"status": PENDING if error is None else FAILURE, "result": error}
         current = lost[0] if lost else None
     if current is not None and current.revoked_by == EDITED:
@@ -140,11 +140,11 @@ def _skipped(app: Any, engine: CeleryEngine, record: JobRecord) -> dict[str, Any
     }
 
 
-def _lost_above(engine: CeleryEngine, record: JobRecord) -> JobRecord | None:
+def _failed_before_group(engine: CeleryEngine, record: JobRecord) -> JobRecord | None:
     """The job that kept the group which it waits for from starting, if one did."""
     envelope = envelope_of(record)
     above = None if envelope is None else envelope.headers.get(ABOVE)
-    return next(iter(_by_guilt(engine.transport.get([above]))), None) if above else None
+    return next(iter(_failures_first(engine.transport.get([above]))), None) if above else None
 
 
 def envelope_of(record: JobRecord) -> Envelope | None:
@@ -165,7 +165,7 @@ def _lost(engine: CeleryEngine, record: JobRecord) -> tuple[int, list[JobRecord]
             return 0, []
         joins = envelope.headers.get(JOINS, 0)
         names = [one.job for one in envelope.after]
-    lost = _by_guilt(engine.transport.get(names))
+    lost = _failures_first(engine.transport.get(names))
     if joins and not lost and record.workflow is not None:
         # One that was added to the group later: nothing but the workflow tells of it.
         wanted = JobFilter(workflow=record.workflow, states=(JobState.FAILED,), limit=1)
@@ -173,7 +173,7 @@ def _lost(engine: CeleryEngine, record: JobRecord) -> tuple[int, list[JobRecord]
     return joins, lost
 
 
-def _by_guilt(records: Sequence[JobRecord | None]) -> list[JobRecord]:
+def _failures_first(records: Sequence[JobRecord | None]) -> list[JobRecord]:
     """Those that did not succeed: first the ones that failed themselves, the earliest first."""
     lost = [one for one in records if one is not None and one.state in LOST]
     return sorted(
@@ -181,7 +181,7 @@ def _by_guilt(records: Sequence[JobRecord | None]) -> list[JobRecord]:
     )
 
 
-def _error_behind(
+def _upstream_error(
     app: Any, engine: CeleryEngine, lost: Sequence[JobRecord], joins: int
 ) -> BaseException | None:
     culprit, is_spread = lost[0], False
@@ -236,25 +236,29 @@ def _never_started(engine: CeleryEngine, record: JobRecord) -> bool:
     return False
 
 
-def error_behind(app: Any, jobs: Sequence[str], joins: int) -> BaseException | None:
+def upstream_error(app: Any, jobs: Sequence[str], joins: int) -> BaseException | None:
     """The error of a task behind a group of which these jobs are lost; ``None`` where none has
     failed, since they were ignored."""
     with translated():
         engine = engine_for(app)
-        lost = _by_guilt(engine.transport.get(jobs))
+        lost = _failures_first(engine.transport.get(jobs))
         if not lost:
             return class_named("celery.exceptions.ChordError")("a task of the group is gone")
-        return _error_behind(app, engine, lost, joins)
+        return _upstream_error(app, engine, lost, joins)
 
 
 def _unfinished(app: Any, record: JobRecord) -> dict[str, Any]:
     failure = record.failure
     if record.state is JobState.RUNNING and _tracks_start(app, record.task):
         return {"status": STARTED, "result": {"hostname": record.worker}}
-    if failure is not None and failure.type == GIVEN_BACK:
+    if failure is not None and failure.type == REJECT_TYPE:
         return {"status": PENDING}
     if failure is not None and (record.state is JobState.RETRYING or record.attempt > 1):
-        return {"status": RETRY, "result": rebuilt(failure), "traceback": failure.traceback}
+        return {
+            "status": RETRY,
+            "result": rebuild_exception(failure),
+            "traceback": failure.traceback,
+        }
     return {"status": PENDING}
 
 

@@ -11,9 +11,9 @@ from taskmq_celery.engine import engine_for, translated
 from taskmq_celery.results.exceptions import class_named
 from taskmq_celery.results.meta import FAILURE, PENDING, REVOKED, SUCCESS, meta_of
 
-__all__ = ["LOOK_AGAIN", "wait", "wait_many"]
+__all__ = ["RESULT_POLL_INTERVAL", "wait", "wait_many"]
 
-LOOK_AGAIN = 1.0
+RESULT_POLL_INTERVAL = 1.0
 """Seconds between polls for an unknown id, whose job may not be stored yet."""
 
 
@@ -22,7 +22,7 @@ def wait(
     task_id: str,
     *,
     timeout: float | None = None,
-    interval: float = LOOK_AGAIN,
+    interval: float = RESULT_POLL_INTERVAL,
     on_interval: Callable[[], Any] | None = None,
 ) -> dict[str, Any] | None:
     """Block until a task is finished and give its record; ``None`` after ``timeout`` seconds.
@@ -61,7 +61,7 @@ def wait_many(
     task_ids: Sequence[str],
     *,
     timeout: float | None = None,
-    interval: float = LOOK_AGAIN,
+    interval: float = RESULT_POLL_INTERVAL,
     on_interval: Callable[[], Any] | None = None,
     told: Callable[[str], dict[str, Any]],
 ) -> Iterator[tuple[str, dict[str, Any]]]:
@@ -98,7 +98,7 @@ def wait_many(
             remaining = None if deadline is None else deadline - time.monotonic()
             if remaining is not None and remaining <= 0:
                 raise class_named("celery.exceptions.TimeoutError")("The operation timed out.")
-            pause = interval if on_interval else LOOK_AGAIN if ignored else None
+            pause = interval if on_interval else RESULT_POLL_INTERVAL if ignored else None
             listener.wait(min((e for e in (pause, remaining) if e is not None), default=None))
     finally:
         listener.close()

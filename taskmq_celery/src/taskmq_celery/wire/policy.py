@@ -24,7 +24,7 @@ from taskmq.transport import (
     Transport,
 )
 from taskmq_celery.codec import JsonCodec, accepts_codec
-from taskmq_celery.execution.worker_lost import premature
+from taskmq_celery.execution.worker_lost import worker_lost_message
 from taskmq_celery.message import BODY, MESSAGE
 
 from .forwarding import ForwardingTransport, with_fields
@@ -137,7 +137,7 @@ class WorkerPolicy(ForwardingTransport):
 
 
 def _lost(delivery: Delivery, detail: str) -> DeadLetter:
-    error = WorkerLostError(f"{premature(detail)} Job: {delivery.job_id}.")
+    error = WorkerLostError(f"{worker_lost_message(detail)} Job: {delivery.job_id}.")
     return DeadLetter(delivery, "worker_lost", describe(error))
 
 

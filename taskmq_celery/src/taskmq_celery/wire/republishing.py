@@ -10,15 +10,15 @@ from kombu.serialization import registry
 
 from taskmq.records import JobRecord
 from taskmq_celery.codec import PREFIX
-from taskmq_celery.execution.received_job import Received
-from taskmq_celery.execution.request_state import OF_RUN
+from taskmq_celery.execution.received_job import ReceivedJob
+from taskmq_celery.execution.request_state import RUN_STATE_KEYS
 from taskmq_celery.message import BODY, KEY
 
 from .messages import EMBEDDED
 
 __all__ = ["publish_job"]
 
-NOT_HEADERS = OF_RUN | {
+NOT_HEADERS = RUN_STATE_KEYS | {
     *("args", "kwargs", "properties", "correlation_id", "reply_to", "delivery_info", "hostname"),
     *("time_limit", "soft_time_limit", "called_directly", "is_eager", *EMBEDDED),
 }
@@ -27,7 +27,7 @@ NOT_PROPERTIES = frozenset(
 )
 
 
-def publish_job(app: Any, producer: Any, record: JobRecord, job: Received) -> None:
+def publish_job(app: Any, producer: Any, record: JobRecord, job: ReceivedJob) -> None:
     """Send a job straight to its queue. Routers and publish signals have seen it already.
 
     Raises `taskmq.errors.DecodeError`, and what kombu raises.

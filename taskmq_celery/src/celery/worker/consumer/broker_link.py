@@ -44,7 +44,7 @@ class BrokerLink:
     def prefetch_multiplier(self) -> int | None:
         return self._multiplier
 
-    def was_told_to_revoke(self, task_id: str) -> bool:
+    def has_revoke_request(self, task_id: str) -> bool:
         return task_id in state.revoked
 
     def on_waiting(self, deliveries: Sequence[Any]) -> None:

@@ -103,11 +103,11 @@ class MessageHandling:
             return
         bucket.add((request, tokens))
         if len(bucket.contents) == 1:
-            self._look_later(bucket, tokens)
+            self._retry_later(bucket, tokens)
 
     _limit_post_eta = _limit_task
 
-    def _look_later(self, bucket: Any, tokens: float) -> None:
+    def _retry_later(self, bucket: Any, tokens: float) -> None:
         self.timer.call_after(bucket.expected_time(tokens), self._let_go, (bucket,), priority=6)
 
     def _let_go(self, bucket: Any) -> None:
@@ -115,7 +115,7 @@ class MessageHandling:
         while bucket.contents:
             request, tokens = bucket.contents[0]
             if not bucket.can_consume(tokens):
-                self._look_later(bucket, tokens)
+                self._retry_later(bucket, tokens)
                 return
             bucket.pop()
             self.apply_eta_task(request)

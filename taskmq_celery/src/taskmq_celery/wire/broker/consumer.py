@@ -47,7 +47,7 @@ class WorkerLink(Protocol):
     def on_waiting(self, deliveries: Sequence[Delivery]) -> None:
         """Report tasks as received that wait here for their ETA or for a slot."""
 
-    def was_told_to_revoke(self, task_id: str) -> bool:
+    def has_revoke_request(self, task_id: str) -> bool:
         """Whether remote control has brought this revocation."""
 
 

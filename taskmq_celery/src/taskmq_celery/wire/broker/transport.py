@@ -151,7 +151,7 @@ class QueueTransport(ForwardingTransport):
         consumers = self._consumers.values()
         held = {each for consumer in consumers for each in consumer.revoke(set(job_ids), status)}
         # The sender of a broadcast has stored it already.
-        new = [i for i in job_ids if not any(c.link.was_told_to_revoke(i) for c in consumers)]
+        new = [i for i in job_ids if not any(c.link.has_revoke_request(i) for c in consumers)]
         if new:
             self._revocations.add(new, status)
         return [job_id in held for job_id in job_ids]

@@ -28,12 +28,12 @@ __all__ = (
     "announce_dropped",
     "announce_unheld",
     "own_request",
-    "tell_end",
-    "tell_hard_limit",
-    "tell_lost",
-    "tell_revoked",
-    "tell_soft_limit",
-    "tell_unfinished",
+    "report_hard_limit",
+    "report_lost",
+    "report_outcome",
+    "report_revoked",
+    "report_soft_limit",
+    "report_unfinished",
 )
 
 logger = logging.getLogger("celery.worker.request")
@@ -50,7 +50,7 @@ def own_request(task: Any, job: Any, hostname: str) -> Any:
     return request
 
 
-def tell_end(request: Any, answer: Any) -> None:
+def report_outcome(request: Any, answer: Any) -> None:
     """Tell it what the tracer gave. It may do what it likes, but the job ends as it has."""
     if answer.info is None and answer.runtime is not None:
         end = 0, answer.retstr, answer.runtime
@@ -59,7 +59,7 @@ def tell_end(request: Any, answer: Any) -> None:
     _guarded(request, lambda: request.on_success(end))
 
 
-def tell_hard_limit(task: Any, job: Any, hostname: str, seconds: float) -> None:
+def report_hard_limit(task: Any, job: Any, hostname: str, seconds: float) -> None:
     """Report a task that was killed at its time limit."""
     request = _reporting_request(task, job, hostname)
     limit = int(seconds) if seconds == int(seconds) else seconds
@@ -67,7 +67,7 @@ def tell_hard_limit(task: Any, job: Any, hostname: str, seconds: float) -> None:
     _call_on_failure(request, TimeLimitExceeded(limit))
 
 
-def tell_soft_limit(task: Any, job: Any, hostname: str, seconds: float) -> None:
+def report_soft_limit(task: Any, job: Any, hostname: str, seconds: float) -> None:
     """Report a task that was interrupted at its soft time limit."""
     request = request_of(task.app, hostname, job, task)
     limit = int(seconds) if seconds == int(seconds) else seconds
@@ -80,16 +80,16 @@ def _call_on_failure(request: Any, error: Exception) -> None:
     _guarded(request, lambda: request.on_failure(exception_info(error)))
 
 
-def tell_lost(task: Any, job: Any, hostname: str, error: Exception) -> None:
+def report_lost(task: Any, job: Any, hostname: str, error: Exception) -> None:
     """Report a task whose process died, and that will not run again."""
     request = _reporting_request(task, job, hostname)
     _guarded(request, lambda: request.on_failure(exception_info(error)))
 
 
-def tell_revoked(task: Any, job: Any, hostname: str, signum: int | None) -> None:
+def report_revoked(task: Any, job: Any, hostname: str, signum: int | None) -> None:
     """Report a running task that was terminated with ``signum``, or else has expired."""
     error = TaskRevokedError("terminated" if signum else "expired")
-    tell_unfinished(task.app, job.full_request, states.REVOKED, error)
+    report_unfinished(task.app, job.full_request, states.REVOKED, error)
     _announce_revoked(task.app, hostname, job.full_request, signum=signum, expired=not signum)
     if signum:
         _call_on_failure(request_of(task.app, hostname, job, task), Terminated(-signum))
@@ -134,7 +134,7 @@ def _announce_revoked(
 
 def _send_event(app: Any, hostname: str, task: Any, type: str, **fields: Any) -> None:
     events = app._eventers.get(hostname)
-    if events is not None and events.tells_of(task):
+    if events is not None and events.sends_events_for(task):
         events.tell(type, **fields)
 
 
@@ -143,11 +143,13 @@ def _reporting_request(task: Any, job: Any, hostname: str) -> Any:
     request = request_of(task.app, hostname, job, task)
     request.eventer = getattr(task.app._eventers.get(hostname), "dispatcher", None)
     request.acknowledged = True
-    request._tell_backend = partial(tell_unfinished, task.app, job.full_request, states.FAILURE)
+    request._report_to_backend = partial(
+        report_unfinished, task.app, job.full_request, states.FAILURE
+    )
     return request
 
 
-def tell_unfinished(app: Any, request: dict[str, Any], state: str, exc: BaseException) -> None:
+def report_unfinished(app: Any, request: dict[str, Any], state: str, exc: BaseException) -> None:
     """Report a task that ended as ``REVOKED`` or ``FAILURE`` without reaching the tracer's end.
 
     Stores the state, counts the chord part and ends the rest of the chain. Only a failure calls

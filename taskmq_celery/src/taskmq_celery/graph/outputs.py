@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
-__all__ = ["End", "Many", "One", "Source", "as_tuple", "leaves", "nothing_of", "waited_for"]
+__all__ = ["End", "Many", "One", "Source", "as_tuple", "empty_result_of", "leaves", "waited_for"]
 
 
 class One(NamedTuple):
@@ -76,11 +76,11 @@ def waited_for(end: End) -> tuple[str, ...]:
     return leaves(end) or (*end.behind, *(job for one in end.ends for job in waited_for(one)))
 
 
-def nothing_of(end: End) -> list[Any] | None:
+def empty_result_of(end: End) -> list[Any] | None:
     """What a group without tasks gives, or one of such groups that wait for nothing."""
     if isinstance(end, One) or (end.ends and end.behind):
         return None
-    found = [nothing_of(one) for one in end.ends]
+    found = [empty_result_of(one) for one in end.ends]
     waiting = any(isinstance(one, Many) and one.behind for one in end.ends)
     return None if waiting or None in found else found
 

@@ -16,7 +16,7 @@ from taskmq_celery.worker import MOST_HELD, WorkerPlan, lacks_patches
 
 from .sizing import sized
 
-__all__ = ("Decided",)
+__all__ = ("StartupOptions",)
 
 FOREVER = 10 * 365 * 86_400.0
 """Celery's warm shutdown waits for as long as the tasks take."""
@@ -32,7 +32,7 @@ UNKNOWN_QUEUE = """Trying to select queue subset of {0!r}, but queue {1} isn't d
 `task_create_missing_queues` setting."""
 
 
-class Decided:
+class StartupOptions:
     """The part of a worker that knows what was given to it and what the settings say;
     `celery.worker.worker.WorkController` is the whole."""
 
