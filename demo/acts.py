@@ -130,7 +130,9 @@ def crash(stage: Stage, place: Place) -> Iterator[Check]:
     journal = Path(place.extra["ORDERS_JOURNAL"])
     wait_for_line(journal, "began A1", first)
     first.kill()
-    stage.happened(f"kill -9 {first.pid}: worker {first.name} is gone in the middle of stocktaking")
+    stage.happened(
+        f"kill -9 {first.pid}: worker {first.name} is killed during the stocktaking task"
+    )
     killed_at = time.monotonic()
     second = stage.worker(place, "orders", "-c", "4", "-n", "second@%h", *QUEUES)
     seen = place.ask("shop.py", "wait", *ids)
@@ -147,10 +149,12 @@ def crash_checks(journal: Path, ids: list[str], seen: dict[str, Any]) -> Iterato
     runs = [line.split() for line in lines if " A1 " in line]
     began = [worker.partition("@")[0] for word, _, worker in runs if word == "began"]
     ended = [worker.partition("@")[0] for word, _, worker in runs if word == "ended"]
-    yield Check("crash", "began in the killed worker, then in the next", ["first", "second"], began)
-    yield Check("crash", "ended in the next one only", ["second"], ended)
+    yield Check(
+        "crash", "started in the killed worker, then in the next", ["first", "second"], began
+    )
+    yield Check("crash", "finished only in the next worker", ["second"], ended)
     value = {"shelf": "A1", "redelivered": True}
-    yield Check("crash", "the task knows that it is a second delivery", value, seen[ids[0]][1])
+    yield Check("crash", "the task sees that it was redelivered", value, seen[ids[0]][1])
     states = Counter(state for state, _ in seen.values())
     yield Check("crash", f"of {len(ids)} tasks, succeeded", len(ids), states["SUCCESS"])
     packed = {line.split()[1] for line in lines if line.startswith("packed")}

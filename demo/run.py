@@ -55,8 +55,8 @@ def main() -> int:
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--keep", action="store_true", help="leave the folder with the databases")
-    parser.add_argument("--quiet", action="store_true", help="do not print what the workers say")
+    parser.add_argument("--keep", action="store_true", help="keep the folder with the databases")
+    parser.add_argument("--quiet", action="store_true", help="do not print the workers' logs")
     parser.add_argument(
         "--cache", type=Path, default=CACHE, help="where the sdist is kept (%(default)s)"
     )
@@ -66,7 +66,9 @@ def arguments() -> argparse.Namespace:
 def perform(stage: Stage, show: Show, files: list[Example]) -> Iterator[Check]:
     """All acts, in order."""
     show.act(
-        "examples/app", f"{WORKER} myapp worker -l INFO", "its task takes 10 s: on with the others"
+        "examples/app",
+        f"{WORKER} myapp worker -l INFO",
+        "its task takes 10 s, so the other examples run meanwhile",
     )
     app = App(stage)
     place = program_place(stage)
@@ -100,7 +102,7 @@ def perform(stage: Stage, show: Show, files: list[Example]) -> Iterator[Check]:
     for example in EXAMPLES:
         mine = [file for file in files if file.example == example]
         same = sum(file.is_unmodified() for file in mine)
-        promise = f"files that are as in celery {VERSION}"
+        promise = f"files identical to those in celery {VERSION}"
         yield Check(example, promise, f"{len(mine)} of {len(mine)}", f"{same} of {len(mine)}")
 
 

@@ -53,7 +53,7 @@ def fetch(cache: Path) -> Path:
             raise Unavailable(f"pip could not download celery=={VERSION}: {last}")
     found = _sha256(sdist.read_bytes())
     if found != SHA256:
-        raise Unavailable(f"{sdist} is not the released one: its sha256 is {found}; delete it")
+        raise Unavailable(f"{sdist} does not match the release: its sha256 is {found}; delete it")
     return sdist
 
 

@@ -115,7 +115,7 @@ class Show:
 
     def summary(self, checks: list[Check], seconds: float) -> None:
         """Every promise, whether it was kept, and the last word."""
-        table = Table(box=box.ROUNDED, title="What was promised, and what was seen")
+        table = Table(box=box.ROUNDED, title="Expected and observed results")
         table.add_column("program", style="bold")
         table.add_column("promise")
         table.add_column("seen", justify="right", overflow="fold")
@@ -143,7 +143,7 @@ class Show:
             )
 
     def broken(self, why: str) -> None:
-        self._console.print(Text.assemble(("The demo cannot go on: ", "bold red"), why))
+        self._console.print(Text.assemble(("The demo cannot continue: ", "bold red"), why))
 
     def kept(self, root: Path) -> None:
-        self._console.print(f"[dim]Everything is still in {root}[/]")
+        self._console.print(f"[dim]The demo's files are kept in {root}[/]")

@@ -94,11 +94,11 @@ def test_other_files_keep_their_lines(raw: bytes, kind: Kind) -> None:
     ("raw", "said"),
     [
         (b"def f(:\n    celery.task\n", " is no Python: "),
-        (b"x = 'celery \xff'\n", "is not utf-8 and declares no encoding"),
-        (b"# coding: klingon\nimport celery\n", "declares no encoding that exists"),
+        (b"x = 'celery \xff'\n", "is not utf-8 and declares no known encoding"),
+        (b"# coding: klingon\nimport celery\n", "declares no known encoding"),
         ("import celery\n".encode("utf-16"), "save the file as UTF-8"),
         (b"x = 'celery.task\0'\n", "NUL"),
-        (b"from celery.task import task\r@task\rdef f(): ...\r", "does not give it back"),
+        (b"from celery.task import task\r@task\rdef f(): ...\r", "cannot reproduce it"),
     ],
 )
 def test_what_cannot_be_read_says_why(raw: bytes, said: str) -> None:

@@ -187,7 +187,10 @@ def test_what_a_class_says_of_retries_is_one_policy(before: str, after: str) -> 
 def test_a_policy_that_several_classes_add_to_is_marked() -> None:
     more = "    max_retries = 2\n\n\nclass Other(Mine):\n    autoretry_for = ()\n"
     text = native(CLASS + more, "TMQ116")
-    assert "    # TODO(taskmq-migrate TMQ116): autoretry_for: a class that it derives from" in text
+    assert (
+        "    # TODO(taskmq-migrate TMQ116): autoretry_for: a base class also has retry options"
+        in text
+    )
     forever = native(CLASS + "    max_retries = None\n", "TMQ116")
     assert "Retry(max_attempts=None, " in forever
 

@@ -63,7 +63,7 @@ def test_a_scheduler_of_ones_own(ticking: Any) -> None:
 def test_a_scheduler_that_is_not_there(ticking: Any) -> None:
     done = ticking.celery("-A", "proj", "beat", "-S", "proj:Nosuch")
     assert done.returncode == 1
-    assert done.stderr.startswith("Error: there is no scheduler 'proj:Nosuch': ")
+    assert done.stderr.startswith("Error: cannot load the scheduler 'proj:Nosuch': ")
     assert len(done.stderr.splitlines()) == 1
 
 

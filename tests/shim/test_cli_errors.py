@@ -86,7 +86,7 @@ def test_the_app_given_too_late(program: Any, option: str) -> None:
         (["--", "task.nope=1"], "no setting 'task.nope'"),
         (["--", "worker.concurrency=x"], "worker_concurrency.*'x'"),
         (["--", "result_expires=x"], "result_expires.*'x'"),
-        (["-P", "custom"], "there is no pool 'no.such:Pool'"),
+        (["-P", "custom"], "cannot load the pool 'no.such:Pool'"),
     ],
 )
 def test_wrong_settings(program: Any, arguments: list[str], message: str) -> None:
@@ -101,7 +101,7 @@ def test_brokers_and_backends_that_are_not_there(program: Any, command: list[str
     done = program.celery("-A", "proj", "-b", "pigeon://", *command)
     refused(done, os.EX_CONFIG, "broker pigeon:// is not supported")
     done = program.celery("-A", "proj", "--result-backend", "no-such://localhost", *command)
-    refused(done, os.EX_CONFIG, "result backend 'no-such://localhost' is not there")
+    refused(done, os.EX_CONFIG, "result backend 'no-such://localhost' cannot be loaded")
 
 
 @pytest.mark.parametrize("command", [["worker"], ["call", "proj.add"]])

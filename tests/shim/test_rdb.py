@@ -70,5 +70,5 @@ def test_a_port_that_is_taken_is_passed_over() -> None:
         bound, found = finder.get_avail_port(rdb.CELERY_RDB_HOST, port)
         bound.close()
         assert found > port
-        with pytest.raises(OSError, match="no port from"):
+        with pytest.raises(OSError, match="no free port at or above"):
             finder.get_avail_port(rdb.CELERY_RDB_HOST, port, search_limit=1)

@@ -51,7 +51,9 @@ def load(root: Path) -> Settings:
         values[key] = _checked(where, value, known[key])
     found = Settings(**values)
     if found.to and found.to not in {each.value for each in Target}:
-        raise Refused(f"pyproject.toml: tool.taskmq-migrate.to is {found.to!r}: shim or native")
+        raise Refused(
+            f"pyproject.toml: tool.taskmq-migrate.to is {found.to!r}: it must be shim or native"
+        )
     return found
 
 

@@ -136,7 +136,7 @@ def settle(
         except Unreadable as problem:
             raise Unreadable(f"{names} would break it ({problem}): please report this") from None
     names = ", ".join(sorted({each.rule for each in step.converted}))
-    raise Unreadable(f"{names} never came to an end: please report this")
+    raise Unreadable(f"{names} kept changing the file without converging: please report this")
 
 
 def _without_fallbacks(
@@ -172,7 +172,7 @@ def _round(file: Document, rules: Sequence[AnyRule], unsafe: bool, gate: Gate | 
                 continue
             comments = _dropped(file, site)
             if comments and drops_directive(file, site):
-                why = "left as it is: a comment for a tool stands inside what would be replaced"
+                why = "not changed: the code to be replaced contains a comment for another tool"
                 step.left.append((rule, site.marked(why)))
             elif step.tree.add((*_above(file, site, comments), *site.edits)):
                 step.converted.append(_finding(file, rule, site, Status.CONVERTED))

@@ -8,8 +8,8 @@ from __future__ import annotations
 __all__ = ["PREFETCH", "without_effect"]
 
 POOL = "pools work differently"
-CHILD = "it counts in prefork only"
-AZURE = "the client library has its own rules of trying again"
+CHILD = "it applies to the prefork pool only"
+AZURE = "the client library has its own retry policy"
 PREFETCH = frozenset(
     {
         "worker_disable_prefetch",

@@ -103,7 +103,7 @@ class PythonFile(Document):
     def _places(self) -> Mapping[cst.CSTNode, Any]:
         places = _Places()
         if places.walk(self.module) != self._parsed:
-            raise Unreadable("the parser does not give it back unchanged")
+            raise Unreadable("the parser cannot reproduce it exactly")
         return places.found
 
     @cached_property

@@ -224,22 +224,22 @@ OLD_TO_NEW: dict[str, str] = {
 NEW_NAMES = frozenset(OLD_TO_NEW.values())
 
 GONE = {
-    "BROKER_BACKEND": "the scheme of broker_url says it",
-    "CELERYD_AUTORELOADER": "reloading went with Celery 4",
-    "CELERYD_AUTORELOAD": "reloading went with Celery 4",
+    "BROKER_BACKEND": "use the scheme of broker_url",
+    "CELERYD_AUTORELOADER": "Celery 4 removed reloading",
+    "CELERYD_AUTORELOAD": "Celery 4 removed reloading",
     "CELERYD_BOOT_STEPS": "add bootsteps to app.steps",
     "CELERYD_FORCE_EXECV": "went with Celery 4",
     "CELERYD_LOG_FILE": "pass --logfile",
     "CELERYD_LOG_LEVEL": "pass --loglevel",
-    "CELERYMON_LOG_FORMAT": "celerymon went with Celery 3.1",
+    "CELERYMON_LOG_FORMAT": "Celery 3.1 removed celerymon",
     "CELERY_AMQP_TASK_RESULT_EXPIRES": "is result_expires",
     "CELERY_AMQP_TASK_RESULT_CONNECTION_MAX": "the amqp result backend is gone",
     "CELERY_BACKEND": "is result_backend",
     "CELERY_CHORD_PROPAGATES": "chords always propagate",
     "CELERY_DB_REUSE_MAX": "went with Celery 3",
     "CELERY_ENABLE_REMOTE_CONTROL": "is worker_enable_remote_control",
-    "CELERY_SEND_TASK_ERROR_EMAILS": "mail went with Celery 4: use the signal task_failure",
-    "CELERY_TASK_ERROR_WHITELIST": "mail went with Celery 4: use the signal task_failure",
-    "CELERY_TASK_ERROR_EMAILS": "mail went with Celery 4: use the signal task_failure",
+    "CELERY_SEND_TASK_ERROR_EMAILS": "Celery 4 removed error mail: use the task_failure signal",
+    "CELERY_TASK_ERROR_WHITELIST": "Celery 4 removed error mail: use the task_failure signal",
+    "CELERY_TASK_ERROR_EMAILS": "Celery 4 removed error mail: use the task_failure signal",
 }
 """Settings that have had no effect for long, and what to do instead."""

@@ -52,6 +52,6 @@ def _declared(raw: bytes) -> str:
     try:
         name, _ = tokenize.detect_encoding(io.BytesIO(raw).readline)
     except SyntaxError:
-        reason = "is not utf-8 and declares no encoding that exists: save the file as UTF-8"
+        reason = "is not utf-8 and declares no known encoding: save the file as UTF-8"
         raise Unreadable(reason) from None
     return "utf-8" if name == "utf-8-sig" else name

@@ -34,7 +34,7 @@ class TomlFile(Document):
         except TOMLKitError as error:
             raise Unreadable(f"is no TOML: {error}") from None
         if tomlkit.dumps(data) != self.text:
-            raise Unreadable("the parser does not give it back unchanged")
+            raise Unreadable("the parser cannot reproduce it exactly")
         return data
 
     def changed(self, change: Callable[[tomlkit.TOMLDocument], None]) -> tuple[Edit, ...]:

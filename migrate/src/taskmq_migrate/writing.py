@@ -54,7 +54,9 @@ def refuse_dirty(root: Path) -> None:
     try:
         run = subprocess.run(command, cwd=root, capture_output=True, check=True)  # git is on PATH
     except (OSError, subprocess.CalledProcessError) as error:
-        raise Refused(f"git cannot say whether {root} is clean ({error}): --allow-dirty") from None
+        raise Refused(
+            f"git cannot check whether {root} is clean ({error}): pass --allow-dirty to continue"
+        ) from None
     changed = [line for line in run.stdout.decode(errors="replace").splitlines() if line]
     if changed:
         first = changed[0][3:]
@@ -136,7 +138,7 @@ def undo(root: Path) -> list[str]:
     journals = sorted((root / JOURNAL).glob("undo-*.json"))
     if not journals:
         if is_git_tree(root.resolve()):
-            raise Refused("this is a git checkout: git restore . takes everything back")
+            raise Refused("this is a git checkout: use `git restore .` to undo the changes")
         raise Refused(f"nothing to undo: {root / JOURNAL} has no record")
     entries = json.loads(journals[-1].read_text())
     restorable = []

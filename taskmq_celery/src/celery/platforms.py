@@ -235,7 +235,7 @@ class Signals:
         if isinstance(name, int):
             return name
         if not name.isupper():
-            raise TypeError(f"a signal's name is in upper case, as INT: not {name!r}")
+            raise TypeError(f"a signal name must be in upper case, such as INT, got {name!r}")
         return int(getattr(_signal, self._full(name)))
 
     def arm_alarm(self, seconds: float) -> None:
@@ -389,7 +389,7 @@ def _become(user: int, group: int | None) -> None:
             raise
     else:
         if user:
-            raise SecurityError("A process that is not root's any more can become root again.")
+            raise SecurityError("The process can regain root privileges after dropping them.")
 
 
 PICKLE = frozenset(
@@ -403,7 +403,7 @@ C_FORCE_ROOT if you must. (uid={uid} euid={euid} gid={gid} egid={egid})"""
 ROOT_DISCOURAGED = """\
 The worker runs as root or as an administrator, and so does every task: better start it as \
 another user (--uid). (uid={uid} euid={euid} gid={gid} egid={egid})"""
-ASSUMING_ROOT = "The group of this process has no name: it is taken for an administrator's."
+ASSUMING_ROOT = "The group of this process has no name, so it is assumed to be privileged."
 
 
 def check_privileges(accept_content: Iterable[str] | None) -> None:
@@ -583,7 +583,7 @@ def detached(
     """A `DaemonContext` as another user. That log and pid file can be written is seen before the
     terminal is gone. Raises ``RuntimeError`` on a system that has no such thing."""
     if resource is None:
-        raise RuntimeError("this system cannot put a process into the background")
+        raise RuntimeError("this platform cannot run a process as a daemon")
     signals.reset("SIGCLD")
     maybe_drop_privileges(uid=uid, gid=gid)
 

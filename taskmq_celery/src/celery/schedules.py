@@ -303,8 +303,8 @@ class crontab(BaseSchedule):  # noqa: N801  # Celery's name
             values = set(cronspec)
         else:
             raise TypeError(
-                f"a crontab field is a number, text or several numbers, not {cronspec!r} "
-                f"({type(cronspec).__name__})"
+                "a crontab field must be a number, a string or an iterable of numbers, not "
+                f"{cronspec!r} ({type(cronspec).__name__})"
             )
         for value in values:
             if not min_ <= value < max_ + min_:

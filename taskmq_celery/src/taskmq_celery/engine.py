@@ -24,6 +24,7 @@ from taskmq import JobState, current_task, errors
 from taskmq.codec import Payload
 from taskmq.execution.builtin_tasks import COLLECT, MAP
 from taskmq.transport import Delivery
+from taskmq_celery.execution.worker_lost import worker_lost_message
 
 from .codec import JsonCodec, KombuCodec, StoredResult, codec_name
 from .configuration.checks import check_settings

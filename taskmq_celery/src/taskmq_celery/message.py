@@ -129,7 +129,7 @@ class WorkflowAdditions:
     def add(self, member: Member) -> None:
         """Make a canvas part of the group. ``RuntimeError`` once the task has returned."""
         if self.is_over:
-            raise RuntimeError("the task that was to add this to its chord has ended")
+            raise RuntimeError("cannot add to the chord: the calling task has already finished")
         self.members.append(member)
 
 

@@ -180,7 +180,7 @@ class EngineWorker:
         if pool == PROCESSES and not engine_for(celery_app).transport.capabilities.shared:
             pool = "threads"  # a child would publish into a store of its own
             logger.info(
-                "Pool %s: the broker is of this process alone; tasks run in threads", plan.pool
+                "Pool %s: the broker is local to this process, so tasks run in threads", plan.pool
             )
         celery_app.finalize(auto=True)
         # A crash loses every at-most-once job that the worker holds: it holds only running ones.

@@ -138,7 +138,7 @@ def test_what_is_no_backend_is_said_so(make_app: MakeApp) -> None:
         backends.by_name("no_such_module", app.loader)
     with pytest.raises(ImproperlyConfigured, match="is a Python module"):
         backends.by_name(os, app.loader)
-    with pytest.raises(ImproperlyConfigured, match="'riak://host' is not there"):
+    with pytest.raises(ImproperlyConfigured, match="'riak://host' cannot be loaded"):
         _ = make_app(backend="riak://host").backend
 
 

@@ -192,14 +192,14 @@ def test_without_such_a_store_they_are_in_a_file_of_this_machine(
     assert given["state"] == f"sqlite:///{path}"
     assert given["namespace"].startswith("taskmq-")  # the queues of a file are nobody else's
     (line,) = caplog.messages  # once
-    assert f"jobs are kept in {path}" in line
+    assert f"so they are kept in {path}" in line
     assert "pw" not in line
 
 
 @pytest.mark.parametrize(
     ("url", "said"),
     [
-        ("sentinel://:pw@one:26379", "^one:26379: say which server"),
+        ("sentinel://:pw@one:26379", "^one:26379: name the master"),
         ("sqs://", "is not supported yet"),
     ],
 )

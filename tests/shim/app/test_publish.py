@@ -258,7 +258,7 @@ def test_send_task_takes_no_notice_of_eager_mode(make_app: MakeApp) -> None:
     ("settings", "text"),
     [
         ({"broker": "pigeon://"}, "broker pigeon:// is not supported"),
-        ({"backend": "no-such"}, "result backend 'no-such' is not there: No module named"),
+        ({"backend": "no-such"}, "result backend 'no-such' cannot be loaded: No module named"),
         ({"result_expires": "soon"}, "result_expires must be seconds or a timedelta"),
     ],
 )

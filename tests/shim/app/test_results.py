@@ -204,7 +204,7 @@ def test_a_lost_worker_is_named(app: Any, add: Any) -> None:
         (delivery,) = engine.transport.reserve(wanted)
         engine.transport.settle([Nack(delivery)])
     assert result.state == "FAILURE"
-    assert "given out 5 times" in str(result.result)
+    assert "delivered 5 times" in str(result.result)
 
 
 @pytest.mark.parametrize(

@@ -160,7 +160,9 @@ def test_a_lazy_member_is_added_when_it_is_called(app: Any, t: Any, value: Value
         return 1
 
     assert value(chord([lazily.s(), t.same.s(2)], t.same.s()).delay()) == [1, 2, 15]
-    with pytest.raises(RuntimeError, match="the task that was to add this to its chord has ended"):
+    with pytest.raises(
+        RuntimeError, match="cannot add to the chord: the calling task has already finished"
+    ):
         late[0].delay(1)
 
 

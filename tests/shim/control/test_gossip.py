@@ -60,5 +60,5 @@ def test_nobody_listens_who_need_not(app: Any, ask: Any) -> None:
         "election", {"id": "e", "topic": "t"}, reply=True, destination=[NAME], timeout=PATIENCE
     )
     assert reply == [
-        {NAME: {"error": "this worker chooses nobody: no step of its program requires Gossip"}}
+        {NAME: {"error": "this worker cannot hold elections: no bootstep requires Gossip"}}
     ]

@@ -98,7 +98,7 @@ def test_what_is_too_much_is_lost_and_counted(
         assert broker.got(11) == [*range(11)]
         put(box, [99])
         assert broker.got(1) == [99]
-    assert "Events: 3 were lost while the broker was away" in caplog.text
+    assert "Events: 3 were lost while the broker was unavailable" in caplog.text
 
 
 def test_a_broker_that_stays_away_holds_up_no_end(

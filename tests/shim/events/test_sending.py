@@ -168,7 +168,7 @@ def test_an_event_that_could_not_be_sent_is_sent_with_the_next(
             first = app.send_task("proj.add", (1,), producer=producer)
         assert tried == ["task.sent"]
         assert app.amqp._event_dispatcher.kept == 1
-        assert "The event that 1 tasks were sent is kept for later" in caplog.text
+        assert "The task-sent events of 1 tasks are buffered and will be sent later" in caplog.text
         last = app.send_task("proj.add", (2,), producer=producer)
     assert [each["uuid"] for each in heard.until("task-sent", 2)] == [last.id, first.id]
     assert app.amqp._event_dispatcher.kept == 0
@@ -183,6 +183,6 @@ def test_a_task_is_sent_though_nobody_can_be_told(
     monkeypatch.setattr(app.amqp._event_dispatcher, "publish", Broken().publish)
     with caplog.at_level(logging.WARNING, "celery.app.sent_events"):
         called = app.send_task("proj.add", (1,))
-    assert "No event says that 1 tasks were sent: gone" in caplog.text
+    assert "Cannot send the task-sent events of 1 tasks: gone" in caplog.text
     assert app.AsyncResult(called.id).state == "PENDING"
     assert app.control.purge() == 1

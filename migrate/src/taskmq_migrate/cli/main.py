@@ -112,8 +112,10 @@ def check(**options: Any) -> Exit:
 
 @cli.command()
 @common
-@click.option("--clean-markers", is_flag=True, help="Take markers out, and nothing else.")
-@click.option("--stdin-filename", default="stdin.py", help="What - is the content of.")
+@click.option("--clean-markers", is_flag=True, help="Only remove markers.")
+@click.option(
+    "--stdin-filename", default="stdin.py", help="File name to assume when reading from stdin."
+)
 def diff(clean_markers: bool, stdin_filename: str, **options: Any) -> Exit:
     """Print a patch for `git apply`; exit 1 if it is not empty."""
     plan, strict = _asked(options, clean_markers=clean_markers).plan()
@@ -135,10 +137,17 @@ def diff(clean_markers: bool, stdin_filename: str, **options: Any) -> Exit:
 
 @cli.command()
 @common
-@click.option("--clean-markers", is_flag=True, help="Take markers out, and nothing else.")
+@click.option("--clean-markers", is_flag=True, help="Only remove markers.")
 @click.option("--allow-dirty", is_flag=True, help="Also with uncommitted changes.")
-@click.option("--stdin-filename", default="stdin.py", help="What - is the content of.")
-@click.option("--verify", "command", metavar="COMMAND", help="Revert each file that fails it.")
+@click.option(
+    "--stdin-filename", default="stdin.py", help="File name to assume when reading from stdin."
+)
+@click.option(
+    "--verify",
+    "command",
+    metavar="COMMAND",
+    help="Run this command after each step, and revert the files that fail it.",
+)
 def apply(
     clean_markers: bool,
     allow_dirty: bool,
@@ -184,8 +193,10 @@ def _apply_at_once(plan: Conversion) -> Result:
 
 @cli.command("plan")
 @click.option("--exclude", multiple=True, metavar="GLOB", help="Not these files.")
-@click.option("--unsafe/--no-unsafe", default=None, help="Also what may change behaviour.")
-@click.option("--jobs", type=click.IntRange(1), help="Processes (as many as cores).")
+@click.option(
+    "--unsafe/--no-unsafe", default=None, help="Include conversions that may change behaviour."
+)
+@click.option("--jobs", type=click.IntRange(1), help="Number of processes (default: one per CPU).")
 @click.option("--json", "as_json", is_flag=True, help="The plan as JSON.")
 @click.option("--to", type=click.Choice(["native"]), default="native", hidden=True)
 def show_plan(as_json: bool, **options: Any) -> Exit:

@@ -45,7 +45,7 @@ class Asked:
         settings = load(root)
         to = self.to or settings.to
         if not to and not self.clean_markers:
-            raise Refused("say where to: --to shim (keep Celery's API) or --to native")
+            raise Refused("choose a target: --to shim (keep Celery's API) or --to native")
         rules = select(
             Target(to or Target.SHIM.value),
             self.only or settings.only,
@@ -84,9 +84,15 @@ def common(command: F) -> F:
         click.option("--only", multiple=True, metavar="RULE", help="Only this rule; repeatable."),
         click.option("--skip", multiple=True, metavar="RULE", help="Not this rule; repeatable."),
         click.option("--exclude", multiple=True, metavar="GLOB", help="Not these files."),
-        click.option("--unsafe/--no-unsafe", default=None, help="Also what may change behaviour."),
+        click.option(
+            "--unsafe/--no-unsafe",
+            default=None,
+            help="Include conversions that may change behaviour.",
+        ),
         click.option("--strict/--no-strict", default=None, help="Exit 3 if markers remain."),
-        click.option("--jobs", type=click.IntRange(1), help="Processes (as many as cores)."),
+        click.option(
+            "--jobs", type=click.IntRange(1), help="Number of processes (default: one per CPU)."
+        ),
         click.option("--json", "as_json", is_flag=True, help="The report as JSON."),
         click.option("--sarif", "as_sarif", is_flag=True, help="The report as SARIF 2.1.0."),
         click.option("--html", "page", type=click.Path(dir_okay=False), help="A page to look at."),

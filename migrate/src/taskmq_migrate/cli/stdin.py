@@ -22,7 +22,7 @@ def from_stdin(plan: Run, name: str) -> tuple[bytes, Outcome]:
     raw = sys.stdin.buffer.read()
     kind = kind_of(name, raw.partition(b"\n")[0])
     if kind is None:
-        raise Refused(f"{name} is no kind of file that is rewritten: pass --stdin-filename")
+        raise Refused(f"{name} is not a supported file type: pass --stdin-filename")
     if plan.clean_markers:
         return raw, unmark(name, kind, raw)
     return raw, rewrite(name, kind, raw, _own_facts(name, kind, raw), plan.rules, plan.unsafe)

@@ -21,7 +21,7 @@ ESCAPES = (
     "task.partial() and chain, group or chord of taskmq.workflow"
 )
 UNKNOWN_MEMBER = (
-    "a member of the canvas is made elsewhere: it must be task.call() or task.partial()"
+    "a member of the canvas is created elsewhere: it must be task.call() or task.partial()"
 )
 ADDED = "arguments or options are added to a whole canvas: give them to its tasks"
 NESTED_GROUP = "Celery shapes the result of this nested group differently: check it by hand"

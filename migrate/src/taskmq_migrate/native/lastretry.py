@@ -16,8 +16,8 @@ __all__ = ["EXHAUSTED", "LastRetry", "handled_last"]
 
 EXHAUSTED = "celery.exceptions.MaxRetriesExceededError"
 BY_HAND = (
-    "MaxRetriesExceededError is around this, which nothing raises: look at "
-    "request.is_last_attempt, and do there what its handler does"
+    "a native retry never raises MaxRetriesExceededError: check request.is_last_attempt and move "
+    "the handler's code there"
 )
 
 

@@ -11,8 +11,8 @@ from taskmq_migrate.pythonfile import PythonFile
 __all__ = ["priority_of"]
 
 WHY_NOT = (
-    "priorities are -9 to 9 and higher is sooner, on every store; which way Celery's went depends "
-    "on the broker, and this repository does not say which one that is"
+    "native priorities are -9 to 9 and higher runs first; Celery's order depends on the broker, "
+    "which this repository does not name"
 )
 LIMIT = 9
 

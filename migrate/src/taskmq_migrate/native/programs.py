@@ -297,5 +297,5 @@ def _drop(file: Document, command: Command, number: int, made: Rewriting) -> Non
     """Take a word out, and what separates it from the one before."""
     start, end = command.words[number - 1].span.end, command.words[number].span.end
     if "#" in file.text[start : command.words[number].span.start]:
-        raise Unclear("a comment stands between its words")
+        raise Unclear("the command contains a comment")
     made.edits.append(Edit(start, end, ()))

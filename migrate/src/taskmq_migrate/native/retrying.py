@@ -54,7 +54,7 @@ def policy_of(
     if "retry_kwargs" in given and "autoretry_for" in given:
         found = dict_items(given["retry_kwargs"])
         if found is None or not found.keys() <= {"max_retries", "countdown"}:
-            raise Unclear("retry_kwargs is no literal of max_retries and countdown")
+            raise Unclear("retry_kwargs must be a dict literal with only max_retries and countdown")
         extra = found
     policy = Policy()
     policy.add("max_attempts", *_attempts(file, extra.get("max_retries", given.get("max_retries"))))
@@ -142,7 +142,7 @@ def _exponential(
 ) -> None:
     if not is_literal(backoff, "True"):
         if number(backoff) is None:
-            raise Unclear("retry_backoff is neither True nor a number that is written out")
+            raise Unclear("retry_backoff must be True or a number literal")
         policy.add("base", file.whole(backoff))
     if "retry_backoff_max" in given:
         policy.add("max_delay", file.whole(given["retry_backoff_max"]))

@@ -32,7 +32,7 @@ def plain(file: PythonFile, node: cst.Call) -> tuple[cst.Call, cst.Attribute, di
         options = {**options_of(file, given.keywords), **options}
         node = node.func.value
     if not isinstance(node.func, cst.Attribute):
-        raise Unclear("a part of the canvas is made elsewhere")
+        raise Unclear("a part of the canvas is created elsewhere")
     return node, node.func, options
 
 

@@ -36,8 +36,8 @@ STATES = {
     "SUCCESS": "SUCCEEDED",
 }
 WHY_NOT = {
-    "einfo": "einfo: the exception has its traceback, and what else there is",
-    "retval": "retval: after_return is told the state; on_success has the result",
+    "einfo": "einfo: use the exception and its __traceback__",
+    "retval": "retval: after_return receives only the state; use on_success for the result",
     "status": "status: compare it with the names of taskmq.JobState",
 }
 
@@ -76,7 +76,7 @@ def hook_edits(file: PythonFile, function: cst.FunctionDef) -> HookEdits | None:
     kept = KEPT[name]
     parameters = function.params
     if parameters.kwonly_params or parameters.posonly_params or not parameters.params:
-        raise Unclear(f"{name}: parameters are not those that Celery hands over")
+        raise Unclear(f"{name}: its parameters do not match Celery's signature")
     instance, *given = parameters.params
     rest = [
         each for each in (parameters.star_arg, parameters.star_kwarg) if isinstance(each, cst.Param)
@@ -84,7 +84,7 @@ def hook_edits(file: PythonFile, function: cst.FunctionDef) -> HookEdits | None:
     if not rest and len(given) == 1 + (kept is not None):
         return None  # the engine's
     if len(given) > len(HOOKS[name]) or (not rest and len(given) < len(HOOKS[name])):
-        raise Unclear(f"{name}: parameters are not those that Celery hands over")
+        raise Unclear(f"{name}: its parameters do not match Celery's signature")
     roles = {each.name.value: role for each, role in zip(given, HOOKS[name], strict=False)}
     uses = _uses(file, function, roles, {each.name.value for each in rest})
     if not given:
@@ -92,7 +92,7 @@ def hook_edits(file: PythonFile, function: cst.FunctionDef) -> HookEdits | None:
     made = HookEdits(guessed=name == "on_retry" and bool(uses.by_role.get("exc")))
     told = next((each for each in given if roles[each.name.value] == kept), None)
     if kept is not None and told is None:
-        raise Unclear(f"{name}: parameters are not those that Celery hands over")
+        raise Unclear(f"{name}: its parameters do not match Celery's signature")
     shown: list[str | Span] = [file.span(instance), f", {uses.context}"]
     if told is not None:
         shown += [", ", _with_annotation(file, told)]
@@ -162,14 +162,14 @@ def _uses(
             continue
         bound = file.resolver.assignments(node)
         if len(bound) != 1 or not isinstance(bound[0].node, cst.Param):
-            raise Unclear(f"{name}: {node.value} is bound anew in it")
+            raise Unclear(f"{name}: {node.value} is reassigned in the hook")
         if node.value in rest:
-            raise Unclear(f"{name}: the engine hands over a context and what it tells of alone")
+            raise Unclear(f"{name}: a native hook receives only the context and the outcome")
         uses.by_role.setdefault(roles[node.value], []).append(node)
     if "ctx" in taken:
         uses.context = "context"
         if "context" in taken:
-            raise Unclear(f"{name}: ctx and context mean something else here")
+            raise Unclear(f"{name}: the names ctx and context are both in use; rename one")
     return uses
 
 
@@ -187,9 +187,9 @@ def _check_passed_on(name: str, call: cst.Call, roles: dict[str, str], rest: set
             continue
         role = roles.get(value)
         if role is None or (each.keyword is not None and each.keyword.value != role):
-            raise Unclear(f"{name}: super() is given something else than what came")
+            raise Unclear(f"{name}: super() is called with changed arguments")
         if each.keyword is None and (not wanted or wanted.pop(0) != role):
-            raise Unclear(f"{name}: super() is given something else than what came")
+            raise Unclear(f"{name}: super() is called with changed arguments")
 
 
 def _compared(file: PythonFile, name: cst.Name) -> Edit:
@@ -236,7 +236,7 @@ def _arguments(
     if not wanted:
         return []
     if not isinstance(function.body, cst.IndentedBlock):
-        raise Unclear(f"{function.name.value}: the context has the arguments: ctx.arguments")
+        raise Unclear(f"{function.name.value}: read the arguments from ctx.arguments")
     if len(wanted) == 2:
         text = f"{names['args']}, {names['kwargs']} = {uses.context}.arguments"
     else:

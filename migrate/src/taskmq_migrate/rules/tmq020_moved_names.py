@@ -19,15 +19,15 @@ OLD_MODULES = frozenset(MODULES) | {each.rpartition(".")[0] for each in NAMES}
 
 class MovedNames(PythonRule):
     id = "TMQ020"
-    title = "names that Celery 5 and kombu 5 have elsewhere are imported from there"
+    title = "imports of names that moved in Celery 5 and kombu 5 are updated"
     words = tuple(
         sorted({*OLD_MODULES, "from celery import", "_nodename", "host_format"} - {"celery.utils"})
     )
     strict_words = True
     page = Page(
         why="Celery 5 removed celery.task, celery.decorators, celery.utils.encoding, kombu.five "
-        "and others; the shim does not have them either. What they held is imported from where it "
-        "is now. Decorators become shared_task, whose options are the same.",
+        "and others; the shim does not have them either. Their names are imported from the "
+        "current modules. The decorators become shared_task, which has the same options.",
         risk="None for programs that run on Celery 4 or 5.",
         examples=(
             Example(

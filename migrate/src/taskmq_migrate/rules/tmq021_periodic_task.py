@@ -18,7 +18,7 @@ DECORATORS = (
     "celery.task.periodic_task",
 )
 CLASSES = ("celery.task.PeriodicTask", "celery.task.base.PeriodicTask")
-BY_HAND = "periodic_task went with Celery 5: use shared_task, and an entry in beat_schedule"
+BY_HAND = "Celery 5 removed periodic_task: use shared_task and an entry in beat_schedule"
 
 
 class PeriodicTask(PythonRule):
@@ -28,11 +28,10 @@ class PeriodicTask(PythonRule):
     words = ("periodic_task", "PeriodicTask")
     strict_words = True
     page = Page(
-        why="Celery 5 removed periodic_task and PeriodicTask. The schedule goes to the app, right "
-        "below the task.",
-        risk="The app has to be the current one when the module is imported, as it is where the "
-        "package imports its app first. A schedule that replaces beat_schedule as a whole later "
-        "would lose the entry.",
+        why="Celery 5 removed periodic_task and PeriodicTask. The schedule is added to the app "
+        "directly below the task.",
+        risk="The app must be the current app when the module is imported, which is true if the "
+        "package imports its app first. Assigning beat_schedule later would drop the entry.",
         examples=(
             Example(
                 "tasks.py",

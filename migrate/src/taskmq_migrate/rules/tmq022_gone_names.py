@@ -17,19 +17,20 @@ __all__ = ["RULE"]
 
 class GoneNames(PythonRule):
     id = "TMQ022"
-    title = "imports that Celery 5 has no successor for are marked"
+    title = "imports without a replacement in Celery 5 are marked"
     words = tuple(sorted({each.partition(".")[0] for each in GONE}))
     strict_words = True
     page = Page(
-        why="These modules and classes went with Celery 4 or 5 and have no drop-in successor. The "
-        "marker says what people use instead.",
+        why="Celery 4 or 5 removed these modules and classes without a drop-in replacement. The "
+        "marker names an alternative.",
         risk="Nothing is changed.",
         examples=(
             Example(
                 "mail.py",
                 before="from celery.utils.mail import send_mail\n",
-                after="# TODO(taskmq-migrate TMQ022): celery.utils.mail Celery sends no mail any "
-                "more: use the signal task_failure\nfrom celery.utils.mail import send_mail\n",
+                after="# TODO(taskmq-migrate TMQ022): celery.utils.mail was removed: send mail "
+                "from a task_failure signal handler\n"
+                "from celery.utils.mail import send_mail\n",
             ),
         ),
     )

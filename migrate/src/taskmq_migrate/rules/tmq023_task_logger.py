@@ -19,8 +19,8 @@ class TaskLogger(PythonRule):
     words = ("celery",)
     strict_words = True
     page = Page(
-        why="Task.get_logger went with Celery 4. get_task_logger gives a logger that Celery's "
-        "worker configures.",
+        why="Celery 4 removed Task.get_logger. get_task_logger returns a logger that the worker "
+        "configures.",
         risk="None; records carry the name of the module.",
         examples=(
             Example(

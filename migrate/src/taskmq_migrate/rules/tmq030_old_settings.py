@@ -17,18 +17,18 @@ __all__ = ["RULE"]
 
 class OldSettings(PythonRule):
     id = "TMQ030"
-    title = "settings have their present names where apps are configured from"
+    title = "old setting names in configuration modules and classes are updated"
     words = ("CELERY", "BROKER_", "config_from_object", "DJANGO_SETTINGS_MODULE", "config_source")
     strict_words = True
     page = Page(
-        why="CELERYD_CONCURRENCY is worker_concurrency since Celery 4, or "
-        "CELERY_WORKER_CONCURRENCY where settings are read with namespace='CELERY'. How they are "
-        "read is looked up in the whole project: a module, a class, Django's settings, with or "
-        "without a namespace. Who imports a setting from there is rewritten too.",
-        risk="A module that holds settings of others as well, and Django's settings that are read "
-        "without a namespace, wait for --unsafe: what reads them by name at run time would miss "
-        "them. So does an old name beside the present one, which wins: its line goes. Names in "
-        "strings, such as those of environment variables, stay.",
+        why="Celery 4 renamed CELERYD_CONCURRENCY to worker_concurrency, or to "
+        "CELERY_WORKER_CONCURRENCY with namespace='CELERY'. The rule searches the project "
+        "for how settings are loaded: from a module, a class or Django's settings, with or "
+        "without a namespace. Imports of a renamed setting are updated too.",
+        risk="Modules that also hold other settings, and Django settings read without a "
+        "namespace, need --unsafe, because code that looks them up by name at run time "
+        "would break. Removing an old name that is set beside the current one also needs "
+        "--unsafe. Names in strings, such as environment variables, are not changed.",
         examples=(
             Example(
                 "celeryconfig.py",
@@ -91,7 +91,7 @@ class OldSettings(PythonRule):
             return file.mark_at(node, f"{node.value} is set beside {new}: keep one")
         return file.convert_at(
             node,
-            f"{node.value} loses against {new}, which is set beside it",
+            f"{node.value} is overridden by {new}, which is also set",
             file.replace(file.lines_of(line)),  # type: ignore[arg-type]  # a line of statements
             safety=Safety.UNSAFE,
         )

@@ -22,12 +22,12 @@ CONFS = frozenset({"self.app.conf", "self._app.conf", "task.app.conf", "sender.a
 
 class AppConf(PythonRule):
     id = "TMQ031"
-    title = "settings have their present names on app.conf"
+    title = "old setting names on app.conf are updated"
     words = ("CELERY", "BROKER_")
     page = Page(
-        why="app.conf knows both names of a setting; the old ones cannot be mixed with new ones in "
-        "Celery. Attributes, items, get(), getattr(), the arguments of update() and dictionaries "
-        "are rewritten, and the celery_config fixture of pytest.",
+        why="app.conf accepts both names of a setting, but Celery does not allow mixing old and "
+        "new names. The rule rewrites attributes, items, get(), getattr(), the arguments of "
+        "update(), dictionaries and pytest's celery_config fixture.",
         risk="None: both names are the same setting.",
         examples=(
             Example(

@@ -20,14 +20,15 @@ READERS = frozenset({"getattr", "hasattr", "setattr", "delattr"})
 
 class SettingsReaders(PythonRule):
     id = "TMQ032"
-    title = "what reads Celery's settings through Django asks for their present names"
+    title = "reads of Celery's settings through Django use the current names"
     words = ("CELERY", "BROKER_")
     strict_words = True
     page = Page(
-        why="Where TMQ030 renames a setting, settings.CELERY_X and getattr(settings, 'CELERY_X') "
-        "follow, and so does what is assigned to them, by the settings fixture of pytest-django as "
-        "well: an old name would lose against the present one.",
-        risk="Readers of settings that the project does not set itself are left alone.",
+        why="When TMQ030 renames a setting, this rule renames settings.CELERY_X and "
+        "getattr(settings, 'CELERY_X') to match. Assignments are renamed too, including "
+        "those through pytest-django's settings fixture, because the current name would "
+        "override the old one.",
+        risk="Reads of settings that the project does not define are not changed.",
         examples=(
             Example(
                 "shop/views.py",

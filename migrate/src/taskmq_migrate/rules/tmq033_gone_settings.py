@@ -16,12 +16,12 @@ __all__ = ["RULE"]
 
 class GoneSettings(PythonRule):
     id = "TMQ033"
-    title = "settings that went with Celery 3 are named"
+    title = "obsolete settings from Celery 3 are reported"
     safety = Safety.REPORT_ONLY
     words = tuple(sorted(GONE))
     strict_words = True
     page = Page(
-        why="They are accepted and ignored. The report says what is used instead.",
+        why="These settings are accepted and ignored. The report names the replacement.",
         risk="Nothing is changed.",
         examples=(
             Example("settings.py", before="CELERY_SEND_TASK_ERROR_EMAILS = True\n", reports=1),

@@ -19,14 +19,14 @@ OVERRIDES = ("django.test.override_settings", "django.test.utils.override_settin
 
 class OverriddenSettings(PythonRule):
     id = "TMQ034"
-    title = "tests override Celery's settings by their present names"
+    title = "setting overrides in tests use the current names"
     targets = frozenset({Target.SHIM})
     words = ("CELERY", "BROKER_")
     strict_words = True
     page = Page(
-        why="Where TMQ030 renames a setting, override_settings(CELERY_X=…) and self.settings(…) "
-        "say the present name as well, since an old one would lose against it. (On the way to the "
-        "engine, TMQ170 looks at such tests.)",
+        why="When TMQ030 renames a setting, this rule renames it in "
+        "override_settings(CELERY_X=…) and self.settings(…), because the current name would "
+        "override the old one. For the native target, TMQ170 checks these tests.",
         risk="None.",
         examples=(
             Example(

@@ -28,7 +28,7 @@ FLAGS = frozenset({"-C", "--no-color", "-q", "--quiet"})
 
 class OptionOrder(TextRule):
     id = "TMQ040"
-    title = "options of the whole program go before the command, as Celery 5 wants them"
+    title = "global options move before the subcommand, as Celery 5 requires"
     kinds = frozenset(
         {
             Kind.PROCFILE,
@@ -44,10 +44,11 @@ class OptionOrder(TextRule):
     )
     words = ("celery", "CELERY_BIN")
     page = Page(
-        why="Celery 4 took --app, --broker, --workdir and the like anywhere; Celery 5 and the shim "
-        "take them before the command only, and end with an error otherwise.",
-        risk="None: the words are the same, in another order. celery multi is left as it is, it "
-        "takes them behind.",
+        why="Celery 4 accepted global options such as --app, --broker and --workdir anywhere. "
+        "Celery 5 and the shim accept them only before the subcommand, and otherwise exit "
+        "with an error.",
+        risk="None: only the order changes. celery multi is not changed, because it accepts "
+        "these options after the subcommand.",
         examples=(
             Example(
                 "Procfile",

@@ -22,22 +22,22 @@ RENAMED = {
 }
 GONE = {
     "--autoreload": "Celery 4 dropped --autoreload: watch files with another program",
-    "--no-execv": "Celery 4 dropped --no-execv: take it out",
-    "--force-execv": "Celery 4 dropped --force-execv: take it out",
+    "--no-execv": "Celery 4 dropped --no-execv: remove it",
+    "--force-execv": "Celery 4 dropped --force-execv: remove it",
 }
 NAME = re.compile(r"((?:.*/)?)(celeryd|celerybeat|celeryev)")
 
 
 class OldPrograms(TextRule):
     id = "TMQ041"
-    title = "programs and options that Celery 4 renamed are called by their present names"
+    title = "programs and options that Celery 4 renamed are updated"
     kinds = OPTION_ORDER.kinds
     words = (*PROGRAMS, *RENAMED, *GONE)
     page = Page(
-        why="celeryd, celerybeat and celeryev are commands of celery now, and "
-        "--maxtasksperchild is --max-tasks-per-child. What was dropped is left with a marker.",
-        risk="None where a command starts with the program. A service or file that has the same "
-        "name (service celeryd start) is left alone.",
+        why="celeryd, celerybeat and celeryev are now subcommands of celery, and "
+        "--maxtasksperchild is now --max-tasks-per-child. Removed options are marked.",
+        risk="None if the command starts with the program. A service or file with the same name "
+        "(service celeryd start) is not changed.",
         examples=(
             Example(
                 "start.sh",

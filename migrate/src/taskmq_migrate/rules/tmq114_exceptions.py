@@ -32,10 +32,10 @@ class Exceptions(PythonRule):
     targets = frozenset({Target.NATIVE})
     words = ("celery.exceptions", "billiard.exceptions")
     page = Page(
-        why="The engine has exceptions of its own, with the same meaning. Reject makes a dead "
-        "letter: RejectJob.",
-        risk="SoftTimeLimit is raised in the processes and asyncio pools; in a thread nothing "
-        "interrupts a task, which looks at ctx.remaining().",
+        why="taskmq has equivalent exceptions. Reject becomes RejectJob, which dead-letters the "
+        "job.",
+        risk="SoftTimeLimit is raised in the processes and asyncio pools. A thread cannot be "
+        "interrupted, so the task must check ctx.remaining().",
         examples=(
             Example(
                 "tasks.py",

@@ -68,7 +68,7 @@ NATIVE_ONLY = frozenset({"body", "call", "check", "flow", "function", "hooks", "
 
 class TaskClasses(PythonRule):
     id = "TMQ116"
-    title = "classes derived from celery.Task become classes of the engine's Task"
+    title = "subclasses of celery.Task become subclasses of taskmq.Task"
     targets = frozenset({Target.NATIVE})
     words = ("elery", "taskmq")
     page = Page(
@@ -212,7 +212,7 @@ class TaskClasses(PythonRule):
         edits = [file.replace(file.lines_of(each)) for each in gone[1 if empty else 0 :]]
         if empty:
             edits.append(file.replace(file.span(gone[0].body[0]), "pass"))
-        yield file.convert_at(gone[0], "options that the engine has no use for", *edits)
+        yield file.convert_at(gone[0], "options that native tasks do not need", *edits)
 
     def _policy(
         self,
@@ -225,7 +225,7 @@ class TaskClasses(PythonRule):
         text, imports = file.import_as("taskmq.Retry", first)
         try:
             if any(policy_options(file, each) for each in bases(node)):
-                raise Unclear("a class that it derives from has some too: write retry = Retry(…)")
+                raise Unclear("a base class also has retry options: write one retry = Retry(…)")
             policy = policy_of(file, {name: value for name, (_, value) in given.items()}, True)
         except Unclear as problem:
             return file.mark_at(first, f"{', '.join(given)}: {problem}")

@@ -28,8 +28,8 @@ class Uuid(PythonRule):
     words = ("uuid", "gen_unique_id")
     strict_words = True
     page = Page(
-        why="It is a random UUID as text in Celery too, which the standard library makes. A job "
-        "that is given no id gets one of the engine's, which sorts by time.",
+        why="celery.uuid() returns a random UUID as a string, which the standard library also "
+        "provides. A job submitted without an id gets a time-sortable id from the engine.",
         risk="None.",
         examples=(
             Example(
@@ -41,7 +41,8 @@ class Uuid(PythonRule):
                 "factory.py",
                 before="from celery.utils import uuid\n\nmake_id = uuid\n",
                 after="from celery.utils import uuid\n\n"
-                "# TODO(taskmq-migrate TMQ117): pass a function that gives str(uuid.uuid4())\n"
+                "# TODO(taskmq-migrate TMQ117): pass a function that returns "
+                "str(uuid.uuid4())\n"
                 "make_id = uuid\n",
             ),
         ),
@@ -53,7 +54,7 @@ class Uuid(PythonRule):
                 continue
             call = file.parent(node)
             if not isinstance(call, cst.Call) or call.func is not node or call.args:
-                yield file.mark_at(node, "pass a function that gives str(uuid.uuid4())")
+                yield file.mark_at(node, "pass a function that returns str(uuid.uuid4())")
                 continue
             text, imports = file.import_as("uuid.uuid4", node)
             yield file.convert_at(

@@ -16,12 +16,13 @@ __all__ = ["RULE"]
 
 class OnCommit(PythonRule):
     id = "TMQ121"
-    title = "delay_on_commit(...) becomes a callback of the transaction"
+    title = "delay_on_commit(...) becomes a transaction.on_commit callback"
     targets = frozenset({Target.NATIVE})
     words = ("elery", "taskmq")
     page = Page(
-        why="It is transaction.on_commit in Celery too. With a store in the same database, "
-        "task.submit(…, connection=connection) is better: then the job is part of the transaction.",
+        why="Celery implements delay_on_commit with transaction.on_commit, so the behaviour is "
+        "the same. If the job store is in the same database, prefer task.submit(…, "
+        "connection=connection), which makes the job part of the transaction.",
         risk="None: the arguments are evaluated at the same moment.",
         examples=(
             Example(

@@ -15,7 +15,7 @@ from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]
 
-MAP = "Workflow.map runs a task for each of some values, as a job each"
+MAP = "use Workflow.map, which runs one job for each value"
 REQUEST = "write task.call(…).options(…), or task.partial(…) for a later step of a chain"
 NO_COUNTERPART = {
     **dict.fromkeys(("chunks", "map", "starmap"), MAP),

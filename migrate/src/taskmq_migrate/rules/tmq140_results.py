@@ -18,18 +18,18 @@ from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]
 
-HANDLE = "the handle of a job is app.result(id)"
+HANDLE = "use app.result(id) to get a job's handle"
 APP = 'from celery import Celery\n\napp = Celery("shop")\n'
 
 
 class Results(PythonRule):
     id = "TMQ140"
-    title = "AsyncResult becomes the handle that the app gives"
+    title = "AsyncResult(id) becomes app.result(id)"
     targets = frozenset({Target.NATIVE})
     words = ("elery", "taskmq", "AsyncResult")
     page = Page(
-        why="app.result(id) is the handle of a job that was submitted elsewhere. TMQ142 converts "
-        "what is done with it.",
+        why="app.result(id) returns the handle of a job that was submitted elsewhere. TMQ142 "
+        "converts the uses of the handle.",
         risk="Where the call names no app, the rule uses an app or a task that the file has, or "
         "imports the project's only app: inside the function if that could make an import cycle.",
         examples=(

@@ -28,8 +28,8 @@ NOT_STR = re.compile(r"%r|!r|\{\w*[.\[]")
 """In a format string: a value is shown by its repr, an attribute or an item."""
 HINTS = {
     **dict.fromkeys(("children", "parent", "collect"), "a workflow's status lists its jobs"),
-    "date_done": "info of a taskmq.Result has finished_at",
-    "then": "what follows a job is a step of a chain",
+    "date_done": "use info.finished_at of the taskmq.Result",
+    "then": "make the follow-up job a step of a chain",
     "save": "WorkflowRun.find(app, id) finds a group without it",
     "revoke": "it takes only terminate=",
     **dict.fromkeys(WAITS, "compat.celery_result(handle).get takes timeout, propagate, interval"),

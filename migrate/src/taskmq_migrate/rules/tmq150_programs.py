@@ -24,9 +24,9 @@ class Programs(TextRule):
     kinds = OPTION_ORDER.kinds
     words = ("celery", "CELERY_BIN")
     page = Page(
-        why="Native workers are started with taskmq. A Celery worker runs no scheduler without -B, "
-        "and serves only the default queue without -Q, so --no-scheduler and -Q are added. Options "
-        "for gossip, events and prefetching are removed.",
+        why="Native workers are started with the taskmq command. The rule adds --no-scheduler "
+        "and -Q to keep Celery's defaults: no scheduler without -B, and only the default "
+        "queue without -Q. It removes the options for gossip, events and prefetching.",
         risk="The conversion needs --unsafe if the app is not found in this repository, or if the "
         "log level or the default queue is computed. Pid files, log files, users and time limits "
         "are marked.",

@@ -25,11 +25,12 @@ class BeatSchedule(PythonRule):
     targets = frozenset({Target.NATIVE})
     words = ("eat_schedule", "BEAT_SCHEDULE", "config_from_object")
     page = Page(
-        why="Native schedules are values: a cron expression or an interval, and a task name. "
-        "Entries in a settings module become a list, which the app reads (TMQ100). A crontab "
-        "keeps the app's time zone, and both of its day fields must match, as in Celery.",
-        risk="Intervals count from fixed instants, not from the start of beat. A missed run is "
-        "made up once (misfire=). Entries that are computed or changed elsewhere are marked.",
+        why="A native schedule is a task name with a cron expression or an interval. Entries in "
+        "a settings module become a list, which the app reads (TMQ100). A crontab keeps the "
+        "app's time zone, and both of its day fields must match, as in Celery.",
+        risk="Intervals are aligned to fixed times, not to when beat started. After missed runs, "
+        "the task runs once to catch up (see misfire=). Entries that are computed or "
+        "changed elsewhere are marked.",
         examples=(
             Example(
                 "app.py",

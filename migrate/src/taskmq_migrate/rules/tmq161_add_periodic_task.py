@@ -27,11 +27,11 @@ class AddPeriodicTask(PythonRule):
     targets = frozenset({Target.NATIVE})
     words = ("add_periodic_task", "on_after_configure", "on_after_finalize")
     page = Page(
-        why="A native schedule names its task, so it needs no signal. The function that added the "
-        "schedules is called at the end of its module.",
+        why="A native schedule refers to its task by name, so it needs no signal. The rule "
+        "removes the signal decorator and calls the function at the end of its module.",
         risk="The function runs when the module is imported, which is earlier than in Celery. It "
-        "is marked if it imports anything or uses the app in another way. Intervals count from "
-        "fixed instants.",
+        "is marked if it imports anything or uses the app in another way. Intervals are "
+        "aligned to fixed times.",
         examples=(
             Example(
                 "app.py",
@@ -124,7 +124,7 @@ class AddPeriodicTask(PythonRule):
                 or method.attr.value != "add_periodic_task"
                 or not isinstance(call, cst.Call)
             ):
-                raise Unclear("something else is done with the app")
+                raise Unclear("it also uses the app in another way")
             schedules.append(_Schedule.of(file, call, name))
         if not schedules:
             raise Unclear("it adds nothing")
@@ -181,7 +181,7 @@ class _Schedule:
             raise Unclear("its arguments")
         signature = given["sig"]
         if not is_signature(file, signature) or not isinstance(signature, cst.Call):
-            raise Unclear("its task is not written out")
+            raise Unclear("its task cannot be determined from the source")
         made, method, options = plain(file, signature)
         if options or any(each.star for each in made.args):
             raise Unclear("its options")

@@ -34,7 +34,7 @@ FIXTURES = {
 
 class Testing(PythonRule):
     id = "TMQ170"
-    title = "tests run jobs at once by taskmq.testing.eager"
+    title = "tests that run tasks inline use taskmq.testing.eager"
     safety = Safety.UNSAFE
     targets = frozenset({Target.NATIVE})
     words = ("elery", "CELERY_", *sorted(FIXTURES))

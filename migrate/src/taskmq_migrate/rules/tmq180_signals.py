@@ -25,18 +25,18 @@ NO_MATTER = frozenset({"dispatch_uid", "weak"})  # arguments of connect() that h
 
 class Signals(PythonRule):
     id = "TMQ180"
-    title = "handlers of signals about a worker's life become hooks"
+    title = "handlers of worker lifecycle signals become hooks"
     targets = frozenset({Target.NATIVE})
     words = ("signals",)
     strict_words = True
     page = Page(
-        why="A WorkerHook has a method for each step in the life of a worker and of its processes, "
-        "and app.add_hook() takes it. The function stays, and the hook calls it: that is right for "
-        "handlers that look at none of their arguments, in a module that has the app above them. "
-        "All other handlers keep their signal, whose import is marked by TMQ190.",
-        risk="A hook that raises is logged, as a handler is. on_child_start is called with every "
-        "pool, in the thread or process that runs jobs; worker_process_init was sent where there "
-        "are processes.",
+        why="A WorkerHook, registered with app.add_hook(), has a method for each lifecycle event "
+        "of a worker and its child processes. The rule keeps the handler and calls it from a "
+        "hook, if the handler uses none of its arguments and the app is defined or imported "
+        "above it. Other handlers keep their signal, and TMQ190 marks its import.",
+        risk="An exception in a hook is logged, as it is for a signal handler. on_child_start is "
+        "called in every pool, in the thread or process that runs jobs; Celery sends "
+        "worker_process_init only in process pools.",
         examples=(
             Example(
                 "shop/app.py",

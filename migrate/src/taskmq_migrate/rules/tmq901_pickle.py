@@ -18,15 +18,14 @@ SETTINGS = ("task_serializer", "result_serializer", "accept_content", "result_ac
 
 class Pickle(PythonRule):
     id = "TMQ901"
-    title = "arguments or results travel as pickles"
+    title = "arguments or results are serialized with pickle"
     safety = Safety.REPORT_ONLY
     words = ("pickle",)
     doctor = True
     page = Page(
-        why="Who can write to the broker can run code in a worker that accepts pickles, and a "
-        "class "
-        "that changed can no longer be read. The shim takes them where accept_content says so; the "
-        "engine never does.",
+        why="Anyone who can write to the broker can run code in a worker that accepts pickle, "
+        "and pickles of a class that has changed may fail to load. The shim accepts pickle "
+        "if accept_content allows it; the native API never does.",
         risk="None: nothing is changed.",
         examples=(
             Example(
@@ -44,7 +43,9 @@ class Pickle(PythonRule):
             for node in file.nodes(kind):
                 name = _said_of(file, node) if _is_pickle(node) else ""
                 if name:
-                    yield file.report_at(node, f"{name}: pickles run code of whoever writes them")
+                    yield file.report_at(
+                        node, f"{name}: pickle lets anyone who can write a message run code"
+                    )
 
 
 def _is_pickle(node: cst.BaseExpression) -> bool:

@@ -22,9 +22,9 @@ class WaitsInTask(PythonRule):
     words = ("elery", "taskmq")
     doctor = True
     page = Page(
-        why="A task that waits holds its slot. When all slots wait for tasks that have none, "
-        "nothing goes on; Celery refuses it unless it is told otherwise. What follows a task is a "
-        "link, a chain or a chord; in the engine, a node of a workflow.",
+        why="A waiting task keeps its slot. If every slot waits for a queued task, the workers "
+        "deadlock, so Celery forbids this by default. Use a link, a chain or a chord "
+        "instead, or a workflow in the native API.",
         risk="None: nothing is changed.",
         examples=(
             Example(

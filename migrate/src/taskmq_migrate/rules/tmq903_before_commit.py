@@ -17,16 +17,15 @@ ATOMIC = ("django.db.transaction.atomic",)
 
 class BeforeCommit(PythonRule):
     id = "TMQ903"
-    title = "a job is submitted inside a transaction of Django's"
+    title = "a job is submitted inside a Django transaction"
     safety = Safety.REPORT_ONLY
     words = ("atomic",)
     doctor = True
     page = Page(
-        why="A worker may start the job before the transaction is committed, and not find the "
-        "rows; "
-        "or run it although the transaction was rolled back. delay_on_commit waits for the commit; "
-        "with a store in the same database, submit(…, connection=connection) makes the job a part "
-        "of the transaction.",
+        why="A worker may start the job before the transaction commits and not find its rows, or "
+        "run it after a rollback. delay_on_commit waits for the commit. If the job store is "
+        "in the same database, submit(…, connection=connection) makes the job part of the "
+        "transaction.",
         risk="None: nothing is changed.",
         examples=(
             Example(

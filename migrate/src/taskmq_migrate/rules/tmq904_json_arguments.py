@@ -35,25 +35,24 @@ MODEL = "django.db.models.Model"
 SET = "a set: JSON has none; pass a list"
 TUPLE = "a tuple arrives as a list"
 TIMEDELTA = "a timedelta: JSON has none; pass seconds"
-ENUM = "a member of an enumeration: pass its value"
-INSTANCE = "a model instance: pass its key, and read it in the task"
-QUERY = "a query: pass keys, and ask for the rows in the task"
+ENUM = "an enum member: pass its value"
+INSTANCE = "a model instance: pass its primary key, and load it in the task"
+QUERY = "a query: pass primary keys, and load the rows in the task"
 
 
 class JsonArguments(PythonRule):
     id = "TMQ904"
-    title = "arguments of a job are something else when they arrive"
+    title = "job arguments do not survive JSON serialization"
     safety = Safety.REPORT_ONLY
     words = ("elery", "taskmq")
     doctor = True
     page = Page(
-        why="Arguments travel as JSON. A tuple arrives as a list, an enumeration as its value; a "
-        "set, a timedelta or an instance of a model are refused when the job is submitted, or were "
-        "a pickle until now. A row that travels is old when it arrives: its key is not. In the "
-        "engine annotations of the task's parameters bring types back, and register_codec takes "
-        "types of your own.",
-        risk="None: nothing is changed. What a variable holds is seen where one assignment "
-        "binds it.",
+        why="Arguments are serialized as JSON. A tuple arrives as a list, and an enum as its "
+        "value. A set, a timedelta or a model instance is rejected on submit, unless it is "
+        "pickled. A serialized row may also be stale on arrival, so pass its primary key. In "
+        "the native API, parameter annotations restore types, and register_codec adds your "
+        "own.",
+        risk="None: nothing is changed. A variable is checked only if it is assigned once.",
         examples=(
             Example(
                 "views.py",

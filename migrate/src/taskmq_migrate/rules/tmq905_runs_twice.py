@@ -28,16 +28,18 @@ DECIDED = frozenset({"acks_late", "ack", "dedup"})
 
 class RunsTwice(PythonRule):
     id = "TMQ905"
-    title = "a task looks as if it must not run twice"
+    title = "a task may not be idempotent"
     safety = Safety.REPORT_ONLY
     words = ("elery", "taskmq")
     doctor = True
     page = Page(
-        why="Without acks_late Celery loses a job with its worker; here it runs again, so that "
-        "every job runs at least once. What counts, creates rows or sends something would do so "
-        "twice then. Make it idempotent (get_or_create, a key at the other side), give the engine "
-        "a dedup= key, or keep what was: acks_late=False, written out, is honoured.",
-        risk="None: nothing is changed. It is a guess by names: one line for a task.",
+        why="Without acks_late, Celery loses a job when its worker dies. taskmq runs it again, "
+        "so a task that increments a counter, creates rows or sends something may do so "
+        "twice. Make the task idempotent (get_or_create, or an idempotency key at the "
+        "receiver), give it a native dedup= key, or set acks_late=False explicitly to keep "
+        "Celery's behaviour.",
+        risk="None: nothing is changed. The check is a heuristic based on names, and reports "
+        "each task once.",
         examples=(
             Example(
                 "tasks.py",
@@ -61,9 +63,7 @@ class RunsTwice(PythonRule):
                 reasons.setdefault(function, why)
         for function, why in reasons.items():
             name = function.name.value
-            yield file.report_at(
-                function.name, f"{name} {why}: it runs again where its worker is lost"
-            )
+            yield file.report_at(function.name, f"{name} {why}: it runs again if its worker dies")
 
 
 def _evidence(file: PythonFile) -> Iterator[tuple[cst.FunctionDef, str]]:

@@ -21,16 +21,16 @@ BARE = frozenset(each.upper() for each in NEW_NAMES) - COMMON
 
 class MissingNamespace(PythonRule):
     id = "TMQ906"
-    title = "a setting lacks the prefix that Celery's are read with"
+    title = "a setting lacks the namespace prefix and is ignored"
     safety = Safety.REPORT_ONLY
     words = ("config_from_object", *sorted({*BARE, *OLD_TO_NEW}))
     doctor = True
     page = Page(
-        why='With config_from_object("django.conf:settings", namespace="CELERY") only names that '
-        "begin with CELERY_ are read, and that is followed by the present name of the setting. "
-        "Others are passed over without a word: the setting never had an effect.",
-        risk="None: nothing is changed. Think before you add the prefix: the setting will have "
-        "an effect then.",
+        why='With config_from_object("django.conf:settings", namespace="CELERY"), Celery reads '
+        "only names that consist of CELERY_ and the current setting name. It silently "
+        "ignores other names, so this setting has never had an effect.",
+        risk="None: nothing is changed. Check the value before you add the prefix, because the "
+        "setting then takes effect.",
         examples=(
             Example(
                 "shop/settings.py",

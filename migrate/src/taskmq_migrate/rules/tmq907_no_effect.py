@@ -22,9 +22,9 @@ class NoEffect(PythonRule):
     words = ("elery", "CELERY", *sorted(REASONS))
     doctor = True
     page = Page(
-        why="The shim takes every setting of Celery 5, and some mean nothing to it: a worker logs "
-        "those, each with the reason, and this says so before you start one. They may stay, for "
-        "as long as a real Celery reads them as well.",
+        why="The shim accepts every Celery 5 setting, but some have no effect. A worker logs "
+        "each with the reason; this rule reports them before you start one. You can keep "
+        "them while Celery workers read the same configuration.",
         risk="None: nothing is changed.",
         examples=(
             Example(

@@ -15,17 +15,17 @@ __all__ = ["RULE"]
 
 class Prefetch(PythonRule):
     id = "TMQ908"
-    title = "how much is taken in advance decides itself"
+    title = "prefetching adapts automatically"
     safety = Safety.REPORT_ONLY
     words = ("prefetch", "PREFETCH")
     doctor = True
     page = Page(
-        why="With Celery a worker holds four jobs for each slot unless it is told otherwise, and a "
-        "long task keeps those behind it from idle workers. Hence the advice: "
-        "worker_prefetch_multiplier = 1 with acks_late, and -O fair. Here a worker measures: long "
-        "jobs come one for each free slot, short ones in batches, and what was not started goes "
-        "back when something more urgent comes. Both can go; as an option of the worker the "
-        "multiplier is still a ceiling.",
+        why="A Celery worker prefetches four jobs per slot by default, so a long task can delay "
+        "jobs that idle workers could run. The usual fix is worker_prefetch_multiplier = 1 "
+        "with acks_late, and -O fair. A taskmq worker adapts to job duration: it takes long "
+        "jobs one per free slot and short jobs in batches, and releases unstarted jobs when "
+        "a more urgent one arrives. You can remove both. As a worker option, the multiplier "
+        "is still an upper limit.",
         risk="None: nothing is changed.",
         examples=(
             Example(
@@ -40,7 +40,9 @@ class Prefetch(PythonRule):
     def sites(self, file: PythonFile) -> Iterator[Site]:
         for node, name, _ in settings_in(file):
             if name in PREFETCH:
-                yield file.report_at(node, f"{name}: a worker measures how much it takes here")
+                yield file.report_at(
+                    node, f"{name}: taskmq workers adapt their prefetch to job duration"
+                )
 
 
 RULE = Prefetch()

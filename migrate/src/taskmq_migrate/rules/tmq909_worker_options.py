@@ -14,9 +14,9 @@ from taskmq_migrate.shellwords import celery_at, subcommand_at
 
 __all__ = ["RULE"]
 
-FAIR = "jobs go to free slots anyway"
-NOTHING_MISSING = "workers do not talk to each other: nothing is missing"
-OF_TASKS = "time limits are those of tasks and settings"
+FAIR = "jobs always go to free slots"
+NOTHING_MISSING = "workers do not need to communicate with each other"
+OF_TASKS = "time limits come from tasks and settings"
 OPTIONS = {
     "-O": FAIR,
     "-Ofair": FAIR,
@@ -25,22 +25,22 @@ OPTIONS = {
     "--without-mingle": NOTHING_MISSING,
     "--soft-time-limit": OF_TASKS,
     "--time-limit": OF_TASKS,
-    "--statedb": "revoked jobs are remembered by the store",
+    "--statedb": "the store records revoked jobs",
     "--pool-start-method": "pools work differently",
-    "-S": "revoked jobs are remembered by the store",
+    "-S": "the store records revoked jobs",
 }
 
 
 class WorkerOptions(TextRule):
     id = "TMQ909"
-    title = "an option of celery worker has no meaning here"
+    title = "an option of celery worker has no effect on the shim"
     kinds = OPTION_ORDER.kinds
     safety = Safety.REPORT_ONLY
     words = ("celery",)
     doctor = True
     page = Page(
-        why="The shim's celery worker takes every option of Celery's; these change nothing. "
-        "-O fair and what goes with it answered to how Celery shares jobs out.",
+        why="The shim's celery worker accepts all of Celery's options, but these have no effect. "
+        "-O fair and related options work around how Celery distributes jobs.",
         risk="None: nothing is changed.",
         examples=(
             *in_files(

@@ -116,7 +116,7 @@ def backend_for(app: Celery, spec: Any) -> Backend:
         except ImportError as error:
             known = ", ".join(sorted(BACKEND_ALIASES))
             raise ImproperlyConfigured(
-                f"result backend {spec!r} is not there: {error} (there are: {known})"
+                f"result backend {spec!r} cannot be loaded: {error} (available: {known})"
             ) from error
     made: Backend = kind(app=app, url=url)
     return made

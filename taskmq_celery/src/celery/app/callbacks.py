@@ -115,7 +115,9 @@ def call_errbacks_of(app: Any, request: dict[str, Any], exc: BaseException) -> N
         try:
             backend.store_result(context.id, exc, states.FAILURE, request=context)
         except Exception:
-            logger.exception("The result backend was not told of the end of task %s", context.id)
+            logger.exception(
+                "Cannot store the outcome of task  in the result backend%s", context.id
+            )
 
 
 def call_errbacks(app: Any, request: Any, exc: BaseException, traceback: str) -> list[Any]:

@@ -47,7 +47,7 @@ def _check_queues(conf: Any) -> None:
     if conf.control_queue_durable and conf.control_queue_exclusive:
         raise ImproperlyConfigured(
             "control_queue_durable and control_queue_exclusive cannot both be set: an exclusive "
-            "queue goes with its connection"
+            "queue is deleted when its connection closes"
         )
 
 

@@ -44,11 +44,14 @@ def send_events(app: Celery, events: Sequence[dict[str, Any]], producer: Any = N
                 told = [("task-sent", event) for event in events]
                 dispatcher.publish_together(told, sender, **policy)
             if dispatcher.kept > before:
-                logger.warning("The event that %d tasks were sent is kept for later", len(events))
+                logger.warning(
+                    "The task-sent events of %d tasks are buffered and will be sent later",
+                    len(events),
+                )
             elif before:
                 dispatcher.send_kept(sender)
     except Exception as error:
-        logger.warning("No event says that %d tasks were sent: %s", len(events), error)
+        logger.warning("Cannot send the task-sent events of %d tasks: %s", len(events), error)
 
 
 def _fields(message: Message) -> dict[str, Any]:

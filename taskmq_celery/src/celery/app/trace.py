@@ -342,7 +342,8 @@ class _Tracer:
             raise
         except Exception as exc:
             logger.error(  # noqa: G201  # not an error of the task, whose traceback one looks for
-                "What follows the deduplicated task %s[%s] could not be sent: it is not settled",
+                "Cannot send the successors of the deduplicated task %s[%s]: its message stays "
+                "unacknowledged",
                 *(self.name, uuid),
                 exc_info=True,
             )

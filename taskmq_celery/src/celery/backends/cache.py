@@ -35,7 +35,7 @@ UNKNOWN_BACKEND = (
     "The cache backend {0!r} is unknown,\nPlease use one of the following backends instead: {1}"
 )
 W_CHORD_EXPIRES_TOO_LONG = (
-    "result_chord_expires is longer than the 30 days that memcached can count: 30 days are used"
+    "result_chord_expires exceeds memcached's limit of 30 days: using 30 days"
 )
 
 _DUMMY_CLIENT_CACHE: Any = LRUCache(limit=5000)

@@ -35,7 +35,7 @@ INCOMPLETE = (
     "The Cassandra backend needs cassandra_keyspace, cassandra_table, and either cassandra_servers "
     "or cassandra_secure_bundle_path"
 )
-BOTH = "cassandra_servers and cassandra_secure_bundle_path are both set: only one of them can be"
+BOTH = "cassandra_servers and cassandra_secure_bundle_path are both set: remove one of them"
 NO_PROVIDER = "cassandra_auth_provider: there is no {!r} in cassandra.auth"
 W_CONSISTENCY = "There is no consistency level %r in Cassandra: %s is used"
 

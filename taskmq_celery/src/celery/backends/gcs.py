@@ -49,13 +49,13 @@ NO_BUCKET = "Missing bucket name: the GCS backend needs gs://bucket or gcs_bucke
 NO_PROJECT = "Missing project: the GCS backend needs gcs_project, as a setting or in the URL"
 BAD_TTL = "Invalid ttl: gcs_ttl must be seconds, and not negative, got {!r}"
 NO_RULE = (
-    "Missing lifecycle rule: gcs_ttl needs one on the bucket {} that deletes; nothing would expire"
+    "Missing lifecycle rule: gcs_ttl needs a delete rule on the bucket {}, or results never expire"
 )
 NO_POLICY = (
-    "Missing TTL policy: the GCS backend needs one on the field {} of the Firestore collection {} "
-    "in project {}, or what is counted of chords would stay for ever"
+    "Missing TTL policy: the GCS backend needs one on the field {} of the Firestore collection "
+    "{} in project {}, or chord counters never expire"
 )
-WAS_TTL = "%s: ttl means nothing in the URL of the GCS backend, gcs_ttl does"
+WAS_TTL = "%s: ttl is ignored in the URL of the GCS backend; use gcs_ttl"
 
 
 class GCSBackend(KeyValueStoreBackend):
@@ -259,7 +259,7 @@ class GCSBackend(KeyValueStoreBackend):
         try:
             self.app.amqp._retry_publish(callback.delay, values)
         except Exception as error:
-            logger.exception("The body of chord %s cannot be called", parts.id)
+            logger.exception("Cannot send the body of chord %s", parts.id)
             self.chord_error_from_stack(callback, ChordError(f"Callback error: {error!r}"))
 
     def _restore_deps(self, gid: str, request: Any) -> Any:

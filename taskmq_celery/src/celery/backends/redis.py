@@ -43,7 +43,9 @@ E_REDIS_SENTINEL_MISSING = (
     "result store backend."
 )
 E_LOST = "Connection to Redis lost: Retry (%s/%s) %s."
-W_DECODED = "result_compression is ignored: decode_responses makes text of what Redis stores"
+W_DECODED = (
+    "result_compression is ignored: with decode_responses, Redis cannot return binary values"
+)
 
 CHORD_REMEMBERED = 24 * 3600
 """Seconds for which it is known that the body of a chord was sent, where its keys never expire."""

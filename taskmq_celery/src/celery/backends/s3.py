@@ -21,7 +21,7 @@ __all__ = ("S3Backend",)
 boto3 = library("boto3")
 (ClientError,) = named("botocore.exceptions", "ClientError")
 
-NO_BUCKET = "Missing bucket name: s3_bucket has to say where the S3 backend keeps results"
+NO_BUCKET = "Missing bucket name: set s3_bucket to the bucket for results"
 NO_CREDENTIALS = (
     "Missing aws s3 creds: set s3_access_key_id and s3_secret_access_key, or credentials where "
     "boto3 looks for them"

@@ -87,7 +87,7 @@ class PersistentScheduler(Scheduler):
         try:
             found = self._journal.read(*entries)
         except OperationalError as exc:
-            beat.warning("beat: the store does not answer yet: %s", exc)
+            beat.warning("beat: the store is not available yet: %s", exc)
             return
         for entry, last in zip(entries, found, strict=True):
             if last is not None and (not entry.total_run_count or last.at > _epoch(entry)):
@@ -162,7 +162,7 @@ class PersistentScheduler(Scheduler):
             if due[0] and not self._journal.claim(entry, last):
                 return schedstate(False, random.uniform(0.05, 0.5))  # both may have lost
         except OperationalError as exc:
-            beat.warning("beat: %s is due, and waits for the store: %s", entry.name, exc)
+            beat.warning("beat: %s is due, but the store is unavailable: %s", entry.name, exc)
             return schedstate(False, STORE_RETRY_INTERVAL)
         return due
 

@@ -20,9 +20,9 @@ __all__ = ("BeatPidbox", "beat_nodename")
 
 NODENAME_DEFAULT = "celerybeat"
 GIVEN_UP = (
-    "beat: could not connect to the broker for remote control, and does not answer any more: %r "
-    "(broker_connection_retry, broker_connection_retry_on_startup and "
-    "broker_connection_max_retries say how often it tries)"
+    "beat: could not connect to the broker for remote control, and has stopped answering: %r "
+    "(retries are set by broker_connection_retry, broker_connection_retry_on_startup and "
+    "broker_connection_max_retries)"
 )
 
 
@@ -44,7 +44,7 @@ class _BeatNode(Node):
         box = self.beat_pidbox
         if box is not None and box.is_stale():
             beat.warning(
-                "beat: no answer to %r: the last look at the schedule was %.1f seconds ago",
+                "beat: not answering %r: the schedule was last checked %.1f seconds ago",
                 *(method, box.tick_age()),
             )
             return None
@@ -134,7 +134,7 @@ class BeatPidbox:
         self.thread.join(timeout=self.join_timeout)
         if self.thread.is_alive():
             beat.warning(
-                "beat: remote control does not end: waited %s",
+                "beat: remote control did not stop after %s",
                 humanize_seconds(self.join_timeout),
             )
         else:

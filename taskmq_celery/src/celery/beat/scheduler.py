@@ -184,7 +184,7 @@ class Scheduler:
     def _is_due_failed(self, entry: Any) -> tuple[bool, float]:
         """One broken entry does not stop the others: it is looked at again later."""
         beat.error(
-            "beat: entry %s cannot say when it is due; looking again in %s seconds",
+            "beat: cannot compute when entry %s is due; retrying in %s seconds",
             *(entry.name, self.max_interval),
             exc_info=True,
         )
@@ -310,7 +310,7 @@ class Scheduler:
             try:
                 connection.release()
             except connection.connection_errors + connection.channel_errors as exc:
-                beat.debug("beat: the broker was gone already: %r", exc)
+                beat.debug("beat: the broker connection was already closed: %r", exc)
 
     # -- the broker --------------------------------------------------------------------------
 

@@ -261,13 +261,13 @@ class CeleryDaemonCommand(CeleryCommand):
         super().__init__(*args, **kwargs)
         self.params.extend(
             (
-                DaemonOption(("--logfile", "-f"), help="Write the log there, not to stderr."),
                 DaemonOption(
-                    ("--pidfile",), help="Hold this file, with the process id, meanwhile."
+                    ("--logfile", "-f"), help="Write the log to this file instead of stderr."
                 ),
+                DaemonOption(("--pidfile",), help="Write the process id to this file."),
                 DaemonOption(("--uid",), help="Become this user, for good."),
                 DaemonOption(("--gid",), help="Become this group, for good."),
                 DaemonOption(("--umask",), help="File mode creation mask, in octal."),
-                DaemonOption(("--executable",), help="The Python to start with --detach."),
+                DaemonOption(("--executable",), help="Python interpreter to use with --detach."),
             )
         )

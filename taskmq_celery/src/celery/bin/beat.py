@@ -22,13 +22,13 @@ BEAT = "Beat Options"
 
 @click.command(cls=CeleryDaemonCommand, context_settings={"allow_extra_args": True}, name="beat")
 @option("--detach", group=BEAT, is_flag=True, help="Go on in the background.")
-@option(*("-s", "--schedule"), group=BEAT, help="The file that the schedule is kept in.")
+@option(*("-s", "--schedule"), group=BEAT, help="Path of the schedule file.")
 @option(
     *("-S", "--scheduler"),
     group=BEAT,
-    help="The scheduler: its class, such as django_celery_beat.schedulers:DatabaseScheduler.",
+    help="Scheduler class, such as django_celery_beat.schedulers:DatabaseScheduler.",
 )
-@option("--max-interval", group=BEAT, type=int, help="Look at the schedule so often, in seconds.")
+@option("--max-interval", group=BEAT, type=int, help="Maximum seconds between schedule checks.")
 @option(
     "--enable-remote-control/--no-enable-remote-control",
     "remote_control",
@@ -36,7 +36,9 @@ BEAT = "Beat Options"
     default=None,
     help="Answer `inspect().ping()`, for probes.",
 )
-@option(*("-n", "--hostname"), group=BEAT, help="The name to answer by: celerybeat@%h.")
+@option(
+    *("-n", "--hostname"), group=BEAT, help="Node name for remote control (default: celerybeat@%h)."
+)
 @option(
     *("-l", "--loglevel"), group=BEAT, type=LOG_LEVEL, default="WARNING", help="Least urgent logs."
 )
@@ -79,5 +81,5 @@ def _look_up(scheduler: Any) -> None:
     except (AttributeError, ImportError) as error:
         reason = " ".join(str(error).split())
         raise CeleryCommandException(
-            f"there is no scheduler {scheduler!r}: {reason}", EX_FAILURE
+            f"cannot load the scheduler {scheduler!r}: {reason}", EX_FAILURE
         ) from None

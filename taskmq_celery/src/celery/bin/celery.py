@@ -149,7 +149,7 @@ def _show_version(ctx: click.Context, param: click.Parameter, value: bool) -> No
     envvar="SKIP_CHECKS",
     is_flag=True,
     group=GLOBAL,
-    help="Leave out Django's system checks, as does SKIP_CHECKS=1 in the environment.",
+    help="Skip Django's system checks (same as SKIP_CHECKS=1).",
 )
 @click.pass_context
 def celery(ctx: click.Context, /, app: str | None, **options: Any) -> None:
@@ -204,7 +204,7 @@ def _load(app: Any, ctx: click.Context) -> Any:
         return Celery(set_as_current=False, fixups=[])  # Supplies the options' defaults.
     if not isinstance(found, Celery):
         kind = type(found).__name__
-        raise UsageError(f"{UNABLE_TO_LOAD} {app} is no Celery app but of type {kind}.", ctx)
+        raise UsageError(f"{UNABLE_TO_LOAD} {app} is not a Celery app: its type is {kind}.", ctx)
     return found
 
 

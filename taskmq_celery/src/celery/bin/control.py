@@ -41,7 +41,7 @@ def remote_options(function: F) -> F:
             *("-d", "--destination"),
             group=REMOTE,
             type=COMMA_SEPARATED_LIST,
-            help="Names of the workers that are meant, with commas; all, if left out.",
+            help="Comma-separated worker names (default: all workers).",
         ),
         option(
             *("-t", "--timeout"), group=REMOTE, type=float, help="Seconds to wait for an answer."
@@ -65,7 +65,7 @@ def remote_command(kind: str) -> Callable[[F], F]:
             is_eager=True,
             expose_value=False,
             callback=show,
-            help=f"Show the {kind} commands that there are.",
+            help=f"List the available {kind} commands.",
         )
         rest = click.argument("args", nargs=-1, type=click.UNPROCESSED)
         return remote_options(listing(click.argument("command")(rest(function))))

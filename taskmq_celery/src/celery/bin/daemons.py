@@ -68,7 +68,7 @@ def detached(executable: str | None, logfile: str | None, pidfile: str | None) -
         writable(logfile)
     if pidfile and not Path(pidfile).resolve().parent.is_dir():
         raise CeleryCommandException(
-            f"cannot create the pid file {pidfile}: there is no such folder", EX_CANTCREAT
+            f"cannot create the pid file {pidfile}: its directory does not exist", EX_CANTCREAT
         )
     command = [executable or sys.executable, "-m", "celery", *_without_detach(sys.argv[1:])]
     nowhere = subprocess.DEVNULL

@@ -27,15 +27,15 @@ DUMPER, SNAPSHOT = "Dumper", "Snapshot"
 
 
 @click.command(cls=CeleryDaemonCommand, name="events")
-@option(*("-d", "--dump"), group=DUMPER, is_flag=True, help="Print events as they come.")
-@option(*("-c", "--camera"), group=SNAPSHOT, help="Take pictures with this subclass of Polaroid.")
+@option(*("-d", "--dump"), group=DUMPER, is_flag=True, help="Print events as they arrive.")
+@option(*("-c", "--camera"), group=SNAPSHOT, help="Take snapshots with this subclass of Polaroid.")
 @option("--detach", group=SNAPSHOT, is_flag=True, help="Go on in the background.")
 @option(
     *("-F", "--frequency", "--freq"),
     group=SNAPSHOT,
     type=float,
     default=1.0,
-    help="A picture every so many seconds.",
+    help="Seconds between snapshots.",
 )
 @option(*("-r", "--maxrate"), group=SNAPSHOT, help="No more pictures than this: 10/m.")
 @option(
@@ -100,7 +100,7 @@ def _run_evdump(app: Any) -> None:
 
 def _run_evtop(app: Any) -> None:
     if not sys.stdout.isatty():
-        raise UsageError("the screen needs a terminal: use --dump or --camera.")
+        raise UsageError("the event monitor needs a terminal: use --dump or --camera.")
     symbol_by_name("celery.events.cursesmon:evtop")(app)
 
 

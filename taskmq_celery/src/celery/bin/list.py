@@ -31,7 +31,7 @@ def bindings(ctx: click.Context) -> None:
         if not hasattr(manager, "get_bindings"):
             scheme = connection.transport_cls
             raise CeleryCommandException(
-                f"a broker of {scheme}:// keeps no list of its bindings", EX_UNAVAILABLE
+                f"{scheme}:// brokers cannot list their bindings", EX_UNAVAILABLE
             )
         found = manager.get_bindings()
     ctx.obj.echo(ROW.format("Queue", "Exchange", "Routing Key"))

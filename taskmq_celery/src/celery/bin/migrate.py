@@ -23,11 +23,20 @@ GROUP = "Migration Options"
     group=GROUP,
     type=float,
     default=1.0,
-    help="Stop when none has come for so many seconds.",
+    help="Stop after this many seconds without a message.",
 )
-@option(*("-a", "--ack-messages"), group=GROUP, is_flag=True, help="Take them out of the source.")
-@option(*("-T", "--tasks"), group=GROUP, help="Only tasks of these names, with commas.")
-@option(*("-Q", "--queues"), group=GROUP, help="Only these queues, with commas; old:new renames.")
+@option(
+    *("-a", "--ack-messages"),
+    group=GROUP,
+    is_flag=True,
+    help="Remove migrated messages from the source.",
+)
+@option(*("-T", "--tasks"), group=GROUP, help="Migrate only these tasks (comma-separated).")
+@option(
+    *("-Q", "--queues"),
+    group=GROUP,
+    help="Migrate only these queues (comma-separated); old:new renames one.",
+)
 @option(*("-F", "--forever"), group=GROUP, is_flag=True, help="Go on until killed.")
 @click.pass_context
 @handle_preload_options

@@ -30,7 +30,7 @@ def upgrade(ctx: click.Context) -> None:
 @click.argument("filename", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @option("--django", group=GROUP, is_flag=True, help="Names for Django's settings: CELERY_….")
 @option("--compat", group=GROUP, is_flag=True, help="The same.")
-@option("--no-backup", group=GROUP, is_flag=True, help="Do not keep the file as it was.")
+@option("--no-backup", group=GROUP, is_flag=True, help="Do not write a backup of the file.")
 @click.pass_context
 @handle_preload_options
 def settings(

@@ -68,7 +68,7 @@ class CeleryBeat(ParamType):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> bool:
         if value and IS_WINDOWS:
             self.fail(
-                "-B does not work on Windows: run `celery beat` beside the worker", param, ctx
+                "-B does not work on Windows: run `celery beat` as a separate process", param, ctx
             )
         return bool(value)
 
@@ -88,7 +88,7 @@ def _concurrency_value(ctx: click.Context, param: click.Parameter | None, value:
 
 WORKER, POOL, QUEUES = "Worker Options", "Pool Options", "Queue Options"
 FEATURES, BEAT = "Features", "Embedded Beat Options"
-UNUSED = "Accepted; has no meaning in this version."
+UNUSED = "Accepted for compatibility; has no effect."
 
 
 @click.command(cls=CeleryDaemonCommand, context_settings={"allow_extra_args": True}, name="worker")
@@ -99,7 +99,13 @@ UNUSED = "Accepted; has no meaning in this version."
     help="Name of the worker, such as w1@%h: %h is the host, %n the name, %d the domain.",
 )
 @option("-D", "--detach", group=WORKER, is_flag=True, help="Go on in the background.")
-@option("-S", "--statedb", group=WORKER, type=click.Path(), help="Keep what is revoked there.")
+@option(
+    "-S",
+    "--statedb",
+    group=WORKER,
+    type=click.Path(),
+    help="Persist revoked task ids in this file.",
+)
 @option(
     *("-l", "--loglevel"),
     group=WORKER,
@@ -115,59 +121,79 @@ UNUSED = "Accepted; has no meaning in this version."
     group=WORKER,
     type=int,
     metavar="<prefetch multiplier>",
-    help="Hold at most this many tasks per slot. Otherwise the worker adapts.",
+    help="Prefetch at most this many tasks per slot (default: adaptive).",
 )
-@option("--disable-prefetch", group=WORKER, is_flag=True, help="Hold one task per slot.")
+@option("--disable-prefetch", group=WORKER, is_flag=True, help="Reserve only one task per slot.")
 @option(
     *("-c", "--concurrency"),
     group=POOL,
     callback=_concurrency_value,
     metavar="<concurrency>",
-    help="How many tasks run at once: one for each CPU; 'auto' heeds a container's quota.",
+    help="Tasks to run at once (default: one per CPU); 'auto' respects a container's CPU quota.",
 )
-@option("-P", "--pool", group=POOL, type=WORKERS_POOL, help="How tasks run at once.")
+@option("-P", "--pool", group=POOL, type=WORKERS_POOL, help="Execution pool to use.")
 @option(
     *("-E", "--task-events", "--events"),
     group=POOL,
     is_flag=True,
     default=None,
-    help="Tell monitors what becomes of tasks.",
+    help="Send task events for monitors.",
 )
-@option("--time-limit", group=POOL, type=float, help="Seconds after which a task is ended.")
+@option("--time-limit", group=POOL, type=float, help="Hard time limit for each task, in seconds.")
 @option(
-    "--soft-time-limit", group=POOL, type=float, help="Seconds after which a task is interrupted."
+    "--soft-time-limit", group=POOL, type=float, help="Soft time limit for each task, in seconds."
 )
-@option("--max-tasks-per-child", group=POOL, type=int, help="Replace a child after so many tasks.")
+@option(
+    "--max-tasks-per-child",
+    group=POOL,
+    type=int,
+    help="Replace a child process after this many tasks.",
+)
 @option("--pool-start-method", group=POOL, type=click.Choice(("fork", "spawn")), help=UNUSED)
 @option(
     "--max-memory-per-child",
     group=POOL,
     type=int,
-    help="Replace a child that has more KiB of memory.",
+    help="Replace a child process that uses more than this many KiB.",
 )
 @option(
-    *("--purge", "--discard"), group=QUEUES, is_flag=True, help="First delete all waiting tasks."
+    *("--purge", "--discard"),
+    group=QUEUES,
+    is_flag=True,
+    help="Delete all waiting tasks before starting.",
 )
 @option("-Q", "--queues", group=QUEUES, type=COMMA_SEPARATED_LIST, help="Only these queues.")
 @option("-X", "--exclude-queues", group=QUEUES, type=COMMA_SEPARATED_LIST, help="Not these.")
 @option("-I", "--include", group=QUEUES, type=COMMA_SEPARATED_LIST, help="Import these modules.")
-@option("--without-gossip", group=FEATURES, is_flag=True, help="Hear of no other worker.")
+@option(
+    "--without-gossip", group=FEATURES, is_flag=True, help="Ignore the events of other workers."
+)
 @option(
     "--without-mingle",
     group=FEATURES,
     is_flag=True,
-    help="Do not ask the other workers at the start what is revoked.",
+    help="Do not fetch revoked task ids from other workers at startup.",
 )
-@option("--without-heartbeat", group=FEATURES, is_flag=True, help="Do not say that it lives.")
-@option("--heartbeat-interval", group=FEATURES, type=int, help="Say so every so many seconds: 2.")
-@option("--autoscale", group=FEATURES, type=AUTOSCALE, help="Most and least children, by the load.")
+@option("--without-heartbeat", group=FEATURES, is_flag=True, help="Do not send heartbeat events.")
+@option(
+    "--heartbeat-interval",
+    group=FEATURES,
+    type=int,
+    help="Seconds between heartbeat events (default: 2).",
+)
+@option(
+    "--autoscale",
+    group=FEATURES,
+    type=AUTOSCALE,
+    help="Scale the pool with the load: MAX,MIN processes.",
+)
 @option(
     "-B",
     "--beat",
     group=BEAT,
     type=CELERY_BEAT,
     is_flag=True,
-    help="Run `celery beat` in this process, too.",
+    help="Also run `celery beat` with this worker.",
 )
 @option("-s", "--schedule-filename", "--schedule", group=BEAT, help="As for `celery beat -s`.")
 @option("--scheduler", group=BEAT, help="As for `celery beat -S`.")

@@ -252,7 +252,7 @@ class BasePool:
 
     def _resized(self, by: int) -> None:
         if self._resize is None:
-            raise ValueError(f"{type(self).__name__} belongs to no worker: its size is its limit")
+            raise ValueError(f"{type(self).__name__} belongs to no worker, so it cannot be resized")
         self._resize(by)
 
     def backlog(self) -> int:

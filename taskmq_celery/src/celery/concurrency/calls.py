@@ -168,7 +168,7 @@ def _in_child(live: Callable[[], Any]) -> None:
         signal.set_wakeup_fd(-1)
         live()
     except Exception:
-        logger.exception("Process %d of the pool cannot go on", os.getpid())
+        logger.exception("Pool process %d failed and is exiting", os.getpid())
     finally:
         os._exit(0)
 

@@ -105,7 +105,7 @@ class Rdb(Pdb):
                 return bound, candidate
         raise OSError(
             errno.EADDRINUSE,
-            f"{self.me}: no port from {port} on is free; say another with CELERY_RDB_PORT",
+            f"{self.me}: no free port at or above {port}; set CELERY_RDB_PORT to another port",
         )
 
     def say(self, m: str) -> None:

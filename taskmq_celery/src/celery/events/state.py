@@ -33,8 +33,8 @@ HEARTBEAT_DRIFT_MAX = 16
 """Seconds between the clocks of two machines from which on people are warned."""
 
 DRIFT_WARNING = (
-    "Substantial drift from {}: its clock and the one here are {} seconds apart (sent at {}, "
-    "received at {}); set both by one time server"
+    "Substantial drift from {}: its clock differs from this host's by {} seconds (sent at {}, "
+    "received at {}); synchronize both with NTP"
 )
 DRIFTS_TOLD = 1000
 

@@ -30,8 +30,8 @@ __all__ = ("DjangoFixup", "fixup")
 logger = get_logger(__name__)
 
 ERR_NOT_INSTALLED = (
-    "The environment variable DJANGO_SETTINGS_MODULE is set, but Django cannot be imported: "
-    "its settings, tasks and connections are left alone"
+    "The environment variable DJANGO_SETTINGS_MODULE is set, but Django cannot be imported: the "
+    "Django integration is disabled"
 )
 
 DJANGO_TASK = "celery.contrib.django.task:DjangoTask"

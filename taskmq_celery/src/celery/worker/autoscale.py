@@ -169,9 +169,9 @@ class Autoscaler(bgThread):
         try:
             resize(n)
         except ValueError as exc:
-            debug("Autoscaler: the pool stays as it is: %s", exc)
+            debug("Autoscaler: the pool size is unchanged: %s", exc)
         except Exception as exc:
-            error("Autoscaler: the pool could not change: %r", exc, exc_info=True)
+            error("Autoscaler: cannot resize the pool: %r", exc, exc_info=True)
 
     def info(self) -> dict[str, int]:
         """What the worker's statistics tell of it."""

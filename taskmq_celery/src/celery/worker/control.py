@@ -44,7 +44,7 @@ TIMER_PRIORITY = 6
 """What Celery's workers say of every task that waits for its time."""
 DEFAULT_TASK_INFO_ITEMS: Sequence[str] = ("exchange", "routing_key", "rate_limit")
 
-NO_EVENTS = "events are unavailable: the broker of this worker carries none"
+NO_EVENTS = "events are unavailable: this worker's broker does not support them"
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -325,7 +325,7 @@ def memdump(state: Any, samples: int = 10, **_: Any) -> str:
 )
 def objgraph(state: Any, **_: Any) -> dict[str, Any]:
     """A picture of objects in memory."""
-    return nok("this worker draws no pictures of its objects")
+    return nok("this worker does not support object graphs")
 
 
 # -- orders about tasks --------------------------------------------------------------------------
@@ -433,7 +433,7 @@ def election(state: Any, id: str, topic: str, action: Any = None, **_: Any) -> d
     """Let one worker be chosen to do something."""
     gossip = getattr(state.consumer, "gossip", None)
     if gossip is None or not gossip.enabled:
-        return nok("this worker chooses nobody: no step of its program requires Gossip")
+        return nok("this worker cannot hold elections: no bootstep requires Gossip")
     gossip.election(id, topic, action)
     return ok("the workers choose one")
 
@@ -490,7 +490,7 @@ def pool_shrink(state: Any, n: int = 1, **_: Any) -> dict[str, Any]:
 
 def _resized(state: Any, resize: Callable[[], Any], answer: str) -> dict[str, Any]:
     if state.consumer.controller.autoscaler:
-        return nok("the pool follows the load: set its bounds with `autoscale`")
+        return nok("the pool is autoscaled: set its bounds with `autoscale`")
     try:
         resize()
     except ValueError as error:
@@ -514,7 +514,7 @@ def autoscale(state: Any, max: int | None = None, min: int | None = None) -> dic
     """Let the pool have between ``min`` and ``max`` processes."""
     autoscaler = state.consumer.controller.autoscaler
     if not autoscaler:
-        return nok("this worker does not follow the load: start it with --autoscale")
+        return nok("autoscaling is off: start the worker with --autoscale")
     most, least = autoscaler.update(
         None if max is None else int(max), None if min is None else int(min)
     )

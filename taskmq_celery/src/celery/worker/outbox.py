@@ -137,7 +137,7 @@ class Outbox:
             pause = min(2 * pause, LONGEST_PAUSE)
         if self._lost:
             lost, self._lost = self._lost, 0
-            logger.warning("Events: %d were lost while the broker was away", lost)
+            logger.warning("Events: %d were lost while the broker was unavailable", lost)
 
     def _sent(self, batch: Sequence[Told], pause: float) -> bool:
         try:
@@ -145,6 +145,6 @@ class Outbox:
         except Exception as error:  # whatever it is: the next connection may be better
             self._forget()
             why = " ".join(str(error).split()) or type(error).__name__
-            logger.warning("Events: %s; they are kept, trying again in %.1f s", why, pause)
+            logger.warning("Events: %s; buffering them and retrying in %.1f s", why, pause)
             return False
         return True

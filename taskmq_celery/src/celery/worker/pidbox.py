@@ -173,7 +173,7 @@ class Pidbox:
             controller.stop(exitcode=_code(error))
         except Exception as error:
             # The command was carried out, but its answer did not get away.
-            logger.exception("Remote control: no answer to %r", body.get("method"))
+            logger.exception("Remote control: cannot reply to %r", body.get("method"))
             if body.get("reply_to"):
                 self.node.reply(
                     {self.node.hostname: {"error": repr(error)}},

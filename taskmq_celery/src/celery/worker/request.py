@@ -482,7 +482,7 @@ class Request(PooledRequest):
             else:
                 call_errbacks(self.app, context, exc, "")
         except Exception:
-            logger.exception("The result backend was not told of the end of task %s", self.id)
+            logger.exception("Cannot store the outcome of task  in the result backend%s", self.id)
 
     # -- its message -------------------------------------------------------------------------
 

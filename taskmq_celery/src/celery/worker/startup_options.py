@@ -198,7 +198,7 @@ def _pool(wanted: Any) -> type[BasePool]:
     try:
         found = concurrency.get_implementation(wanted)
     except (ImportError, AttributeError) as error:
-        raise ImproperlyConfigured(f"there is no pool {wanted!r}: {error}") from None
+        raise ImproperlyConfigured(f"cannot load the pool {wanted!r}: {error}") from None
     if not (isinstance(found, type) and issubclass(found, BasePool)):
         raise ImproperlyConfigured(f"{wanted!r} is no celery.concurrency.base.BasePool")
     return found
@@ -207,7 +207,9 @@ def _pool(wanted: Any) -> type[BasePool]:
 def _start_method(wanted: Any) -> str:
     """How the user wants children to begin. Raises `ImproperlyConfigured` for what is no way."""
     if wanted not in (None, "fork", "spawn"):
-        raise ImproperlyConfigured(f"worker_pool_start_method is 'fork' or 'spawn', not {wanted!r}")
+        raise ImproperlyConfigured(
+            f"worker_pool_start_method must be 'fork' or 'spawn', not {wanted!r}"
+        )
     return wanted or "fork"
 
 

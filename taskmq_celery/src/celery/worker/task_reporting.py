@@ -185,4 +185,4 @@ def _guarded(request: Any, tell: Callable[[], Any]) -> None:
     try:
         tell()
     except Exception:
-        logger.exception("%r could not be told of its end", request)
+        logger.exception("Cannot report the outcome of %r", request)

@@ -174,7 +174,7 @@ class WorkController(StartupOptions):
             try:
                 self._backlog = self.inspection.waiting()
             except Exception as error:  # whatever the store has: it is asked again
-                logger.debug("How much waits is not known: %s", error)
+                logger.debug("Cannot count the waiting tasks: %s", error)
                 self._backlog = 0
         return self._backlog
 
@@ -314,7 +314,7 @@ class WorkController(StartupOptions):
             else:
                 self.pool.stop()
         except Exception:
-            logger.exception("The end of pool %s failed", type(self.pool).__name__)
+            logger.exception("Cannot shut down pool %s", type(self.pool).__name__)
 
     def end_strategies(self) -> None:
         """They get no more messages: what their calls to the pool have begun is finished, and the

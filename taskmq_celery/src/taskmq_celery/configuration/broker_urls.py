@@ -115,7 +115,7 @@ def _sentinels(url: str, options: Mapping[str, Any]) -> str:
     name = options.get("master_name")
     if not name:
         raise UnsupportedBroker(
-            f"{url.partition('@')[2] or url}: say which server the sentinels watch: "
+            f"{url.partition('@')[2] or url}: name the master that the sentinels monitor: "
             "broker_transport_options={'master_name': 'mymaster'}"
         )
     places, login, database = [], "", ""

@@ -23,7 +23,7 @@ TOLD: set[str] = set()
 """Files that were told of: once for a process is enough."""
 
 STORE_HINT = (
-    "say where they are to be, with broker_transport_options={'state': 'postgresql://…'} or a "
+    "choose a job store with broker_transport_options={'state': 'postgresql://…'} or a "
     "result_backend in Redis, PostgreSQL or another database"
 )
 
@@ -37,8 +37,8 @@ def local_store(broker: str) -> tuple[str, Mapping[str, str]]:
     if str(path) not in TOLD:
         TOLD.add(str(path))
         logger.warning(
-            "The broker only delivers: jobs are kept in %s, which programs on other machines and "
-            "of other users do not see; %s",
+            "The broker cannot store jobs, so they are kept in %s, which other machines and "
+            "users cannot access; %s",
             path,
             STORE_HINT,
         )

@@ -49,7 +49,9 @@ def report_dropped(app: Any, task_ids: Sequence[str]) -> None:
             try:
                 _report_outcome(app, record)
             except Exception:
-                logger.exception("The result backend was not told of the end of task %s", record.id)
+                logger.exception(
+                    "Cannot store the outcome of task  in the result backend%s", record.id
+                )
 
 
 def report_skipped(app: Any, job_ids: Sequence[str]) -> None:
@@ -118,4 +120,4 @@ def report_unknown_revoked(app: Any, task_ids: Sequence[str]) -> None:
             if backend.get_state(task_id) == PENDING:
                 backend.mark_as_revoked(task_id, "revoked")
         except Exception:
-            logger.exception("The result backend was not told of the end of task %s", task_id)
+            logger.exception("Cannot store the outcome of task  in the result backend%s", task_id)

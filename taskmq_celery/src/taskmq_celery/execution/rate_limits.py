@@ -21,7 +21,8 @@ def rate_for(limit: Any) -> Rate | None:
     found = TEXT.fullmatch(str(limit).strip())
     if found is None:
         raise ValueError(
-            f"a rate limit is like '10/s', '100/m' or '5/h', or a number a second, got {limit!r}"
+            "a rate limit must be like '10/s', '100/m' or '5/h', or a number per second, got "
+            f"{limit!r}"
         )
     amount = float(found["amount"])
     return Rate(1, per=SECONDS[found["unit"]] / amount) if amount else None

@@ -13,9 +13,9 @@ EXIT_PATTERN = re.compile(r"(signal \d+(?: \(\w+\))?)|exit code (-?\d+)")
 def worker_lost_message(told: object) -> str:
     """What Celery says of a child that died, from what the engine says.
 
-    >>> premature("child 12 was killed by signal 9 (SIGKILL)")
+    >>> worker_lost_message("child 12 was killed by signal 9 (SIGKILL)")
     'Worker exited prematurely: signal 9 (SIGKILL)'
-    >>> premature("child 12 ended with exit code 1")
+    >>> worker_lost_message("child 12 ended with exit code 1")
     'Worker exited prematurely: exitcode 1'
     """
     found = EXIT_PATTERN.search(str(told))

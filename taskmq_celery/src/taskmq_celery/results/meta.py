@@ -92,7 +92,7 @@ def _failure(record: JobRecord) -> dict[str, Any]:
     is_described = failure is not None and failure.type.endswith(".WorkerLostError")
     if record.dead_reason == "worker_lost" and not is_described:
         deaths = [each.detail for each in record.history if each.event == "nack" and each.detail]
-        told = deaths[-1] if deaths else f"it was given out {record.deliveries} times"
+        told = deaths[-1] if deaths else f"it was delivered {record.deliveries} times"
         error: BaseException = WorkerLostError(f"{worker_lost_message(told)} Job: {record.id}.")
         return {"result": error, "traceback": failure.traceback if failure else None}
     if failure is None:
@@ -135,7 +135,7 @@ def _skipped(app: Any, engine: CeleryEngine, record: JobRecord) -> dict[str, Any
     return {
         "status": FAILURE,
         "result": class_named("celery.exceptions.TaskError")(
-            "never ran: a task before it did not succeed"
+            "never ran: an upstream task did not succeed"
         ),
     }
 
@@ -243,7 +243,9 @@ def upstream_error(app: Any, jobs: Sequence[str], joins: int) -> BaseException |
         engine = engine_for(app)
         lost = _failures_first(engine.transport.get(jobs))
         if not lost:
-            return class_named("celery.exceptions.ChordError")("a task of the group is gone")
+            return class_named("celery.exceptions.ChordError")(
+                "a task of the group no longer exists"
+            )
         return _upstream_error(app, engine, lost, joins)
 
 

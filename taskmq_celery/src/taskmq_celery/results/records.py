@@ -80,7 +80,7 @@ def records_of(app: Any, task_ids: Sequence[Any]) -> Sequence[JobRecord | None]:
         with translated():
             return engine_for(app).transport.get(task_ids)
     except (ConfigError, OperationalError, TransportError) as error:
-        logger.debug("no look at the engine for tasks %s: %r", task_ids, error)
+        logger.debug("Cannot look up tasks %s in the engine: %r", task_ids, error)
         return nothing
 
 

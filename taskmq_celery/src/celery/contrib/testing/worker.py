@@ -188,8 +188,8 @@ def _start_worker_thread(
     setup_app_for_worker(app, loglevel, logfile)
     if perform_ping_check and PING not in app.tasks:
         raise RuntimeError(
-            f"{PING} is no task of {app!r}: the app has been finalized before "
-            "celery.contrib.testing.tasks was imported"
+            f"{PING} is not registered in {app!r}: import celery.contrib.testing.tasks before the "
+            "app is finalized"
         )
     made = WorkController(
         app=app,

@@ -46,8 +46,8 @@ COLLECT_SOCKET_TIMEOUT = 1
 """Seconds that each step of the end of a lost connection may take."""
 
 CANCEL_TASKS_BY_DEFAULT = (
-    "tasks that are acknowledged late go on when the connection of their messages is lost, and run "
-    "twice, since those are given out again: to have them ended, as Celery 6 will, set "
+    "tasks with acks_late keep running when the broker connection is lost, and run twice because "
+    "their messages are redelivered: to cancel them, as Celery 6 will, set "
     "worker_cancel_long_running_tasks_on_connection_loss"
 )
 
@@ -311,7 +311,7 @@ class Consumer(MessageHandling):
                 if self.closing:
                     return
                 if not isinstance(error, self.connection_errors):
-                    logger.exception("Consumer steps get no messages any more")
+                    logger.exception("Consumer steps no longer receive messages")
                     return
                 self.on_connection_error_after_connected(error)
                 lost = True

@@ -136,7 +136,7 @@ class MessageHandling:
 
     def on_unknown_message(self, body: Any, message: Any) -> None:
         """A message that is no task: it is rejected, with ``task_rejected``."""
-        logger.warning("Rejected a message that is no task: %s", dump_body(message, body))
+        logger.warning("Rejected a message that is not a task: %s", dump_body(message, body))
         message.reject_log_error(logger, self.connection_errors)
         signals.task_rejected.send(sender=self, message=message, exc=None)
 

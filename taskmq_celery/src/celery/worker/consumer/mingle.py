@@ -51,7 +51,7 @@ class Mingle(bootsteps.StartStopStep):
         try:
             self.sync(c)
         except Exception as error:  # whatever the broker has: the worker can do without
-            logger.warning("mingle: the other workers could not be asked: %s", error)
+            logger.warning("mingle: cannot query the other workers: %s", error)
 
     def sync(self, c: Any) -> None:
         """Ask, and take over what the others answer."""

@@ -46,7 +46,7 @@ def keep_dead_letter(
         driver.put(DEAD_QUEUE, letter)
     except NotPermitted as error:
         logger.error(
-            "Cannot keep message %s in %s, so the policy of queue %r decides about it: %s",
+            "Cannot keep message %s in %s, so the dead-letter policy of queue %r applies: %s",
             *(name, DEAD_QUEUE, fetched.queue, error),
         )
         if not is_acked:
