@@ -90,7 +90,7 @@ WHILE = "While trying to load the module {} the following error occurred: "
         ("pkg.nope", NOT_FOUND.format("pkg.nope")),
         ("none", "Module 'none' has no attribute 'celery'"),
         ("empty", "Module 'empty' has no attribute 'celery'"),
-        ("flat:number", "flat:number is no Celery app but of type int."),
+        ("flat:number", "flat:number is not a Celery app: its type is int."),
         ("broken", f"{WHILE.format('broken')}ModuleNotFoundError: No module named 'nonexistent'"),
         ("bad", f"{WHILE.format('bad')}ModuleNotFoundError: No module named 'nonexistent'"),
         ("syntax", f"{WHILE.format('syntax')}SyntaxError: "),

@@ -1,4 +1,4 @@
-"""An engine worker for a Celery app, and what it tells the ``celery`` package while it works."""
+"""Run an engine worker for a Celery app, and report its events to the shim."""
 
 from __future__ import annotations
 

@@ -103,7 +103,7 @@ def _run(plan: Conversion) -> Result:
 @cli.command()
 @common
 def check(**options: Any) -> Exit:
-    """Say what would change; exit 1 if anything would."""
+    """Report what would change; exit 1 if anything would."""
     plan, strict = _asked(options).plan()
     result = _run(plan)
     _report(result, options, done=False, title="taskmq-migrate check")
@@ -138,7 +138,7 @@ def diff(clean_markers: bool, stdin_filename: str, **options: Any) -> Exit:
 @cli.command()
 @common
 @click.option("--clean-markers", is_flag=True, help="Only remove markers.")
-@click.option("--allow-dirty", is_flag=True, help="Also with uncommitted changes.")
+@click.option("--allow-dirty", is_flag=True, help="Allow uncommitted changes.")
 @click.option(
     "--stdin-filename", default="stdin.py", help="File name to assume when reading from stdin."
 )
@@ -192,7 +192,7 @@ def _apply_at_once(plan: Conversion) -> Result:
 
 
 @cli.command("plan")
-@click.option("--exclude", multiple=True, metavar="GLOB", help="Not these files.")
+@click.option("--exclude", multiple=True, metavar="GLOB", help="Exclude these files.")
 @click.option(
     "--unsafe/--no-unsafe", default=None, help="Include conversions that may change behaviour."
 )
@@ -225,7 +225,7 @@ def _complain(result: Result) -> None:
 
 @cli.command()
 def undo() -> Exit:
-    """Take back the last apply, where there is no git."""
+    """Undo the last apply in a project without git."""
     restored = undo_last(Path.cwd())
     click.echo(f"{len(restored)} files restored")
     return Exit.DONE
@@ -234,7 +234,7 @@ def undo() -> Exit:
 @cli.command()
 @common
 def doctor(**options: Any) -> Exit:
-    """Point at what no rewrite decides: settings without effect, risky arguments, …"""
+    """Report issues that need a manual decision: settings without effect, risky arguments, …"""
     plan, _ = _asked({**options, "to": options["to"] or "shim"}, doctor=True).plan()
     result = _run(plan)
     _report(result, options, done=False, title="taskmq-migrate doctor")

@@ -83,7 +83,7 @@ def common(command: F) -> F:
         click.option("--source", metavar="FOLDER|URL", help="taskmq's wheel folder or git URL."),
         click.option("--only", multiple=True, metavar="RULE", help="Only this rule; repeatable."),
         click.option("--skip", multiple=True, metavar="RULE", help="Not this rule; repeatable."),
-        click.option("--exclude", multiple=True, metavar="GLOB", help="Not these files."),
+        click.option("--exclude", multiple=True, metavar="GLOB", help="Exclude these files."),
         click.option(
             "--unsafe/--no-unsafe",
             default=None,
@@ -95,7 +95,9 @@ def common(command: F) -> F:
         ),
         click.option("--json", "as_json", is_flag=True, help="The report as JSON."),
         click.option("--sarif", "as_sarif", is_flag=True, help="The report as SARIF 2.1.0."),
-        click.option("--html", "page", type=click.Path(dir_okay=False), help="A page to look at."),
+        click.option(
+            "--html", "page", type=click.Path(dir_okay=False), help="Write an HTML report."
+        ),
         click.option("-v", "--verbose", is_flag=True, help="List converted sites too."),
     ]
     for each in reversed(decorators):

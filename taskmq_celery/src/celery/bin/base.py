@@ -265,8 +265,8 @@ class CeleryDaemonCommand(CeleryCommand):
                     ("--logfile", "-f"), help="Write the log to this file instead of stderr."
                 ),
                 DaemonOption(("--pidfile",), help="Write the process id to this file."),
-                DaemonOption(("--uid",), help="Become this user, for good."),
-                DaemonOption(("--gid",), help="Become this group, for good."),
+                DaemonOption(("--uid",), help="Run as this user."),
+                DaemonOption(("--gid",), help="Run as this group."),
                 DaemonOption(("--umask",), help="File mode creation mask, in octal."),
                 DaemonOption(("--executable",), help="Python interpreter to use with --detach."),
             )

@@ -21,7 +21,7 @@ BEAT = "Beat Options"
 
 
 @click.command(cls=CeleryDaemonCommand, context_settings={"allow_extra_args": True}, name="beat")
-@option("--detach", group=BEAT, is_flag=True, help="Go on in the background.")
+@option("--detach", group=BEAT, is_flag=True, help="Run as a daemon.")
 @option(*("-s", "--schedule"), group=BEAT, help="Path of the schedule file.")
 @option(
     *("-S", "--scheduler"),
@@ -40,7 +40,7 @@ BEAT = "Beat Options"
     *("-n", "--hostname"), group=BEAT, help="Node name for remote control (default: celerybeat@%h)."
 )
 @option(
-    *("-l", "--loglevel"), group=BEAT, type=LOG_LEVEL, default="WARNING", help="Least urgent logs."
+    *("-l", "--loglevel"), group=BEAT, type=LOG_LEVEL, default="WARNING", help="Minimum log level."
 )
 @click.pass_context
 @handle_preload_options

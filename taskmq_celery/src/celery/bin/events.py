@@ -29,7 +29,7 @@ DUMPER, SNAPSHOT = "Dumper", "Snapshot"
 @click.command(cls=CeleryDaemonCommand, name="events")
 @option(*("-d", "--dump"), group=DUMPER, is_flag=True, help="Print events as they arrive.")
 @option(*("-c", "--camera"), group=SNAPSHOT, help="Take snapshots with this subclass of Polaroid.")
-@option("--detach", group=SNAPSHOT, is_flag=True, help="Go on in the background.")
+@option("--detach", group=SNAPSHOT, is_flag=True, help="Run as a daemon.")
 @option(
     *("-F", "--frequency", "--freq"),
     group=SNAPSHOT,
@@ -37,9 +37,9 @@ DUMPER, SNAPSHOT = "Dumper", "Snapshot"
     default=1.0,
     help="Seconds between snapshots.",
 )
-@option(*("-r", "--maxrate"), group=SNAPSHOT, help="No more pictures than this: 10/m.")
+@option(*("-r", "--maxrate"), group=SNAPSHOT, help="Maximum snapshot rate, such as 10/m.")
 @option(
-    *("-l", "--loglevel"), group=SNAPSHOT, type=LOG_LEVEL, default="INFO", help="Least urgent logs."
+    *("-l", "--loglevel"), group=SNAPSHOT, type=LOG_LEVEL, default="INFO", help="Minimum log level."
 )
 @click.pass_context
 @handle_preload_options

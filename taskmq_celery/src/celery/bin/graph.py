@@ -19,7 +19,7 @@ __all__ = ["bootsteps", "graph", "workers"]
 @click.pass_context
 @handle_preload_options
 def graph(ctx: click.Context) -> None:
-    """Draw, in Graphviz' language."""
+    """Print graphs in Graphviz format."""
 
 
 @graph.command(cls=CeleryCommand)

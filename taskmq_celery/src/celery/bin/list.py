@@ -17,7 +17,7 @@ ROW = "{:<28} {:<28} {}"
 @click.pass_context
 @handle_preload_options
 def list_(ctx: click.Context) -> None:
-    """Tell what the broker knows (RabbitMQ: by its management plugin)."""
+    """List broker information (RabbitMQ: by its management plugin)."""
 
 
 @list_.command(cls=CeleryCommand)

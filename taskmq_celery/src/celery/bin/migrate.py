@@ -17,7 +17,7 @@ GROUP = "Migration Options"
 @click.command(cls=CeleryCommand)
 @click.argument("source")
 @click.argument("destination")
-@option(*("-n", "--limit"), group=GROUP, type=int, help="No more tasks than this.")
+@option(*("-n", "--limit"), group=GROUP, type=int, help="Maximum number of tasks.")
 @option(
     *("-t", "--timeout"),
     group=GROUP,
@@ -37,7 +37,7 @@ GROUP = "Migration Options"
     group=GROUP,
     help="Migrate only these queues (comma-separated); old:new renames one.",
 )
-@option(*("-F", "--forever"), group=GROUP, is_flag=True, help="Go on until killed.")
+@option(*("-F", "--forever"), group=GROUP, is_flag=True, help="Run until killed.")
 @click.pass_context
 @handle_preload_options
 def migrate(ctx: click.Context, source: str, destination: str, **options: Any) -> None:

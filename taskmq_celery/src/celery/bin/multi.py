@@ -40,24 +40,24 @@ usage: {prog_name} start <node1 node2 nodeN|count> [worker options]
        {prog_name} expand <template> <nodes>
        {prog_name} help
 
-Behind the name of the command:
+Options after the command name:
 
     * --nosplash:   leave out the version.
-    * --quiet:      say less.
-    * --verbose:    say more.
+    * --quiet:      print less.
+    * --verbose:    print more.
     * --no-color:   without colours.
 """
 
 HELP = """\
 Nodes are names, or a number: `start 3` starts celery1, celery2 and celery3. Options of the
 worker go to all of them, or to some: -c:1,3 10, -Q:image,video media, --loglevel:image=DEBUG.
-Words behind -- are settings.
+Arguments after -- are settings.
 
   --pidfile, --logfile   %n is the name of the node (default: /var/run/celery, /var/log/celery)
-  --hostname, --suffix   what comes behind the @ of the names (default: the name of the machine)
-  --prefix               what comes before the names
-  --range-prefix         what counted names are made of (default: celery)
-  --executable, --cmd    what is run
+  --hostname, --suffix   host part of node names (default: the name of the machine)
+  --prefix               prefix for node names
+  --range-prefix         prefix for numbered nodes (default: celery)
+  --executable, --cmd    program to run
 """
 
 FLAGS = ("--nosplash", "--quiet", "-q", "--verbose", "--no-color", "--stdout", "--stderr")

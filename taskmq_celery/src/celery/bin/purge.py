@@ -16,7 +16,7 @@ GROUP = "Purging Options"
 
 
 @click.command(cls=CeleryCommand, context_settings={"allow_extra_args": True})
-@option(*("-f", "--force"), group=GROUP, is_flag=True, help="Do not ask first.")
+@option(*("-f", "--force"), group=GROUP, is_flag=True, help="Do not prompt.")
 @option(
     *("-Q", "--queues"),
     group=GROUP,
@@ -27,7 +27,7 @@ GROUP = "Purging Options"
     *("-X", "--exclude-queues"),
     group=GROUP,
     type=COMMA_SEPARATED_LIST,
-    help="Not these queues, with commas.",
+    help="Exclude these queues (comma-separated).",
 )
 @click.pass_context
 @handle_preload_options

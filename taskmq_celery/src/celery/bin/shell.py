@@ -52,7 +52,7 @@ SHELLS: dict[str, Callable[[dict[str, Any]], None]] = {
 @click.command(cls=CeleryCommand, context_settings={"allow_extra_args": True})
 @option("-I", "--ipython", "kind", group=GROUP, flag_value="ipython", help="IPython, or an error.")
 @option("-B", "--bpython", "kind", group=GROUP, flag_value="bpython", help="bpython, or an error.")
-@option("--python", "kind", group=GROUP, flag_value="python", help="Python's own.")
+@option("--python", "kind", group=GROUP, flag_value="python", help="Use the plain Python shell.")
 @option("-T", "--without-tasks", group=GROUP, is_flag=True, help="Without the app's tasks.")
 @option("--eventlet", group=GROUP, is_flag=True, help="Patch the standard library first.")
 @option("--gevent", group=GROUP, is_flag=True, help="Patch the standard library first.")

@@ -98,7 +98,7 @@ UNUSED = "Accepted for compatibility; has no effect."
     type=HOSTNAME,
     help="Name of the worker, such as w1@%h: %h is the host, %n the name, %d the domain.",
 )
-@option("-D", "--detach", group=WORKER, is_flag=True, help="Go on in the background.")
+@option("-D", "--detach", group=WORKER, is_flag=True, help="Run as a daemon.")
 @option(
     "-S",
     "--statedb",
@@ -111,7 +111,7 @@ UNUSED = "Accepted for compatibility; has no effect."
     group=WORKER,
     type=LOG_LEVEL,
     default="WARNING",
-    help="Least urgent logs.",
+    help="Minimum log level.",
 )
 @option(
     *("-O", "--optimization"), group=WORKER, type=click.Choice(("default", "fair")), help=UNUSED
@@ -163,7 +163,9 @@ UNUSED = "Accepted for compatibility; has no effect."
     help="Delete all waiting tasks before starting.",
 )
 @option("-Q", "--queues", group=QUEUES, type=COMMA_SEPARATED_LIST, help="Only these queues.")
-@option("-X", "--exclude-queues", group=QUEUES, type=COMMA_SEPARATED_LIST, help="Not these.")
+@option(
+    "-X", "--exclude-queues", group=QUEUES, type=COMMA_SEPARATED_LIST, help="Exclude these queues."
+)
 @option("-I", "--include", group=QUEUES, type=COMMA_SEPARATED_LIST, help="Import these modules.")
 @option(
     "--without-gossip", group=FEATURES, is_flag=True, help="Ignore the events of other workers."

@@ -1,4 +1,4 @@
-"""What went wrong, for people: one line and the exit code of the ``celery`` command.
+"""Map an error to a one-line message and an exit code of the ``celery`` command.
 
 Codes are those of ``sysexits.h``, which Celery uses too; ``docs/celery/worker.md`` lists them.
 """

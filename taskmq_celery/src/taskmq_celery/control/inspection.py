@@ -1,4 +1,4 @@
-"""What a worker holds, and what waits for it in the store."""
+"""List a worker's active, reserved and scheduled jobs."""
 
 from __future__ import annotations
 

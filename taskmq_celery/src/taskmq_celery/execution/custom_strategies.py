@@ -1,4 +1,4 @@
-"""Jobs that a program sees to by itself (``Task.Strategy``): it says what becomes of each."""
+"""Hand jobs to a custom ``Task.Strategy`` and record how it settles them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A job in the hands of a worker, before anything of it has run."""
+"""A job that a worker has received and not yet started."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the request of a task that runs has beside what its message says.
+"""Keys of the per-run state that is kept on ``task.request``.
 
 Apart from what makes requests, since ``celery.app`` needs it: making an app does not load the
 engine.

@@ -1,4 +1,4 @@
-"""One engine job as one run of a Celery task: what the engine calls, and what it is told.
+"""Run one engine job as a Celery task, and return its outcome to the engine.
 
 The engine's task for a Celery task is `run_job`. It lets Celery's tracer do everything that
 Celery promises around the body, and says what came of it in the engine's terms:

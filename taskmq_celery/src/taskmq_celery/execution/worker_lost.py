@@ -1,4 +1,4 @@
-"""The end of a child process in Celery's words."""
+"""Format the death of a child process as Celery's ``WorkerLostError`` message."""
 
 from __future__ import annotations
 

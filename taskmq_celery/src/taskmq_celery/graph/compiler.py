@@ -1,4 +1,4 @@
-"""A canvas that grows, task by task, into the jobs of one workflow."""
+"""Compile a canvas into the DAG of one workflow."""
 
 from __future__ import annotations
 

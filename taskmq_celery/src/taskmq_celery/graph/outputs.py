@@ -1,4 +1,4 @@
-"""What a part of a canvas ends with, and what waits for that."""
+"""The outputs of each part of a canvas, and the dependencies on them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The jobs of a workflow go into the store, all or none.
+"""Store the jobs of a workflow atomically.
 
 While the store cannot be reached this is tried again, as ``task_publish_retry_policy`` says. Jobs
 have ids, so that one whose answer got lost is not stored twice.

@@ -1,4 +1,4 @@
-"""What programs note in the engine's store beside its jobs: states of their own making, groups.
+"""Store custom task states and saved groups in the engine's store.
 
 A note is a document of the store with the time at which it was written; those that are older than
 results are kept are deleted in passing, when others are written.
