@@ -125,5 +125,8 @@ def test_a_comment_is_never_dropped() -> None:
 def test_a_comment_for_a_tool_stays_on_its_line() -> None:
     raw = b"from celery.task import (\n    Task,  # type: ignore\n)\n\n\nclass A(Task): ...\n"
     after = moved(raw)
-    assert after.startswith(b"# TODO(taskmq-migrate TMQ020): left as it is: a comment for a tool")
+    assert after.startswith(
+        b"# TODO(taskmq-migrate TMQ020): not changed: the code to be replaced contains"
+        b" a comment for another tool"
+    )
     assert after.endswith(raw)

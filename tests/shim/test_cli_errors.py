@@ -164,7 +164,10 @@ def test_a_message_over_the_size_limit(program: Any) -> None:
 @pytest.mark.parametrize(
     ("option", "message"),
     [
-        ("--pidfile=/nonexistent/w.pid", "cannot create the pid file.*[Nn]o such f"),
+        (
+            "--pidfile=/nonexistent/w.pid",
+            "cannot create the pid file.*([Nn]o such f|directory does not exist)",
+        ),
         ("--logfile=/nonexistent/w.log", "cannot write the log file.*No such file"),
     ],
 )

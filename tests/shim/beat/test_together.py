@@ -141,7 +141,7 @@ def test_what_is_due_waits_for_the_store(
     with monkeypatch.context() as outage, caplog.at_level(logging.WARNING, "celery.beat"):
         outage.setattr(one._journal, "read", away)
         assert 0 < one.tick() <= 1
-    assert "a is due, and waits for the store: nobody is there" in caplog.text
+    assert "a is due, but the store is unavailable: nobody is there" in caplog.text
     now.pass_(1)
     tick(one)
     assert one.app.control.purge() == 1

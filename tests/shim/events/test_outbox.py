@@ -82,7 +82,7 @@ def test_a_broker_that_is_away_is_waited_for(
         broker.away.clear()
         assert broker.got(5) == [0, 1, 2, 3, 4]
     assert broker.forgotten.is_set()  # the connection is opened anew
-    assert "Events: nobody is there; they are kept, trying again in" in caplog.text
+    assert "Events: nobody is there; buffering them and retrying in" in caplog.text
 
 
 def test_what_is_too_much_is_lost_and_counted(
