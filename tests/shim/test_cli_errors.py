@@ -156,7 +156,9 @@ def test_a_full_disk(program: Any) -> None:
 
 
 def test_a_message_over_the_size_limit(program: Any) -> None:
-    program.add_to_tasks("from taskmq_celery import config\nconfig.MAX_MESSAGE_BYTES = 2000\n")
+    program.add_to_tasks(
+        "from taskmq_celery.configuration import engine_config as c\nc.MAX_MESSAGE_BYTES = 2000\n"
+    )
     done = program.celery("-A", "proj", "call", "proj.add", "-a", f'["{"x" * 2000}"]')
     refused(done, os.EX_DATAERR, "job of task 'proj.add' is .* bytes, over the limit of 2,000")
 
@@ -166,7 +168,7 @@ def test_a_message_over_the_size_limit(program: Any) -> None:
     [
         (
             "--pidfile=/nonexistent/w.pid",
-            "cannot create the pid file.*([Nn]o such f|directory does not exist)",
+            "cannot create the pid file.*(No such file|directory does not exist)",
         ),
         ("--logfile=/nonexistent/w.log", "cannot write the log file.*No such file"),
     ],
