@@ -58,6 +58,8 @@ nav:
       - howto/flow-control.md
       - howto/large-payloads.md
       - howto/logging-and-events.md
+      - howto/metrics.md
+      - howto/tracing.md
       - howto/middleware.md
       - howto/outages.md
       - howto/own-transport.md

@@ -191,6 +191,7 @@ class EngineWorker:
             pool=pool,
             **({} if prefetch is None else {"prefetch": prefetch}),
             **(lease_settings(celery_app.conf) or (GREEN_LEASE if pool in LIBRARIES else {})),
+            metrics=os.environ.get("TASKMQ_METRICS") or celery_app.conf.get("taskmq_metrics"),
             **plan.settings,
         )
         self._celery_app = celery_app

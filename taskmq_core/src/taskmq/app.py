@@ -36,7 +36,7 @@ from .codec import Codec, CodecRegistry
 from .config import Config
 from .envelope import Envelope, Sealed
 from .errors import ConfigError, SoftTimeLimit, TransportError
-from .events import Emitter, EventSink, JsonLinesSink
+from .events import AttachedSink, Emitter, EventSink, JsonLinesSink
 from .execution.builtin_tasks import builtin_tasks
 from .execution.eager import EagerRunner, SkippingClock
 from .execution.foreign_jobs import ForeignJobs, celery_jobs
@@ -45,7 +45,7 @@ from .middleware import Middleware, MiddlewareChain
 from .model import progress
 from .plugins import PREFIX, Plugins
 from .result import Result
-from .support.imports import import_task_module
+from .support.imports import import_extra, import_task_module
 from .support.to_thread import in_thread
 from .tasks import CoroutineTask, FunctionTask, Task
 from .transport import Capabilities, Delivery, Transport
@@ -322,6 +322,8 @@ class App(QueueOperations):
     def add_sink(self, sink: EventSink) -> None:
         """Send this app's events to ``sink``, in addition to the existing sinks."""
         self.emitter.add(sink)
+        if isinstance(sink, AttachedSink):
+            sink.attach(self)
 
     def add_middleware(self, middleware: Middleware) -> None:
         """Run ``middleware`` around submits and runs, inside the middleware added before."""
@@ -341,18 +343,23 @@ class App(QueueOperations):
         self.plugins.load(*modules)
 
     def write_events(self, where: str) -> None:
-        """Replace ``config.events``: ``stdout`` or ``stderr`` (JSON lines), ``plugin:NAME`` or
-        ``none``."""
+        """Replace ``config.events``: ``stdout`` or ``stderr`` (JSON lines), ``otel``,
+        ``plugin:NAME`` or ``none``."""
         if self._configured_sink is not None:
             self.emitter.remove(self._configured_sink)
+            if isinstance(self._configured_sink, AttachedSink):
+                self._configured_sink.detach(self)
             self._configured_sink = None
         if where == "none":
             return
         if where.startswith(PREFIX):
-            self._configured_sink = self.plugins.make_sink(where)
+            sink = self.plugins.make_sink(where)
+        elif where == "otel":
+            sink = import_extra("taskmq.observability.otel", "otel").OtelEventSink()
         else:
-            self._configured_sink = JsonLinesSink(getattr(sys, where))
-        self.add_sink(self._configured_sink)
+            sink = JsonLinesSink(getattr(sys, where))
+        self._configured_sink = sink
+        self.add_sink(sink)
 
     # -- schedules ---------------------------------------------------------------------------
 

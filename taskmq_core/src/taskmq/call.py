@@ -46,6 +46,8 @@ class Replacement:
 
     calls: tuple[Call[Any], ...]
     to: str
+    is_retry: bool = False
+    """See `taskmq.transport.Delegate`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,6 +34,7 @@ from .support.validation import (
     number,
     one_of,
     optional,
+    parse_address,
     positive,
     text,
 )
@@ -212,7 +213,9 @@ class Config:
     log_format: Literal["json", "pretty"] = "pretty"
     events: str = "none"
     """Where to send events, in addition to the app's sinks: ``none``, ``stdout`` or ``stderr``
-    (JSON lines), or ``plugin:NAME``."""
+    (JSON lines), ``otel`` (OpenTelemetry spans), or ``plugin:NAME``."""
+    metrics: str | int | None = None
+    """``[HOST:]PORT`` on which a worker serves Prometheus metrics. The default host is loopback."""
     eager: bool = False
     """Run jobs in the calling thread when they are submitted. For tests of task logic."""
     eager_propagates: bool = False
@@ -410,6 +413,10 @@ def _payload_url(name: str, value: object) -> None:
         )
 
 
+def _address(name: str, value: object) -> None:
+    parse_address(name, value)
+
+
 def _zone(name: str, value: object) -> None:
     if value == "UTC":
         return  # known without a time zone database, which slim containers lack
@@ -467,7 +474,8 @@ _CHECKS: dict[str, Check] = {
     "offload_above": optional(count),
     "timezone": _zone,
     "log_format": one_of("json", "pretty"),
-    "events": _built_in_or_plugin("none", "stdout", "stderr"),
+    "events": _built_in_or_plugin("none", "stdout", "stderr", "otel"),
+    "metrics": optional(_address),
     "eager": boolean,
     "eager_propagates": boolean,
     "eager_nested": boolean,

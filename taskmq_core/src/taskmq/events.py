@@ -9,11 +9,15 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from typing import IO, Protocol
+from typing import IO, TYPE_CHECKING, Protocol
 
 import msgspec
 
+if TYPE_CHECKING:
+    from .app import App
+
 __all__ = [
+    "AttachedSink",
     "CollectingSink",
     "Emitter",
     "Event",
@@ -153,6 +157,16 @@ class EventSink(Protocol):
     """Receives batches of events in order, on the worker's thread."""
 
     def handle(self, events: Sequence[Event]) -> None: ...
+
+
+class AttachedSink:
+    """Base class of sinks that also add middleware or hooks to their app."""
+
+    def attach(self, app: App) -> None:
+        """Called by `App.add_sink`."""
+
+    def detach(self, app: App) -> None:
+        """Undo `attach`. Called when `App.write_events` replaces the sink."""
 
 
 class CollectingSink:

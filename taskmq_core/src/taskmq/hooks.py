@@ -10,6 +10,7 @@ from .transport import Delivery, Settlement
 
 if TYPE_CHECKING:
     from .app import App
+    from .execution.executor import Outcome
 
 __all__ = ["MOST_HELD", "WorkerHook"]
 
@@ -65,6 +66,13 @@ class WorkerHook:
     def on_leaving(self, worker: Worker) -> None:
         """The worker was asked to stop. It stops reserving, and waits up to ``shutdown_timeout``
         for running and taken jobs."""
+
+    def on_outcomes(self, worker: Worker, outcomes: Sequence[Outcome]) -> None:
+        """The pool has finished these deliveries. Each outcome has a ``settlement``, which is not
+        stored yet, and a ``runtime`` in seconds, which is 0 if the task did not run."""
+
+    def on_leases_lost(self, worker: Worker, deliveries: Sequence[Delivery]) -> None:
+        """The store refused to settle these deliveries, because their leases were lost."""
 
     def on_settled(self, worker: Worker, settlements: Sequence[Settlement]) -> None:
         """The store has accepted these settlements of jobs that ran."""

@@ -125,6 +125,12 @@ class MiddlewareChain:
         self.wraps_submits |= _overrides(middleware, SUBMIT_METHODS)
         self.wraps_runs |= _overrides(middleware, RUN_METHODS)
 
+    def remove(self, middleware: Middleware) -> None:
+        """Remove a middleware, if it is in the chain."""
+        self._members = tuple(each for each in self._members if each is not middleware)
+        self.wraps_submits = any(_overrides(each, SUBMIT_METHODS) for each in self._members)
+        self.wraps_runs = any(_overrides(each, RUN_METHODS) for each in self._members)
+
     # -- submitting --------------------------------------------------------------------------
 
     def before_submit(self, calls: Sequence[Call[Any]]) -> list[Call[Any]]:

@@ -288,6 +288,7 @@ WITHOUT_DEFAULT = frozenset(
         "firestore_project",
         "gcs_threadpool_maxsize",
         "taskmq_dead_letter_expires",
+        "taskmq_metrics",
         "taskmq_stepwise",
         "taskmq_wire",
     }

@@ -239,7 +239,7 @@ def _retry(ctx: TaskContext, celery_task: Any, retry: Any) -> Replacement:
     Celery has counted the retries already, so the engine's own limit is off.
     """
     if getattr(retry, "is_published", False):
-        return Replacement((), NO_JOB_ID)
+        return Replacement((), NO_JOB_ID, is_retry=True)
     app, is_message = celery_task.app, MESSAGE in ctx.envelope.headers and retry.sig is not None
     if getattr(retry, "next_attempt", None):
         envelope = import_module(STORED).next_attempt(app, ctx, *retry.next_attempt)
@@ -265,7 +265,7 @@ def _publish_retry(ctx: TaskContext, signature: Any) -> Replacement:
     except Exception as error:  # each broker's client has errors of its own
         logger.error("Cannot publish the retry of task %s; it will run again: %r", ctx.id, error)
         raise errors.ReleaseJob("its retry was not published", delay=REPUBLISH_DELAY) from error
-    return Replacement((), NO_JOB_ID)
+    return Replacement((), NO_JOB_ID, is_retry=True)
 
 
 def _seconds_until(when: float | datetime.datetime | None, now: float) -> float:

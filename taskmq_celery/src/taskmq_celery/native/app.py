@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from importlib import import_module
 from typing import Any, TypeVar
@@ -11,6 +12,7 @@ from msgspec.structs import replace
 
 from taskmq import App, Call, Config, ConfigError, Result, Task, Transport
 from taskmq.errors import TransportUnavailable
+from taskmq.events import EventSink
 from taskmq.schedule import Schedule
 from taskmq_celery.codec import JsonCodec
 from taskmq_celery.configuration.engine_config import is_wanted
@@ -62,6 +64,15 @@ class EngineApp(App):
     @property
     def store_name(self) -> str:
         return engine_for(self.celery_app).store_name
+
+    def add_sink(self, sink: EventSink) -> None:
+        """An `OtelEventSink` traces Celery's tasks as well as the native ones."""
+        otel = sys.modules.get("taskmq.observability.otel")
+        if otel is not None and isinstance(sink, otel.OtelEventSink):
+            self.emitter.add(sink)
+            import_module("taskmq_celery.tracing").trace_celery_app(self, sink.tracer)
+        else:
+            super().add_sink(sink)
 
     def register(self, task: Any) -> Any:
         if self.tasks.find(getattr(task, "name", "")) is task:

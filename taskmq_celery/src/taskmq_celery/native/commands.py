@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import os
 import sys
 import tempfile
 from collections.abc import Mapping
@@ -48,6 +49,8 @@ def run_celery_app(app: Any, command: str, arguments: argparse.Namespace) -> int
     words = [f"{flag}={given[name]}" for name, flag in CELERY_FLAGS.items() if name in given]
     if command == "beat":
         return _start(app, ["beat", *words])
+    if "metrics" in given:
+        os.environ["TASKMQ_METRICS"] = given["metrics"]
     if "queues" in given:
         words.append(f"--queues={','.join(given['queues'])}")
     if "pool" in given:

@@ -32,6 +32,8 @@ SETTINGS = (
     "max_jobs_per_child",
     "max_memory_per_child",
     "autoscale",
+    "events",
+    "metrics",
 )
 
 

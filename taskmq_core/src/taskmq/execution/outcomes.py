@@ -87,7 +87,7 @@ class OutcomeResolver:
         try:
             if type(result) is Replacement:
                 jobs = self._seal(result.calls)
-                return Delegate(delivery, jobs, result.to)
+                return Delegate(delivery, jobs, result.to, result.is_retry)
             spawn: Sequence[Sealed] = ()
             if type(result) is Extension:
                 spawn, result = self._seal(result.calls), result.result

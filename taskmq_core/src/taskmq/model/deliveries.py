@@ -126,6 +126,8 @@ class Delegate(msgspec.Struct, frozen=True):
     delivery: Delivery
     jobs: Sequence[Sealed]
     to: str
+    is_retry: bool = False
+    """The task has sent its next attempt as a new job. Only metrics use this."""
 
 
 class RetryLater(msgspec.Struct, frozen=True):

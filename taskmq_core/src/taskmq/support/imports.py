@@ -1,4 +1,4 @@
-"""Import the modules that an app includes."""
+"""Import the modules that an app includes, and those with optional dependencies."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from types import ModuleType
 
 from taskmq.errors import ConfigError
 
-__all__ = ["import_task_module"]
+__all__ = ["import_extra", "import_task_module"]
 
 
 def import_task_module(name: str) -> ModuleType:
@@ -20,3 +20,13 @@ def import_task_module(name: str) -> ModuleType:
                 f"cannot include {name!r}: there is no module {error.name!r}"
             ) from None
         raise
+
+
+def import_extra(name: str, extra: str) -> ModuleType:
+    """Import a module that needs an optional dependency. Raises `ConfigError` without it."""
+    try:
+        return importlib.import_module(name)
+    except ModuleNotFoundError as error:
+        raise ConfigError(
+            f"{error.name} is not installed: pip install 'taskmq-py[{extra}]'"
+        ) from error

@@ -21,6 +21,7 @@ __all__ = [
     "number",
     "one_of",
     "optional",
+    "parse_address",
     "positive",
     "priority",
     "text",
@@ -139,3 +140,13 @@ def one_of(*choices: str) -> Check:
             raise ConfigError(f"{name} must be one of {', '.join(choices)}, got {value!r}{hint}")
 
     return check
+
+
+def parse_address(name: str, value: object) -> tuple[str, int]:
+    """The host and port of ``[HOST:]PORT``; the default host is loopback. Raises `ConfigError`."""
+    host, _, port = str(value).rpartition(":")
+    if not port.isdecimal() or int(port) > 65535 or "/" in host:
+        raise ConfigError(
+            f"{name} must be [HOST:]PORT, such as 9464 or 0.0.0.0:9464, got {value!r}"
+        )
+    return host.strip("[]") or "127.0.0.1", int(port)

@@ -62,6 +62,7 @@ class Fetcher:
         pace: Timing = REAL,
         on_settled: Callable[[Sequence[Settlement]], None] | None = None,
         on_dropped: Callable[[Sequence[Dropped]], None] | None = None,
+        on_leases_lost: Callable[[Sequence[Delivery]], None] | None = None,
     ) -> None:
         self.unsent: list[Settlement] = []
         self.sending: list[Settlement] = []
@@ -79,6 +80,7 @@ class Fetcher:
         self._keeper = keeper
         self._on_settled = on_settled
         self._on_dropped = on_dropped
+        self._on_leases_lost = on_leases_lost
         self._monotonic = pace.monotonic
         self._backoff = Backoff(pace.draw)
         self._down_since = 0.0
@@ -176,6 +178,8 @@ class Fetcher:
                     settlement.delivery.job_id,
                     type(settlement).__name__,
                 )
+                if self._on_leases_lost is not None:
+                    self._on_leases_lost([settlement.delivery])
         if self._unstarted:
             done = self._account_unstarted(settlements, done)
         self.tally.add(done)

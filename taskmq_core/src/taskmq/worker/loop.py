@@ -19,6 +19,7 @@ from taskmq.app import App
 from taskmq.envelope import load
 from taskmq.errors import MalformedEnvelope, TransportError, UnsupportedVersion
 from taskmq.events import JobDeferred, JobReleased
+from taskmq.execution.executor import Outcome
 from taskmq.model.progress import prune as prune_progress
 from taskmq.model.workflow_plans import prune as prune_plans
 from taskmq.pools import Pool, RunningJob
@@ -87,6 +88,7 @@ class Loop:
         shutdown_timeout: float,
         on_deliveries: Callable[[Sequence[Delivery]], Collection[Delivery]] | None = None,
         on_leaving: Callable[[], None] | None = None,
+        on_outcomes: Callable[[Sequence[Outcome]], None] | None = None,
         taken: HookDeliveries | None = None,
     ) -> None:
         self._app = app
@@ -103,6 +105,7 @@ class Loop:
         self._shutdown_timeout = shutdown_timeout
         self._on_deliveries = on_deliveries
         self._on_leaving = on_leaving
+        self._on_outcomes = on_outcomes
         self._taken = HookDeliveries(parts.inbox) if taken is None else taken
 
         self.in_pool = 0
@@ -174,6 +177,8 @@ class Loop:
             self._moved_at, self._stalled = self._monotonic(), False
             self._fetcher.unsent += [outcome.settlement for outcome in outcomes]
             self._prefetch.observe(len(outcomes), sum([outcome.runtime for outcome in outcomes]))
+            if self._on_outcomes is not None:
+                self._on_outcomes(outcomes)
         if self._taken:
             self._fetcher.unsent += self._taken.settled()
             started = self._taken.started()

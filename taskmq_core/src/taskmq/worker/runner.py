@@ -18,6 +18,7 @@ from taskmq.events import WorkerStarted, WorkerStopped
 from taskmq.hooks import WorkerHook
 from taskmq.model.limits import Rate, check_rate, rate_of
 from taskmq.pools import RunningJob
+from taskmq.support.imports import import_extra
 from taskmq.support.validation import limits_in_order
 from taskmq.transport import Delivery, Settlement
 
@@ -69,6 +70,7 @@ class Worker:
         self.started_at = 0.0
         """Epoch seconds; 0 before it ran."""
         self._hook = hook or WorkerHook()
+        self._metrics: list[Any] = []  # the metrics server, during a run that has one
         self._inbox = Inbox()
         self._session: Session | None = None  # the last one, if it left jobs running
         self._processed = 0
@@ -270,8 +272,13 @@ class Worker:
         if not self._run_lock.acquire(blocking=False):
             raise RuntimeError(f"worker {self.name} is already running; create another Worker")
         try:
+            if self.config.metrics is not None:
+                prometheus = import_extra("taskmq.observability.prometheus", "prometheus")
+                self._metrics = [prometheus.MetricsServer(str(self.config.metrics))]
             return self._run_once(work)
         finally:
+            while self._metrics:
+                self._metrics.pop().close()
             self._run_lock.release()
 
     def _run_once(self, work: Callable[[Loop], None]) -> WorkerReport:
@@ -286,6 +293,8 @@ class Worker:
             on_settled=self._listener("on_settled"),
             on_dropped=self._listener("on_dropped"),
             on_leaving=self._on_leaving if self._listens("on_leaving") else None,
+            on_outcomes=self._listener("on_outcomes"),
+            on_leases_lost=self._listener("on_leases_lost"),
             take=self._offered if self._takers else None,
             most_taken=max((hook.most_taken for hook in self._takers), default=0),
             hooks=self._hooks(),
@@ -379,7 +388,7 @@ class Worker:
         return [one for answer in self._call("take", deliveries) for one in answer or ()]
 
     def _hooks(self) -> list[WorkerHook]:
-        return [*self.app.hooks, self._hook]
+        return [*self.app.hooks, *self._metrics, self._hook]
 
     def _call(self, name: str, *arguments: object) -> list[Any]:
         answers = []

@@ -71,6 +71,8 @@ class Session:
         on_settled: Callable[[Sequence[Settlement]], None] | None = None,
         on_dropped: Callable[[Sequence[Dropped]], None] | None = None,
         on_leaving: Callable[[], None] | None = None,
+        on_outcomes: Callable[[Sequence[Outcome]], None] | None = None,
+        on_leases_lost: Callable[[Sequence[Delivery]], None] | None = None,
         take: Take | None = None,
         most_taken: int = 0,
         hooks: Sequence[WorkerHook] = (),
@@ -115,6 +117,7 @@ class Session:
             pace=pace,
             on_settled=on_settled,
             on_dropped=on_dropped,
+            on_leases_lost=on_leases_lost,
         )
         self._wakeups = WakeupWatcher(transport, queues, inbox.notice)
         self._prefetch = credit = Prefetch(
@@ -139,6 +142,7 @@ class Session:
             shutdown_timeout=config.shutdown_timeout,
             on_deliveries=on_deliveries,
             on_leaving=on_leaving,
+            on_outcomes=on_outcomes,
             taken=HookDeliveries(inbox, take, most_taken),
         )
         record = describe_worker(

@@ -88,7 +88,12 @@ def _worker_arguments(parser: argparse.ArgumentParser, *, log_level: str) -> Non
     parser.add_argument(
         "--events",
         metavar="WHERE",
-        help="event destination: stdout or stderr (JSON lines), plugin:NAME or none",
+        help="event destination: stdout or stderr (JSON lines), otel, plugin:NAME or none",
+    )
+    parser.add_argument(
+        "--metrics",
+        metavar="[HOST:]PORT",
+        help="serve Prometheus metrics (default host: 127.0.0.1)",
     )
     parser.add_argument(
         "--log-level",

@@ -83,6 +83,8 @@ def load_settings(hello: Hello) -> ChildSettings:
     if hello.factory_argument is not None:
         app = app(hello.factory_argument)
     app.load_plugins(*hello.config.plugins)
+    if "otel" in (hello.config.events, app.config.events):  # --events may have changed it
+        app.write_events(hello.config.events)
     app.load()
     if hello.factory_argument is None:  # a factory sets up logging itself
         level = logging.getLevelName(hello.log_level)

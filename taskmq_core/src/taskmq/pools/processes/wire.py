@@ -96,6 +96,7 @@ class Acked(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="ack"):
 class Delegated(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="delegate"):
     jobs: list[bytes]
     to: str
+    is_retry: bool = False
 
 
 class Retried(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="retry"):
@@ -142,7 +143,9 @@ def verdict_of(settlement: Settlement) -> Verdict:
     if isinstance(settlement, Ack):
         return Acked(settlement.result, [sealed.data for sealed in settlement.spawn])
     if isinstance(settlement, Delegate):
-        return Delegated([sealed.data for sealed in settlement.jobs], settlement.to)
+        return Delegated(
+            [sealed.data for sealed in settlement.jobs], settlement.to, settlement.is_retry
+        )
     if isinstance(settlement, RetryLater):
         sealed = settlement.envelope
         return Retried(settlement.delay, settlement.failure, sealed.data if sealed else None)
@@ -162,7 +165,7 @@ def settlement_of(verdict: Verdict, delivery: Delivery) -> Settlement:
     if isinstance(verdict, Acked):
         return Ack(delivery, verdict.result, tuple(map(_sealed, verdict.spawn)))
     if isinstance(verdict, Delegated):
-        return Delegate(delivery, tuple(map(_sealed, verdict.jobs)), verdict.to)
+        return Delegate(delivery, tuple(map(_sealed, verdict.jobs)), verdict.to, verdict.is_retry)
     if isinstance(verdict, Retried):
         sealed = None if verdict.envelope is None else _sealed(verdict.envelope)
         return RetryLater(delivery, verdict.delay, verdict.failure, sealed)

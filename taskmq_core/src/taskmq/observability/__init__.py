@@ -1,0 +1,1 @@
+"""Prometheus metrics and OpenTelemetry traces. Imported only when one of them is enabled."""

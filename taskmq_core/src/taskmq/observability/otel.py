@@ -1,0 +1,61 @@
+"""OpenTelemetry traces of an app's jobs. Needs the ``otel`` extra."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from opentelemetry import propagate, trace
+from opentelemetry.trace import Tracer
+
+from taskmq.app import App
+from taskmq.events import AttachedSink, Event, JobDropped
+from taskmq.hooks import WorkerHook
+
+from .spans import job_attributes
+from .tracing_middleware import RunTracing, SubmitTracing
+
+__all__ = ["FlushSpans", "OtelEventSink"]
+
+FLUSH_TIMEOUT_MILLIS = 5000
+
+
+class OtelEventSink(AttachedSink):
+    """Traces an app's jobs with ``tracer``, or with the global tracer provider.
+
+    >>> app.add_sink(OtelEventSink())
+
+    Events reach a sink in the worker's main process, too late for a task's own spans to get a
+    parent. So the sink adds middleware for submits and attempts, and handles only dropped jobs.
+    """
+
+    def __init__(self, tracer: Tracer | None = None) -> None:
+        self.tracer = tracer or trace.get_tracer("taskmq")
+        self._middleware = (SubmitTracing(self.tracer), RunTracing(self.tracer))
+        self._hook = FlushSpans()
+
+    def attach(self, app: App) -> None:
+        for middleware in self._middleware:
+            app.add_middleware(middleware)
+        app.add_hook(self._hook)
+
+    def detach(self, app: App) -> None:
+        for middleware in self._middleware:
+            app.middleware.remove(middleware)
+        app.hooks[:] = [hook for hook in app.hooks if hook is not self._hook]
+
+    def handle(self, events: Sequence[Event]) -> None:
+        for event in events:
+            if isinstance(event, JobDropped):
+                attributes = job_attributes(event.task, event.queue, event.job_id)
+                attributes["taskmq.reason"] = event.reason
+                parent = propagate.extract(event.trace)
+                self.tracer.start_span(f"drop {event.queue}", parent, attributes=attributes).end()
+
+
+class FlushSpans(WorkerHook):
+    """Exports buffered spans when a child process stops, because it runs no exit handlers."""
+
+    def on_child_stop(self, app: App) -> None:
+        flush = getattr(trace.get_tracer_provider(), "force_flush", None)
+        if flush is not None:
+            flush(FLUSH_TIMEOUT_MILLIS)
