@@ -99,8 +99,7 @@ def third_party_imports(package: str, *, outside: tuple[str, ...] = ()) -> set[s
 def test_the_engine_imports_only_msgspec_outside_its_adapters_and_edges() -> None:
     adapters_and_edges = (
         "taskmq.integrations",
-        "taskmq.otel",
-        "taskmq.prometheus",
+        "taskmq.observability",
         "taskmq.testing.pytest_plugin",
         "taskmq.transports.amqp",
         "taskmq.transports.postgres",
@@ -122,6 +121,7 @@ WITH_EXTRAS = (
 )
 """Modules for those who have another package, which they import."""
 WITH_DRIVERS = (
+    "taskmq_celery.tracing",
     "taskmq_celery.wire.broker.drivers.sql",
     "taskmq_celery.wire.broker.drivers.sqs",
     "taskmq_celery.wire.broker.drivers.sqs_queue",

@@ -7,13 +7,19 @@ from __future__ import annotations
 
 import sys
 import threading
+from collections.abc import Mapping, Sequence
 from importlib import import_module
 from typing import Any
 
 from opentelemetry import context, propagate, trace
+from opentelemetry.context import Context
 from opentelemetry.trace import StatusCode, Tracer
 
 from taskmq import App, Call, current_task
+from taskmq.envelope import load
+from taskmq.errors import HardTimeLimit
+from taskmq.execution.executor import Outcome
+from taskmq.hooks import Worker, WorkerHook
 from taskmq.observability.otel import FlushSpans
 from taskmq.observability.spans import (
     job_attributes,
@@ -22,13 +28,16 @@ from taskmq.observability.spans import (
     start_producer_span,
 )
 from taskmq.observability.tracing_middleware import SubmitTracing
+from taskmq.transport import DeadLetter, Nack, Settlement
 
+from .execution.received_job import ReceivedJob
 from .native.options import needs_store
 
 __all__ = ["trace_celery_app"]
 
 RUN_SPAN = "_taskmq_span"
 """The attribute of ``task.request`` that holds the run's span and its context token."""
+HARD_TIME_LIMIT = f"{HardTimeLimit.__module__}.{HardTimeLimit.__qualname__}"
 RECEIVERS = ("before_task_publish", "after_task_publish", "task_prerun", "task_postrun")
 
 
@@ -41,6 +50,7 @@ def trace_celery_app(engine: App, tracer: Tracer) -> None:
         signal.connect(getattr(receivers, name), weak=False, dispatch_uid=__name__)
     engine.add_middleware(_NativeJobTracing(tracer))
     engine.add_hook(FlushSpans())
+    engine.add_hook(_KilledRunTracing(tracer))
 
 
 def _is_instrumented() -> bool:
@@ -50,6 +60,49 @@ def _is_instrumented() -> bool:
     kind = module.CeleryInstrumentor
     # It is a singleton, and `__init__` resets its state in some releases.
     return bool(kind.__new__(kind).is_instrumented_by_opentelemetry)
+
+
+def _parent(request: Any, stored: Mapping[str, str]) -> Context:
+    """The producer's context: from the message's headers, or else from the envelope."""
+    fields = propagate.get_global_textmap().fields
+    headers = {name: text for name in fields if isinstance(text := request.get(name), str)}
+    return propagate.extract({**stored, **headers})
+
+
+def _kill_reason(settlement: Settlement) -> tuple[str, str] | None:
+    """The error type and message, if the run's process died or was killed at its time limit."""
+    if isinstance(settlement, Nack):
+        return "WorkerLostError", settlement.detail
+    if isinstance(settlement, DeadLetter) and settlement.failure.type == HARD_TIME_LIMIT:
+        return "TimeLimitExceeded", settlement.failure.message
+    return None
+
+
+class _KilledRunTracing(WorkerHook):
+    """A failed span for each run whose own span was lost with its process."""
+
+    def __init__(self, tracer: Tracer) -> None:
+        self._tracer = tracer
+
+    def on_outcomes(self, worker: Worker, outcomes: Sequence[Outcome]) -> None:
+        for outcome in outcomes:
+            reason = _kill_reason(outcome.settlement)
+            if reason is None or worker.config.pool != "processes" or _is_instrumented():
+                continue
+            delivery = outcome.settlement.delivery
+            envelope = load(delivery.envelope)
+            job = ReceivedJob(worker.app, delivery, envelope, worker.name)
+            span = start_consumer_span(
+                self._tracer,
+                job_attributes(job.name, job.queue, job.id),
+                _parent(job.request, envelope.trace),
+                attempt=job.request["retries"] + 1,
+                priority=envelope.priority,
+                worker=worker.name,
+            )
+            span.set_attribute("error.type", reason[0])
+            span.set_status(StatusCode.ERROR, reason[1])
+            span.end()
 
 
 class _NativeJobTracing(SubmitTracing):
@@ -87,9 +140,7 @@ class _SignalTracing:
         if request.is_eager or job is None:
             parent, queue, priority = context.get_current(), "", 0
         else:
-            fields = propagate.get_global_textmap().fields
-            headers = {name: text for name in fields if isinstance(text := request.get(name), str)}
-            parent = propagate.extract({**job.trace, **headers})
+            parent = _parent(request, job.trace)
             queue, priority = job.queue, job.envelope.priority
         span = start_consumer_span(
             self._tracer,

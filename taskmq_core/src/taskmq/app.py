@@ -45,7 +45,7 @@ from .middleware import Middleware, MiddlewareChain
 from .model import progress
 from .plugins import PREFIX, Plugins
 from .result import Result
-from .support.imports import import_extra, import_task_module
+from .support.imports import import_optional, import_task_module
 from .support.to_thread import in_thread
 from .tasks import CoroutineTask, FunctionTask, Task
 from .transport import Capabilities, Delivery, Transport
@@ -355,7 +355,7 @@ class App(QueueOperations):
         if where.startswith(PREFIX):
             sink = self.plugins.make_sink(where)
         elif where == "otel":
-            sink = import_extra("taskmq.observability.otel", "otel").OtelEventSink()
+            sink = import_optional("taskmq.observability.otel", "opentelemetry-api").OtelEventSink()
         else:
             sink = JsonLinesSink(getattr(sys, where))
         self._configured_sink = sink

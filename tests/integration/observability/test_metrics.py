@@ -109,9 +109,16 @@ class Clock:
     monotonic = now
 
 
-@pytest.mark.parametrize(("kind", "store"), [("native", "sqlite"), ("celery", "redis")])
+@pytest.mark.parametrize(
+    ("kind", "store"),
+    [("native", "sqlite"), ("celery", "redis"), ("celery", "rabbitmq"), ("native", "postgres")],
+)
 def test_counts_after_a_retry_and_a_killed_child(kind, store, tmp_path, request):
-    url = request.getfixturevalue("redis_url") if store == "redis" else f"sqlite:///{tmp_path}/q.db"
+    url = (
+        f"sqlite:///{tmp_path}/q.db"
+        if store == "sqlite"
+        else request.getfixturevalue(f"{store}_url")
+    )
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
     program = NATIVE if kind == "native" else CELERY

@@ -67,6 +67,27 @@ with start_worker(app, perform_ping_check=False):
     for result in results:
         result.get(timeout=60, interval=0.02)
 """
+PREFORK = """
+import sys
+from celery import Celery, signals
+from taskmq.otel import OtelEventSink
+
+app = Celery(broker=sys.argv[1])
+app.conf.update(task_acks_late=True, task_reject_on_worker_lost=True)
+app.engine.add_sink(OtelEventSink())
+worker_pid = os.getpid()
+
+@app.task(bind=True, name="crash")
+def crash(self):
+    if not self.request.retries:
+        if not self.request.delivery_info["redelivered"]:
+            os.kill(os.getpid(), 9)
+        raise self.retry(countdown=0)
+    os.kill(worker_pid, 15)
+
+crash.delay()
+app.worker_main(["worker", "-c1", "--without-mingle"])
+"""
 
 
 @pytest.fixture
@@ -192,3 +213,13 @@ def test_a_celery_app_has_one_span_for_each_run(mode, run, tmp_path):
     runs = sorted(name for name in names if name.startswith(("task ", "run/")))
     assert runs == [f"{run}flaky"] * 2 + [f"{run}step"] * 3
     assert ("send celery" in names) == (mode == "alone")
+
+
+def test_a_celery_trace_crosses_a_killed_child_and_a_retry(tmp_path, redis_url):
+    assert tree_of_program(tmp_path, PREFORK, redis_url) == [
+        "send celery",
+        "send celery > task crash",
+        "send celery > task crash",
+        "send celery > task crash > send celery",
+        "send celery > task crash > send celery > task crash",
+    ]

@@ -76,9 +76,8 @@ class StoreCollector:
         if missing := [queue for queue in known if queue not in found]:
             found |= {stats.queue: stats for stats in store.stats(missing)}
         groups: dict[str, list[QueueStats]] = defaultdict(list)
-        for position, queue in enumerate({**known, **dict.fromkeys(sorted(found))}):
-            label = queue if position < MAX_QUEUES else OTHER
-            groups[label].append(found.get(queue) or QueueStats(queue=queue))
+        for position, queue in enumerate(sorted(found, key=lambda name: (name not in known, name))):
+            groups[queue if position < MAX_QUEUES else OTHER].append(found[queue])
         return groups
 
     def _optional_metrics(self) -> Iterator[Metric]:

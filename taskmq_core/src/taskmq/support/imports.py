@@ -7,7 +7,7 @@ from types import ModuleType
 
 from taskmq.errors import ConfigError
 
-__all__ = ["import_extra", "import_task_module"]
+__all__ = ["import_optional", "import_task_module"]
 
 
 def import_task_module(name: str) -> ModuleType:
@@ -22,11 +22,9 @@ def import_task_module(name: str) -> ModuleType:
         raise
 
 
-def import_extra(name: str, extra: str) -> ModuleType:
+def import_optional(name: str, package: str) -> ModuleType:
     """Import a module that needs an optional dependency. Raises `ConfigError` without it."""
     try:
         return importlib.import_module(name)
     except ModuleNotFoundError as error:
-        raise ConfigError(
-            f"{error.name} is not installed: pip install 'taskmq-py[{extra}]'"
-        ) from error
+        raise ConfigError(f"{error.name} is not installed: pip install {package}") from error

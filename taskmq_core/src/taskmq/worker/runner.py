@@ -18,7 +18,7 @@ from taskmq.events import WorkerStarted, WorkerStopped
 from taskmq.hooks import WorkerHook
 from taskmq.model.limits import Rate, check_rate, rate_of
 from taskmq.pools import RunningJob
-from taskmq.support.imports import import_extra
+from taskmq.support.imports import import_optional
 from taskmq.support.validation import limits_in_order
 from taskmq.transport import Delivery, Settlement
 
@@ -273,7 +273,7 @@ class Worker:
             raise RuntimeError(f"worker {self.name} is already running; create another Worker")
         try:
             if self.config.metrics is not None:
-                prometheus = import_extra("taskmq.observability.prometheus", "prometheus")
+                prometheus = import_optional("taskmq.observability.prometheus", "prometheus-client")
                 self._metrics = [prometheus.MetricsServer(str(self.config.metrics))]
             return self._run_once(work)
         finally:
