@@ -73,7 +73,7 @@ OLD = (
     "weblate==3.2",
 )
 """Written for Celery 3 and 4, with names and settings of that time: they are moved to the shim."""
-HEAD = """# Real applications, moved
+HEAD = """# Real applications: `--to {to}`
 
 What `taskmq-migrate --to {to}` does to applications as they are on the package index. Written by
 `tools/migrate_applications.py`; do not edit.
