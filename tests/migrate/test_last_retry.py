@@ -10,7 +10,7 @@ from taskmq.testing import isolated, worker_for
 
 HEAD = (
     "from celery import Celery\nfrom celery.exceptions import MaxRetriesExceededError\n\n"
-    "app = Celery()\ntold = []\n\n\n"
+    'app = Celery(broker="memory://")\ntold = []\n\n\n'
     "@app.task(bind=True, max_retries=1, default_retry_delay=0)\ndef work(self):\n"
 )
 AGAIN = (

@@ -29,7 +29,7 @@ def body(user_id: int, *, plan: str = "free") -> None: ...
 
 def test_a_plain_call_has_no_limits_and_its_envelope_does_not_mention_them(app: App) -> None:
     data = app.seal(app.task(name="plain")(body).call(1), 0.0).data
-    assert b"limits" not in data
+    assert b'"limits"' not in data
     assert b"fair" not in data
 
 
