@@ -2,8 +2,8 @@
 
 python -m tests.bench.metrics_overhead [ROUNDS]
 
-CPU time and paired ratios keep the figure usable on a shared machine. The time of a store's server
-is not included, so the ratio is an upper bound there.
+It also prints the hook's share of the CPU time within a run, which varies much less on a shared
+machine. The CPU time of the Redis server is not included.
 """
 
 import statistics
@@ -20,6 +20,21 @@ from taskmq.worker import Worker
 JOBS = 5000
 
 
+class TimedMetrics(WorkerMetrics):
+    seconds = 0.0
+
+    def on_outcomes(self, worker, outcomes):
+        self.timed(super().on_outcomes, worker, outcomes)
+
+    def on_settled(self, worker, settlements):
+        self.timed(super().on_settled, worker, settlements)
+
+    def timed(self, method, *arguments):
+        started = time.thread_time()
+        method(*arguments)
+        self.seconds += time.thread_time() - started
+
+
 def drain(url, hook):
     with App(Config(transport=url)) as app:
         task = app.task(name="nothing")(lambda: None)
@@ -30,19 +45,23 @@ def drain(url, hook):
         return time.process_time() - started
 
 
-def ratio(url, number):
-    """Alternate the order, because the store grows with each run."""
-    order = (True, False) if number % 2 else (False, True)
-    seconds = {is_on: drain(url, WorkerMetrics() if is_on else None) for is_on in order}
-    return seconds[True] / seconds[False]
+def measure(url, number):
+    """The paired ratio and the hook's share. The order alternates, because the store grows."""
+    hook = TimedMetrics()
+    order = (hook, None) if number % 2 else (None, hook)
+    seconds = {each: drain(url, each) for each in order}
+    return seconds[hook] / seconds[None], hook.seconds / seconds[hook]
 
 
-def main(rounds=8):
+def main(rounds=20):
     with services.Redis() as redis, tempfile.TemporaryDirectory() as folder:
         for name, url in {"sqlite": f"sqlite:///{folder}/q.db", "redis": redis.url}.items():
-            ratios = [ratio(url, number) for number in range(rounds)]
-            median = statistics.median(ratios)
-            print(f"{name}: median {median:.3f}, from {min(ratios):.3f} to {max(ratios):.3f}")
+            ratios, shares = zip(*(measure(url, number) for number in range(rounds)), strict=True)
+            low, median, high = statistics.quantiles(ratios)
+            print(
+                f"{name}: on/off {median:.3f} (quartiles {low:.3f} to {high:.3f}), "
+                f"in the hook {statistics.median(shares):.1%}"
+            )
 
 
 if __name__ == "__main__":

@@ -167,6 +167,7 @@ def test_times_drops_and_unknown_task_names(pool):
     text = scraped(metrics)
     assert values(text, "taskmq_job_run_seconds_sum", "task") == {("slow",): 2}
     assert values(text, "taskmq_job_wait_seconds_sum", "task") == {("slow",): 20}
+    assert min(float(le) for (le,) in values(text, "taskmq_job_wait_seconds_bucket", "le")) == 30
     assert values(text, "taskmq_jobs_dropped_total", "task", "reason") == {("slow", "expired"): 1}
     assert values(text, "taskmq_jobs_total", "task", "outcome") == {
         ("slow", "succeeded"): 1,

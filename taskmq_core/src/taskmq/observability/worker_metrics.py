@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import threading
-from bisect import bisect_left
+from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import accumulate
 from typing import Any
 
 import msgspec
@@ -36,9 +36,12 @@ from .labels import MAX_QUEUES, OTHER, BoundedLabel
 
 __all__ = ["WorkerMetrics"]
 
-BUCKETS = (0.005, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0, 60.0, 300.0, 900.0, 3600.0)
+BUCKETS = (0.005, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0, 60.0, 300.0, 900.0, 3600.0, math.inf)
 MAX_TASKS = 1000
 MAX_REASONS = 20
+Counts = dict[tuple[str, str, str | None], int]
+"""Settlements by queue, task and outcome."""
+UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 OUTCOMES: dict[type, str] = {
     Ack: "succeeded",
     DeadLetter: "failed",
@@ -56,30 +59,40 @@ class _Header(msgspec.Struct, gc=False):
     task: str = ""
     enqueued_at: float = 0.0
     eta: float | None = None
-    after: msgspec.Raw = msgspec.Raw()
+    after: tuple[msgspec.Raw, ...] = ()
 
 
 _decode_header = msgspec.json.Decoder(_Header).decode
 
 
-def _header(delivery: Delivery) -> _Header:
+def _header(envelope: bytes) -> _Header:
     try:
-        return _decode_header(delivery.envelope)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return _decode_header(envelope)
+    except UNREADABLE:
         return _Header()
+
+
+def _headers(settlements: Sequence[Settlement]) -> list[_Header]:
+    envelopes = [each.delivery.envelope for each in settlements]
+    try:
+        return list(map(_decode_header, envelopes))
+    except UNREADABLE:
+        return list(map(_header, envelopes))
 
 
 class _Histogram:
     """Takes a batch at a time: `prometheus_client.Histogram` locks twice for each value."""
 
     def __init__(self) -> None:
-        self.counts = [0] * (len(BUCKETS) + 1)
+        self.cumulative = [0] * len(BUCKETS)
         self.total = 0.0
 
     def add(self, values: list[float]) -> None:
-        self.total += sum(values)
-        for value in values:
-            self.counts[bisect_left(BUCKETS, value)] += 1
+        """Negative values, from clock skew between hosts, count as 0."""
+        values.sort()
+        self.total += sum(values[bisect_right(values, 0.0) :])
+        for index, bound in enumerate(BUCKETS):
+            self.cumulative[index] += bisect_right(values, bound)
 
 
 class WorkerMetrics(WorkerHook):
@@ -99,6 +112,8 @@ class WorkerMetrics(WorkerHook):
         self._outcomes: Counter[tuple[str, ...]] = Counter()
         self._dropped: Counter[tuple[str, ...]] = Counter()
         self._lease_losses = 0
+        # The last batch of outcomes and its counts, if all succeeded. It is usually settled next.
+        self._successes: tuple[list[Settlement], Counts] = ([], {})
         self._waits: dict[tuple[str, str], _Histogram] = defaultdict(_Histogram)
         self._runs: dict[tuple[str, str], _Histogram] = defaultdict(_Histogram)
 
@@ -110,41 +125,42 @@ class WorkerMetrics(WorkerHook):
 
     def on_outcomes(self, worker: Worker, outcomes: Sequence[Outcome]) -> None:
         now = worker.app.clock.now()
+        settlements = [outcome.settlement for outcome in outcomes]
+        headers = _headers(settlements)
         times: dict[tuple[str, str], tuple[list[float], list[float]]]
         times = defaultdict(lambda: ([], []))
-        for outcome in outcomes:
+        queue = task = None
+        for outcome, header in zip(outcomes, headers, strict=True):
             runtime = outcome.runtime
             if not runtime:
                 continue
             delivery = outcome.settlement.delivery
-            header = _header(delivery)
-            runs, waits = times[delivery.queue, header.task]
+            if header.task != task or delivery.queue != queue:
+                queue, task = delivery.queue, header.task
+                runs, waits = times[queue, task]
             runs.append(runtime)
             # The envelope does not say when a retry or a dependent job became ready.
-            if delivery.attempt == 1 and not delivery.reclaims and not header.after:
-                ready_at = header.enqueued_at
+            ready_at = header.enqueued_at
+            if ready_at and delivery.attempt == 1 and not delivery.reclaims and not header.after:
                 if header.eta is not None and header.eta > ready_at:
                     ready_at = header.eta
-                wait = now - runtime - ready_at
-                if ready_at:
-                    waits.append(max(0.0, wait))
+                waits.append(now - runtime - ready_at)
+        counts: Counts = {(*key, "succeeded"): len(runs) for key, (runs, _) in times.items()}
+        if sum(counts.values()) == len(outcomes) and set(map(type, settlements)) == {Ack}:
+            self._successes = settlements, counts
         with self._lock:
-            for (queue, task), (runs, waits) in times.items():
-                labels = self._labels(worker, queue, task)
+            for key, (runs, waits) in times.items():
+                labels = self._labels(worker, *key)
                 self._runs[labels].add(runs)
                 self._waits[labels].add(waits)
 
     def on_settled(self, worker: Worker, settlements: Sequence[Settlement]) -> None:
-        counts = Counter(
-            [
-                (
-                    each.delivery.queue,
-                    _header(each.delivery).task,
-                    "succeeded" if type(each) is Ack else _outcome(each),
-                )
-                for each in settlements
-            ]
-        )
+        (counted, counts), self._successes = self._successes, ([], {})
+        if settlements != counted:
+            counts = Counter(
+                (each.delivery.queue, header.task, _outcome(each))
+                for each, header in zip(settlements, _headers(settlements), strict=True)
+            )
         with self._lock:
             for (queue, task, outcome), count in counts.items():
                 if outcome is not None:
@@ -210,8 +226,8 @@ def _counter(name: str, text: str, label: str, counts: Mapping[tuple[str, ...], 
 
 def _histogram(name: str, text: str, histograms: Mapping[tuple[str, str], _Histogram]) -> Metric:
     family = HistogramMetricFamily(name, text, labels=("queue", "task"))
-    bounds = [*map(str, BUCKETS), "+Inf"]
+    bounds = [*map(str, BUCKETS[:-1]), "+Inf"]
     for labels, histogram in histograms.items():
-        buckets = list(zip(bounds, accumulate(histogram.counts), strict=True))
+        buckets = list(zip(bounds, histogram.cumulative, strict=True))
         family.add_metric(labels, buckets, histogram.total)
     return family

@@ -19,6 +19,7 @@ from taskmq.events import JobDropped, TransportFailed
 from taskmq.execution.executor import never_ran
 from taskmq.records import Dropped
 from taskmq.transport import (
+    Ack,
     DeadLetter,
     Delivery,
     Exchange,
@@ -186,7 +187,7 @@ class Fetcher:
         if self._on_settled is not None:
             self._on_settled(done)
         if self._on_dropped is not None:
-            dropped = [dropped_by(settlement) for settlement in done]
+            dropped = [dropped_by(each) for each in done if type(each) is not Ack]
             self._notify_dropped([job for job in dropped if job is not None])
 
     def _account_unstarted(
