@@ -1,4 +1,4 @@
-"""The acts. Each does one thing and gives what was promised beside what was seen."""
+"""The demo's scenarios. Each returns its expected and its observed result."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How the demo looks: what workers say, what was promised, and the table at the end."""
+"""Print the demo's output: worker logs, expectations and the final table."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the acts of the demo stand on: folders, environments, and processes that are ended."""
+"""Set up and clean up the demo's folders, environments and processes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The other side of the program: it places orders and waits for what becomes of them.
+"""The client: it places orders and waits for their results.
 
 python shop.py day     one order of each kind, as JSON
 python shop.py rush N  N orders to pack behind a slow stocktaking: the ids, as JSON

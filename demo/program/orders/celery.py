@@ -1,4 +1,4 @@
-"""The application. Where its broker and its results are is said by the environment."""
+"""The Celery app. Its broker and result backend come from the environment."""
 
 from celery import Celery
 

@@ -1,4 +1,4 @@
-"""What happens to an order. Every run is written down, so that runs can be counted."""
+"""The tasks that process an order. Each run is recorded, so that runs can be counted."""
 
 import os
 import time

@@ -1,4 +1,4 @@
-"""What a call is given, and calls to write in its place."""
+"""Read the arguments of a call, and build those of its replacement."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Unified diffs that `git apply` takes, on bytes: what it shows is what is written."""
+"""Make byte-exact unified diffs for ``git apply``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A file as rules see it: its text, where things are, and the sites that are made of it."""
+"""A text file as rules see it: its text, positions, edits and sites."""
 
 from __future__ import annotations
 

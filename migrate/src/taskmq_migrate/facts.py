@@ -1,4 +1,4 @@
-"""What is known of the whole project before a rule runs: gathered in each file, then joined.
+"""Facts about the whole project, gathered from each file before any rule runs.
 
 Names are full dotted names. A name of the project starts with the module it stands in, as its path
 says: ``src.proj.tasks.add`` for ``add`` in ``src/proj/tasks.py``. Imports say ``proj.tasks.add``;

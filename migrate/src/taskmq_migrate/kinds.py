@@ -1,4 +1,4 @@
-"""What kind of file a path is, by its name and, without an ending, by its first line."""
+"""Classify a file by its name or, if it has no extension, by its first line."""
 
 from __future__ import annotations
 

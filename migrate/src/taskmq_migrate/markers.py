@@ -1,4 +1,4 @@
-"""The comments that say what was left to people: ``# TODO(taskmq-migrate TMQ042): why``."""
+"""Find, add and remove markers: ``# TODO(taskmq-migrate TMQ042): reason``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The vocabulary: what a rule is, what it finds, and what it wants changed."""
+"""The value types of the codemod: targets, sites, edits and rule pages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a name in Python source stands for, following scopes, imports, aliases and fallbacks."""
+"""Resolve Python names through scopes, imports, aliases and fallback imports."""
 
 from __future__ import annotations
 

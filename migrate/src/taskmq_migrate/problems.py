@@ -1,4 +1,4 @@
-"""What can go wrong with a file or a run: each a line that says what, where and what to do."""
+"""The codemod's exceptions. Each message says what is wrong, where, and what to do."""
 
 __all__ = ["Refused", "Unclear", "Unreadable"]
 

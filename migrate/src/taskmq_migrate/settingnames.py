@@ -1,4 +1,4 @@
-"""Settings of Celery by their old names, and what became of those that are gone."""
+"""Celery's old setting names, their replacements, and removed settings."""
 
 from __future__ import annotations
 

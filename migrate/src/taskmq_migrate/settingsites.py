@@ -1,4 +1,4 @@
-"""Where a file sets settings of Celery, by their present names, whatever way it is loaded."""
+"""Find the Celery settings that a file sets, under their current names."""
 
 from __future__ import annotations
 

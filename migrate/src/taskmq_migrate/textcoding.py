@@ -1,4 +1,4 @@
-"""Bytes to text and back, so that what nobody edits comes back byte for byte."""
+"""Decode and encode files so that unedited text stays byte for byte the same."""
 
 from __future__ import annotations
 

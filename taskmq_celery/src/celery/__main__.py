@@ -1,4 +1,4 @@
-"""``python -m celery``, and what the ``celery`` console script calls."""
+"""The entry point of ``python -m celery`` and of the ``celery`` command."""
 
 from __future__ import annotations
 

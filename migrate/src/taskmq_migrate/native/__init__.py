@@ -1,1 +1,1 @@
-"""What the rules of the native target share: Celery's vocabulary as the engine's."""
+"""Helpers shared by the rules that convert to the native API."""

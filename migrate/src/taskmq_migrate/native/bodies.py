@@ -1,4 +1,4 @@
-"""Inside of tasks: what ``self`` is, and what is asked of it."""
+"""Find task functions and the uses of ``self`` inside them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The entries of a beat schedule that is written out, and what is done to them later."""
+"""Read the entries of a literal beat schedule, and later changes to them."""
 
 from __future__ import annotations
 

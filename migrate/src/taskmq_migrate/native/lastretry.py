@@ -1,4 +1,4 @@
-"""``except MaxRetriesExceededError``: what a task does where its last retry is in vain."""
+"""Convert ``except MaxRetriesExceededError`` to a check for the last attempt."""
 
 from __future__ import annotations
 

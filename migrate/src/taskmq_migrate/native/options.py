@@ -1,4 +1,4 @@
-"""Options of one job: what Celery's are called in the engine."""
+"""Translate the options of a Celery call to native job options."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Priorities: what Celery's numbers mean depends on the broker."""
+"""Translate priorities, whose direction in Celery depends on the broker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where settings of an app are read, and what of the engine's says the same."""
+"""Find reads of an app's settings, and their native equivalents."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The retry policy that options of a Celery task come to."""
+"""Build a native retry policy from a Celery task's options."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Classes of tasks: which ones a file has, and what they and their bases define."""
+"""Find task classes, and the members that they and their bases define."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""What a run says: text for people, JSON and SARIF for programs, a page to look at."""
+"""Reports of a run: text, JSON, SARIF and HTML."""

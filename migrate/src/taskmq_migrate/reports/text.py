@@ -1,4 +1,4 @@
-"""The report that people read in a terminal."""
+"""The terminal report."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``@periodic_task``: a task with a schedule of its own, until Celery 4."""
+"""Replace ``@periodic_task``, which Celery 5 removed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Names of old Celery that nothing has taken the place of."""
+"""Mark names that Celery removed without a replacement."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who reads Celery's settings through Django."""
+"""Update reads of Celery's settings through Django's ``settings``."""
 
 from __future__ import annotations
 

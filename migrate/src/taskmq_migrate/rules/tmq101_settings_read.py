@@ -1,4 +1,4 @@
-"""Who reads the settings of an app: ``app.conf.x`` becomes ``app.config.y``."""
+"""Convert reads of an app's settings: ``app.conf.x`` becomes ``app.config.y``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``self.request``, ``current_task``: what a running task knows of its job."""
+"""Convert ``self.request``, ``update_state`` and ``current_task``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Classes derived from ``celery.Task``: hooks, options, and what is around a task."""
+"""Convert subclasses of ``celery.Task``, with their hooks and options."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``app.conf.beat_schedule``: what runs at which times."""
+"""Convert ``app.conf.beat_schedule`` to native schedules."""
 
 from __future__ import annotations
 

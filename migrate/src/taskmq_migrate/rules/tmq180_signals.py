@@ -1,4 +1,4 @@
-"""``@worker_ready.connect``: what is done when a worker or its process starts and ends."""
+"""Convert handlers of worker lifecycle signals to worker hooks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Doctor: tasks that were lost with their worker so far, and look as if twice were too often."""
+"""Doctor: tasks that may not be idempotent, and can now run again after a crash."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Doctor: settings about taking jobs in advance, and what was said of them."""
+"""Doctor: prefetch settings."""
 
 from __future__ import annotations
 

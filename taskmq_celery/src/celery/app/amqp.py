@@ -1,4 +1,4 @@
-"""Queues, and task messages: from the options of a call to what is sent.
+"""Declare queues, and build task messages from the options of a call.
 
 Queues are kombu's `Queue` objects, as ``task_queues`` has them.
 """

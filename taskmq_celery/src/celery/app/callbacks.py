@@ -1,4 +1,4 @@
-"""What a message asks to be done after its task: ``link``, the rest of a chain, ``link_error``.
+"""Start a task's successors: ``link``, the rest of its chain, and ``link_error``.
 
 The store starts the successors of a native job, unless the task has edited them or the worker has
 publish hooks.

@@ -1,4 +1,4 @@
-"""Where an app's settings and task modules come from."""
+"""Load an app's settings and task modules."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Settings that the engine cannot work with, as Celery's users expect to hear of them."""
+"""Report unsupported settings as Celery's configuration errors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is known of one run of a task: the class behind ``task.request``."""
+"""The class of ``task.request``, which describes one run of a task."""
 
 from __future__ import annotations
 

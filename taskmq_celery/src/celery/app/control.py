@@ -1,4 +1,4 @@
-"""Remote control: ask workers how they are, and tell them what to do.
+"""Remote control: inspect workers and send them commands.
 
 Questions and orders go through kombu, as Celery's do, so tools that speak with workers of Celery
 speak with these. What the store can do by itself, such as revoking, needs no worker to listen.

@@ -1,4 +1,4 @@
-"""How the outcome of a task is logged: what, how loud, and with or without its traceback."""
+"""The message, level and traceback with which each task outcome is logged."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a running task may do with the workflow that it is part of: replace itself by a canvas,
+"""Let a running task change its workflow: replace itself by a canvas,
 and add to the group that it is in."""
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a report of a bug should tell."""
+"""Collect the versions and settings for a bug report."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Messages that a worker publishes with a producer of kombu's, for a task that has ended.
+"""Publish a finished task's follow-up messages through a kombu producer.
 
 There is nobody to see an error then, and the task is not run again for it: what was to follow
 would be lost. So a message that the broker refuses is sent again, a limited number of times.

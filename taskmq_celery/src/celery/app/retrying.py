@@ -1,4 +1,4 @@
-"""What a retry sends: the message of the run that ends, with what it changes."""
+"""Build the signature of a retry from the current request."""
 
 from __future__ import annotations
 

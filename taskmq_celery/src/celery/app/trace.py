@@ -1,4 +1,4 @@
-"""Runs one task: everything that Celery promises around the call of its body.
+"""The tracer: run one task with Celery's hooks, signals, logging and result storage.
 
 `build_tracer` gives the function that does it, for workers and for ``Task.apply`` alike. Its users
 are told apart from its makers on purpose: libraries replace ``celery.app.trace.build_tracer``, so

@@ -1,1 +1,1 @@
-"""Programs: what runs in the foreground of a process."""
+"""The foreground programs: worker, beat and multi."""

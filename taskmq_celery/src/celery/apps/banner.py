@@ -1,4 +1,4 @@
-"""What a worker prints when it starts."""
+"""The worker's startup banner."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Beat as a program: banner, logging, pid file, and what it does when it is sent a signal."""
+"""The beat program: banner, logging, pid file and signal handling."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Several workers at once, each a process of its own: what ``celery multi`` starts and stops."""
+"""Start and stop several worker processes for ``celery multi``."""
 
 from __future__ import annotations
 

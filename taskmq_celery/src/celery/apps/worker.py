@@ -1,4 +1,4 @@
-"""The worker as a program: banner, logging, and what it does when it is sent a signal."""
+"""The worker program: banner, logging and signal handling."""
 
 from __future__ import annotations
 

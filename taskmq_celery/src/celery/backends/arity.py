@@ -1,4 +1,4 @@
-"""Which error callbacks want the exception itself."""
+"""Decide from its signature whether an error callback takes the exception."""
 
 from __future__ import annotations
 

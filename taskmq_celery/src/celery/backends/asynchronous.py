@@ -1,4 +1,4 @@
-"""Waiting for results that come by themselves: by subscription, or by messages.
+"""Wait for results that are pushed by a subscription or by messages.
 
 `AsyncBackendMixin` keeps the results that somebody waits for; a `BaseResultConsumer` receives
 records and hands them over; a drainer lets it receive until a result is there. Under gevent or

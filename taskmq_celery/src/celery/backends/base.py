@@ -1,4 +1,4 @@
-"""What a result backend is: the classes that other backends derive from.
+"""The base classes of result backends.
 
 `Backend` encodes, decodes and says what a record consists of; a subclass stores it, by
 ``_store_result`` and ``_get_task_meta_for`` (and ``_forget``, ``_save_group``, ``_restore_group``,

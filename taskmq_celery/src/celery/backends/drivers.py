@@ -1,4 +1,4 @@
-"""Client libraries that may be missing: backends ask for them here, and say what to install."""
+"""Import a backend's optional client library, or say what to install."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How a stored result looks: exceptions as data, and payloads that are compressed.
+"""Encode exceptions as data, and compress stored results.
 
 Nothing that is stored is ever looked up and called, but an exception class: an exception is made
 of its class only where that is imported already and derives from ``BaseException``. What names

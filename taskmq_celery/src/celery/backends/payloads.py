@@ -1,4 +1,4 @@
-"""What a backend stores of values, exceptions and records: its payloads."""
+"""Serialize values, exceptions and records for a result backend."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the Redis backends read from settings and URLs: the parameters of a connection."""
+"""Read the Redis backends' connection parameters from settings and URLs."""
 
 from __future__ import annotations
 

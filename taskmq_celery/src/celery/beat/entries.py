@@ -1,4 +1,4 @@
-"""What is on a schedule."""
+"""Schedule entries."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is due, and calling it."""
+"""Find the entries that are due, and send their tasks."""
 
 from __future__ import annotations
 

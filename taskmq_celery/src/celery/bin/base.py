@@ -1,4 +1,4 @@
-"""What every sub-command of ``celery`` shares."""
+"""Options and base classes shared by the subcommands of ``celery``."""
 
 from __future__ import annotations
 

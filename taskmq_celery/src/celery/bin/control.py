@@ -1,4 +1,4 @@
-"""``celery status``, ``celery inspect`` and ``celery control``: ask workers, and tell them.
+"""``celery status``, ``celery inspect`` and ``celery control``.
 
 A command is one of the worker's (`celery.worker.control`), a program's own included.
 """

@@ -1,4 +1,4 @@
-"""What commands share that can be daemons: ``celery worker`` and ``celery beat``."""
+"""Daemon options and detaching, for ``celery worker`` and ``celery beat``."""
 
 from __future__ import annotations
 

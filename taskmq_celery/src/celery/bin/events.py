@@ -1,4 +1,4 @@
-"""``celery events``: look at what workers tell."""
+"""``celery events``: monitor worker events."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""``celery list``: what the broker knows."""
+"""``celery list``: list the broker's bindings."""
 
 from __future__ import annotations
 

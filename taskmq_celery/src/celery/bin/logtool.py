@@ -1,4 +1,4 @@
-"""``celery logtool``: what a worker's log tells."""
+"""``celery logtool``: analyze a worker's log file."""
 
 from __future__ import annotations
 

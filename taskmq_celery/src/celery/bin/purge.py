@@ -1,4 +1,4 @@
-"""``celery purge``: delete what waits."""
+"""``celery purge``: delete waiting tasks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How canvases look to people."""
+"""Format canvases as text."""
 
 from __future__ import annotations
 

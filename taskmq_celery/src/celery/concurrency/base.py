@@ -1,4 +1,4 @@
-"""What every pool tells of itself, and how a program uses one by itself.
+"""The base class of pools, and their interface for direct use.
 
 Tasks are run by the engine, on a pool of its own: of a worker's pool it takes the kind and the
 size, and tells it of the worker's start and end. A program that has work of its own to be done,

@@ -1,4 +1,4 @@
-"""Tasks that look from time to time whether they are still wanted.
+"""Tasks that poll for an abort request.
 
 >>> @app.task(bind=True, base=AbortableTask)
 ... def long(self):

@@ -1,4 +1,4 @@
-"""What workers tell while they work: events, as messages on the exchange ``celeryev``.
+"""Monitoring events, sent as messages on the exchange ``celeryev``.
 
 `EventDispatcher` sends them, `EventReceiver` receives them, `celery.events.state.State` makes a
 picture of the cluster from them. All three speak Celery's format, so monitors of Celery watch these

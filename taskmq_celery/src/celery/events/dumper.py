@@ -1,4 +1,4 @@
-"""Printing events as they come: ``celery events --dump``."""
+"""Print events as they arrive: ``celery events --dump``."""
 
 from __future__ import annotations
 

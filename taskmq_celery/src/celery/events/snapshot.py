@@ -1,4 +1,4 @@
-"""Looking at the cluster from time to time: ``celery events --camera``.
+"""Take periodic snapshots of the cluster's state: ``celery events --camera``.
 
 >>> class Counter(Polaroid):
 ...     clear_after = True

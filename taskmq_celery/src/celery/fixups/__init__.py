@@ -1,1 +1,1 @@
-"""What an app does by itself in programs of a certain kind."""
+"""Automatic setup for frameworks such as Django."""

@@ -1,4 +1,4 @@
-"""What keys and certificates have in common."""
+"""Helpers shared by keys and certificates."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What counts as a task, or as a signature: by what it can do, whatever its class."""
+"""Abstract base classes that recognize tasks and signatures by their attributes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Warnings about what will go away."""
+"""Deprecation warnings."""
 
 from __future__ import annotations
 

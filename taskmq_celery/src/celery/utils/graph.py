@@ -1,4 +1,4 @@
-"""What depends on what: graphs of results and of a worker's parts, and how to draw them.
+"""Dependency graphs of results and bootsteps, and their DOT output.
 
 >>> graph = DependencyGraph([("cake", ["dough"]), ("dough", [])])
 >>> graph.topsort()

@@ -1,4 +1,4 @@
-"""Loggers of tasks and workers, and what formats and redirects into them."""
+"""Task and worker loggers, formatters, and redirection of standard streams."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Sequences that come from somewhere: made as they are asked for, and kept."""
+"""Lazy sequences that cache the items that they have produced."""
 
 from __future__ import annotations
 

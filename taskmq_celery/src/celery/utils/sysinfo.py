@@ -1,4 +1,4 @@
-"""What the machine has: processors, load, disks."""
+"""System information: CPUs, load and disks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The steps of a worker. Others come behind: ``requires = {"celery.worker.components:Pool"}``.
+"""The worker's bootsteps. Custom steps can require them: ``celery.worker.components:Pool``.
 
 They make what the worker has beside the engine, start it and stop it: its timer, its event loop,
 the pool for the program's own calls, its beat, its state file, and its receiving side.

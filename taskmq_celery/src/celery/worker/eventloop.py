@@ -1,4 +1,4 @@
-"""An event loop for what a program watches beside its tasks: ``worker.hub``."""
+"""The event loop ``worker.hub``, for an application's own file descriptors and timers."""
 
 from __future__ import annotations
 

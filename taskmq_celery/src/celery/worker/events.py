@@ -1,4 +1,4 @@
-"""What a worker tells while it works, for those who listen: of itself, and of its tasks.
+"""Send a worker's monitoring events, about itself and its tasks.
 
 Tasks are told of only while that is wanted: by the option ``-E``, or since somebody gave the order
 ``enable_events``. Child processes tell of the tasks that they run, over connections of their own.

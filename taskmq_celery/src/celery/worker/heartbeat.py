@@ -1,4 +1,4 @@
-"""The events that say that a worker lives."""
+"""Send worker heartbeat events."""
 
 from __future__ import annotations
 

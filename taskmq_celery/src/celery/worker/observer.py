@@ -1,4 +1,4 @@
-"""What the engine's worker tells, passed on to where Celery's users expect it."""
+"""Forward the engine worker's notifications to Celery's signals, state and logs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where a process puts what it has to tell, and the thread that sends it.
+"""Buffer a process's events, and send them from a background thread.
 
 Whoever tells something never waits for the broker: tasks, signal handlers, the worker itself.
 """

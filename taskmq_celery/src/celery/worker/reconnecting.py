@@ -1,4 +1,4 @@
-"""What is told of a broker that cannot be reached, while it is tried again."""
+"""Log connection errors while reconnecting to the broker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a worker decides before it starts: its pool, its size, its queues, its limits."""
+"""Resolve a worker's pool, concurrency, queues and limits before it starts."""
 
 from __future__ import annotations
 

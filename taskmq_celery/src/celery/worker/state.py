@@ -1,4 +1,4 @@
-"""What this process's worker is doing: its requests and counts, and whether it should stop."""
+"""The state of this process's worker: its requests, counts and shutdown flags."""
 
 from __future__ import annotations
 

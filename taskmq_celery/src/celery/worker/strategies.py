@@ -1,4 +1,4 @@
-"""``Task.Strategy``: tasks whose messages the program wants to have, instead of having them run.
+"""Support ``Task.Strategy``, with which an application handles task messages itself.
 
 A strategy is called once with the task, the app and the consumer, and gives a function for the
 messages. Those of such a task keep their lease, and take no slot, until they are acknowledged or

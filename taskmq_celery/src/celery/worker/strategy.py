@@ -1,4 +1,4 @@
-"""What happens when a job arrives: the ``received`` line, the signal, or the complaint."""
+"""Log and signal the arrival of a job."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`WorkController`: a worker as Celery's users and signals know it, run by the engine."""
+"""`WorkController`: Celery's worker interface, on the engine's worker."""
 
 from __future__ import annotations
 

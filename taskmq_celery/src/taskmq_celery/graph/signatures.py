@@ -1,4 +1,4 @@
-"""Reading the signatures of a canvas: its parts, and what each of them gets from around it."""
+"""Read the parts of a canvas, and the options that each inherits from its container."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Apps for tests, and what keeps a test from using another app than its own.
+"""Apps for tests, and a guard against using any other app.
 
 >>> app = TestApp(config={"task_always_eager": True})
 >>> with setup_default_app(app, use_trap=True):

@@ -1,4 +1,4 @@
-"""For tests that talk to a worker: wait for tasks to get somewhere, and ask what it holds."""
+"""Helpers for tests with a worker: wait for task states, and inspect the worker."""
 
 from __future__ import annotations
 

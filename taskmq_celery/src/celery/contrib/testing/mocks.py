@@ -1,4 +1,4 @@
-"""Messages that no broker has seen, for tests of what receives them."""
+"""Fake task messages for tests."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What takes a worker's messages in."""
+"""The worker's consumer and its bootsteps."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The step for an agent: something of the program's that runs beside the consumer."""
+"""The bootstep that starts an application's agent with the consumer."""
 
 from __future__ import annotations
 

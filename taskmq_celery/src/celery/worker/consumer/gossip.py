@@ -1,4 +1,4 @@
-"""The step for what workers tell each other."""
+"""The bootstep through which workers exchange events."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What becomes of task messages that a program takes from the broker by itself.
+"""Handle task messages that an application consumes from the broker itself.
 
 >>> handle = consumer.create_task_handler()
 >>> kombu.Consumer(channel, queues=[queue], on_message=handle)
