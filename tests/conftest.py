@@ -35,6 +35,7 @@ MARKERS_BY_FOLDER = {
     "migrate": "integration",
     "property": "unit",
     "unit": "unit",
+    "web": "integration",
 }
 LONG = ("test_promises.py", "test_simulation.py")
 """Modules of long tests that share nothing with each other."""

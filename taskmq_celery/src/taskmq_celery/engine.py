@@ -172,6 +172,10 @@ class CeleryEngine(taskmq.App):
     overlaps_children = False
     hard_limit_grace = 0.5
 
+    def external_schedules(self) -> Any:
+        """The entries of ``beat_schedule``, as `taskmq.admin.schedules.ExternalSchedules`."""
+        return import_module("taskmq_celery.control.beat_entries").BeatEntries(self._celery_app)
+
     def termination_signal(self, delivery: Delivery) -> int:
         revoking = import_module("taskmq_celery.control.revocation")
         return int(revoking.requested_signal(self._celery_app, delivery.job_id))

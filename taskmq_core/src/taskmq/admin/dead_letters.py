@@ -99,7 +99,10 @@ class DeadLetterBox:
 
     def replay_all(self, *, queue: str | None = None, task: str | None = None) -> int:
         """Queue every dead letter again, as `replay` does; how many there were."""
-        letters = list(self.list(queue=queue, task=task))
+        return self.replay_letters(list(self.list(queue=queue, task=task)))
+
+    def replay_letters(self, letters: Sequence[JobRecord]) -> int:
+        """Queue these dead letters again, unchanged. Return how many were still dead letters."""
         return sum(
             self._replay(letters[start : start + PAGE], NO_EDIT)
             for start in range(0, len(letters), PAGE)

@@ -7,12 +7,12 @@ import sys
 
 from taskmq import UnknownJob
 from taskmq.admin.diagnosis import diagnose
-from taskmq.records import JobFilter, QueueStats
+from taskmq.admin.jobs import look_up, situation_of
+from taskmq.records import QueueStats
 
 from .app_loading import open_store
 from .exits import CommandFailed, Exit
 from .job import as_document, progress_of, show_facts, show_history
-from .job_context import situation_of
 from .output import Printer
 from .values import counted
 
@@ -22,10 +22,8 @@ __all__ = ["confirm", "inspect", "purge"]
 def inspect(arguments: argparse.Namespace) -> int:
     """All that is known of one job, and why it is not running."""
     app = open_store(arguments)
-    (job,) = app.transport.get([arguments.job])
-    if job is None:  # it may still be a message in a broker's queue
-        job = next(iter(app.transport.find(JobFilter(ids=(arguments.job,), limit=1))), None)
-    findings = diagnose(job, situation_of(app, job))
+    job = look_up(app.transport, arguments.job)
+    findings = diagnose(job, situation_of(app.transport, job, app.clock.now()))
     if job is None:
         raise UnknownJob(f"no job {arguments.job}: {findings[0].text}")
     printer = Printer(timezone=app.config.timezone)

@@ -10,6 +10,7 @@ import msgspec
 
 from taskmq import App, Call, ConfigError, Result, Task
 from taskmq.admin.diagnosis import diagnose
+from taskmq.admin.jobs import situation_of
 from taskmq.envelope import Envelope
 from taskmq.errors import ResultTimeout, UnknownTask
 from taskmq.execution.executor import Executor
@@ -18,7 +19,6 @@ from taskmq.transport import Ack, DeadLetter, Defer, Delivery, RetryLater, Settl
 
 from .app_loading import open_app
 from .exits import CommandFailed, Exit
-from .job_context import situation_of
 from .offloaded import shown_result
 from .output import Printer
 from .values import parse_instant, parse_json, payload_text
@@ -73,7 +73,8 @@ def _wait_for(app: App, result: Result[Any], timeout: float | None) -> int:
         value = result.get(timeout)
     except ResultTimeout as error:
         record = result.record
-        why = f": {diagnose(record, situation_of(app, record))[0].text}" if record else ""
+        situation = situation_of(app.transport, record, app.clock.now()) if record else None
+        why = f": {diagnose(record, situation)[0].text}" if situation else ""
         raise CommandFailed(f"{error}{why}", Exit.TIMEOUT) from error
     record = result.record
     kept = record.result if record else None

@@ -111,6 +111,7 @@ def build_parser(words: Collection[str] | None = None) -> argparse.ArgumentParse
             _load(path)(
                 group.add_subparsers(metavar="ACTION", required=True, parser_class=Parser), add
             )
+    _load("web.add_web_command")(commands, add)
     _load("maintenance.add_maintenance_commands")(commands, add)
     return parser
 

@@ -92,9 +92,9 @@ def load(store: Transport, workflow: str) -> Plan | None:
     return Plan(**head, nodes=_unpack(_decode_graph(graph[0].data)))
 
 
-def heads(store: Transport) -> list[Head]:
-    """The summaries of all workflows, newest first."""
-    found = [_decode_head(document.data) for document in store.documents(KIND)]
+def heads(store: Transport, workflows: Sequence[str] | None = None) -> list[Head]:
+    """The summaries of these workflows or of all, newest first."""
+    found = [_decode_head(document.data) for document in store.documents(KIND, workflows)]
     return sorted(found, key=lambda head: (head.created_at, head.id), reverse=True)
 
 

@@ -45,6 +45,11 @@ class BrokerTransport(MergedTransport):
         else:
             super().__init__(self.queues, self.implicit)
 
+    @property
+    def keeps_jobs(self) -> bool:
+        """Whether a store has been chosen. Without one, the dashboard sees only the broker."""
+        return self.chosen is not None
+
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         if self.chosen:
             return self.chosen.enqueue(sealed)

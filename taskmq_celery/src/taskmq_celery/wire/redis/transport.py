@@ -8,7 +8,9 @@ from typing import Any
 
 from taskmq.clock import SystemClock
 from taskmq.errors import TransportError
+from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import JobFilter, JobRecord, QueueStats
+from taskmq.states import JobState
 from taskmq.transport import Transport
 from taskmq.transports.redis.inbound import InboundStore
 from taskmq.transports.redis.options import Options, parse
@@ -77,6 +79,14 @@ class RedisWire(ForwardingTransport):
 
     def find(self, filter: JobFilter) -> list[JobRecord]:
         return self.backlog.find(filter)
+
+    def scan(self, wanted: JobScan) -> ScanPage | None:
+        """Stored jobs only: queued ones may be messages in kombu's lists, which `find` reads."""
+        page = None if wanted.state is JobState.QUEUED else scan_of(self.inner, wanted)
+        if page is None:
+            return None
+        note = "" if wanted.state else "Messages that no worker has taken yet are under Queued."
+        return ScanPage([self.backlog.readable(job) for job in page.jobs], page.cursor, note)
 
     def stats(self, queues: Sequence[str] | None = None) -> list[QueueStats]:
         return self.backlog.stats(queues)

@@ -11,6 +11,7 @@ from taskmq.clock import Clock
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError, TransportError
 from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import (
     JobFilter,
     JobRecord,
@@ -189,6 +190,10 @@ class AmqpTransport:
 
     def find(self, filter: JobFilter) -> list[JobRecord]:
         return self.state.find(filter)
+
+    def scan(self, wanted: JobScan) -> ScanPage | None:
+        """See `taskmq.model.scans`."""
+        return scan_of(self.state, wanted)
 
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""

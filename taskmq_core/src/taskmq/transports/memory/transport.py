@@ -5,12 +5,14 @@ from __future__ import annotations
 import functools
 import threading
 from collections.abc import Callable, Mapping, Sequence
+from itertools import islice
 from typing import Concatenate, ParamSpec, TypeVar
 
 from taskmq.clock import Clock
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError
 from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.scans import JobScan, ScanPage, page_of
 from taskmq.model.weighted_turns import Turns
 from taskmq.records import (
     JobFilter,
@@ -199,6 +201,18 @@ class MemoryTransport:
         return [
             maintenance.record_of(self._store, job) for job in maintenance.find(self._store, filter)
         ]
+
+    @_atomic
+    def scan(self, wanted: JobScan) -> ScanPage:
+        """See `taskmq.model.scans`."""
+        older = (
+            (job.sequence, maintenance.record_of(self._store, job))
+            for job in reversed(self._store.jobs.values())
+            if (wanted.before is None or job.sequence < wanted.before)
+            and wanted.state in (None, job.state)
+        )
+        found = islice((each for each in older if wanted.matches(each[1])), wanted.limit + 1)
+        return page_of(list(found), wanted.limit, None)
 
     @_atomic
     def revoke(

@@ -11,6 +11,7 @@ from taskmq.clock import Clock, SystemClock
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportUnavailable
 from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.scans import JobScan, ScanPage
 from taskmq.records import (
     Dropped,
     JobFilter,
@@ -42,6 +43,7 @@ from .enqueue import enqueue
 from .exchange import Exchanger
 from .listener import Hub
 from .options import Options, parse
+from .scan import scan
 from .schema import migrate_schema
 from .wire import encode, replacement, texts
 
@@ -173,6 +175,10 @@ class PostgresTransport:
 
     def find(self, filter: JobFilter) -> list[JobRecord]:
         return query.find(self.database, filter)
+
+    def scan(self, wanted: JobScan) -> ScanPage:
+        """See `taskmq.model.scans`."""
+        return scan(self.database, wanted)
 
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""

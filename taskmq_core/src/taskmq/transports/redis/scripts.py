@@ -27,6 +27,7 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "extend": LANES,
     "get": (*READING, "records"),
     "find": (*READING, "records"),
+    "scan": (*READING, "records"),
     "lookup": READING,
     "stats": LANES,
     "revoke": ALL,

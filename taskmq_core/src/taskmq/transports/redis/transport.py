@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from taskmq.clock import Clock, SystemClock
 from taskmq.envelope import Sealed
 from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.scans import JobScan, ScanPage
 from taskmq.records import (
     WORKER_MEMORY,
     Dropped,
@@ -208,6 +209,10 @@ class RedisTransport:
 
     def find(self, filter: JobFilter) -> list[JobRecord]:
         return query.find(self._server, filter)
+
+    def scan(self, wanted: JobScan) -> ScanPage:
+        """See `taskmq.model.scans`."""
+        return query.scan(self._server, wanted)
 
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""

@@ -12,6 +12,7 @@ import msgspec
 from taskmq.clock import Clock, SystemClock
 from taskmq.envelope import Sealed
 from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.scans import JobScan, ScanPage
 from taskmq.model.weighted_turns import Turns
 from taskmq.records import (
     JobFilter,
@@ -45,6 +46,7 @@ from .listener import Hub
 from .options import Options, parse
 from .reserve import look, reserve
 from .rows import DEAD, FINISHED
+from .scan import scan
 from .settle import check, extend, settle
 from .shared_database import prefixed
 from .statements import ENQUEUE as SQL
@@ -156,6 +158,10 @@ class SqliteTransport:
 
     def find(self, filter: JobFilter) -> list[JobRecord]:
         return self._database.read(query.find, filter)
+
+    def scan(self, wanted: JobScan) -> ScanPage:
+        """See `taskmq.model.scans`."""
+        return self._database.read(scan, wanted)
 
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""

@@ -138,3 +138,39 @@ SELECT count(*) FROM jobs WHERE phase = 4 AND queue = ? AND due_at IS NOT NULL;
 -- name: resting
 -- How many jobs of a queue are held (-1), wait for others (0), or are dead (1).
 SELECT count(*) FROM jobs WHERE queue = ? AND phase <= 1 AND phase = ?;
+
+-- name: scan_floor
+-- The position that lies a number of jobs below another.
+SELECT seq FROM jobs WHERE seq < ? ORDER BY seq DESC LIMIT 1 OFFSET ?;
+
+-- name: in_window
+-- A condition of a scan.
+jobs.seq >= ? AND jobs.seq < ?;
+
+-- name: enqueued_since
+-- A condition of a scan.
+jobs.enqueued_at >= ?;
+
+-- name: enqueued_until
+-- A condition of a scan.
+jobs.enqueued_at < ?;
+
+-- name: in_any_workflow
+-- A condition of a scan.
+jobs.workflow IS NOT NULL;
+
+-- name: scan_running
+-- The source of a scan for the leased jobs of a queue.
+jobs INDEXED BY jobs_timed WHERE phase = 4 AND due_at IS NOT NULL AND queue = ?;
+
+-- name: scan_dead
+-- The source of a scan for the dead letters of a queue.
+jobs INDEXED BY jobs_resting WHERE phase <= 1 AND phase = 1 AND queue = ?;
+
+-- name: scan_waiting
+-- The source of a scan for the jobs of a queue that wait for others.
+jobs INDEXED BY jobs_resting WHERE phase <= 1 AND phase = 0 AND queue = ?;
+
+-- name: scan_all
+-- The source of any other scan.
+jobs NOT INDEXED WHERE true;

@@ -1,0 +1,90 @@
+"""``taskmq web``: serve the dashboard with uvicorn."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import pkgutil
+import signal
+import socket
+import sys
+from contextlib import ExitStack
+from importlib.util import find_spec
+from typing import Any
+
+from taskmq import ConfigError, logs
+
+from .app_loading import explain_import, open_store
+from .exits import Exit
+
+__all__ = ["serve"]
+
+PASSWORD = "TASKMQ_WEB_PASSWORD"  # noqa: S105  # the name of a variable
+
+
+def serve(arguments: argparse.Namespace) -> int:
+    """Serve until SIGTERM or Ctrl-C."""
+    for name in ("jinja2", "starlette", "uvicorn"):
+        if find_spec(name) is None:
+            raise ConfigError(
+                f"the dashboard needs {name}: install the `web` extra, or run "
+                "`pip install jinja2 starlette uvicorn`"
+            )
+    # Imported here, so that a missing extra gets the message above.
+    import uvicorn
+
+    from taskmq.web import create_app
+    from taskmq.web.access import is_loopback
+    from taskmq.web.demo import running_demo
+
+    password = os.environ.get(PASSWORD) or None
+    if password is None and (arguments.allowed_hosts or not is_loopback(arguments.host)):
+        raise ConfigError(f"serving beyond loopback needs authentication: set {PASSWORD}")
+    if arguments.demo and (arguments.app or arguments.transport):
+        raise ConfigError("--demo brings its own app: leave out --app and --transport")
+    # uvicorn raises the signal again after its shutdown; the demo's workers must still be stopped.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(Exit.OK))
+    with ExitStack() as stack:
+        listener = stack.enter_context(_listen(arguments.host, arguments.port))
+        app = stack.enter_context(running_demo()) if arguments.demo else open_store(arguments)
+        dashboard = create_app(
+            app,
+            password=password,
+            allowed_hosts=arguments.allowed_hosts or (),
+            read_only=arguments.read_only,
+            redact=_function(arguments.redact) if arguments.redact else None,
+        )
+        logs.configure("info", stream=sys.stderr)
+        host = f"[{arguments.host}]" if ":" in arguments.host else arguments.host
+        print(
+            f"Dashboard: http://{host}:{listener.getsockname()[1]}/ (Ctrl-C stops it)", flush=True
+        )
+        config = uvicorn.Config(
+            dashboard,
+            root_path=arguments.root_path.rstrip("/"),
+            log_level="warning",
+            server_header=False,
+            timeout_graceful_shutdown=5,
+        )
+        uvicorn.Server(config).run([listener])
+    return Exit.OK
+
+
+def _listen(host: str, port: int) -> socket.socket:
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    try:
+        listener = socket.create_server((host, port), family=family)
+    except OSError as error:
+        raise ConfigError(
+            f"cannot listen on {host} port {port} ({error.strerror}): change --host or --port"
+        ) from None
+    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return listener
+
+
+def _function(spec: str) -> Any:
+    with explain_import(spec):
+        found = pkgutil.resolve_name(spec)
+    if not callable(found):
+        raise ConfigError(f"--redact must name a function such as hooks:redact, got {spec!r}")
+    return found

@@ -1,0 +1,35 @@
+-- Jobs that match ARGS.wanted, newest first: at most ARGS.limit, of at most MOST that are examined.
+-- Returns the records, and the position to continue from, or false at the end.
+--
+-- ARGS.before: examine only lower positions. ARGS.lane: the sorted set of jobs by position.
+
+local MOST, CHUNK = 2000, 250
+local wanted = ARGS.wanted
+
+local function matches(job)
+  return (not wanted.state or wanted.state == (job.state or 'QUEUED'))
+    and (not wanted.queue or wanted.queue == job.queue)
+    and (not wanted.task or wanted.task == job.task)
+    and (not wanted.since or job.enqueued_at >= wanted.since)
+    and (not wanted['until'] or job.enqueued_at < wanted['until'])
+    and (not wanted.in_workflow or job.workflow ~= nil)
+end
+
+local ids, jobs, place = {}, {}, ARGS.before
+for _ = 1, MOST / CHUNK do
+  local top = place and '(' .. place or '+inf'
+  local chunk = call('ZREVRANGEBYSCORE', PREFIX .. ARGS.lane, top, '-inf', 'LIMIT', 0, CHUNK)
+  local found = Store.fields('jobs', chunk)
+  for index, id in ipairs(chunk) do
+    local job = found[index] and cmsgpack.unpack(found[index])
+    if job then
+      place = job.seq
+      if matches(job) then
+        ids[#ids + 1], jobs[#jobs + 1] = id, found[index]
+        if #ids >= ARGS.limit then return {records_of(ids, jobs), place} end
+      end
+    end
+  end
+  if #chunk < CHUNK then return {records_of(ids, jobs), false} end
+end
+return {records_of(ids, jobs), place or false}

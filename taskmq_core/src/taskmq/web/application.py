@@ -1,0 +1,177 @@
+"""Build the ASGI app: routes, endpoints and error responses."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from starlette.applications import Starlette
+from starlette.concurrency import run_in_threadpool
+from starlette.exceptions import HTTPException
+from starlette.middleware import Middleware
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import BaseRoute, Mount, Route, Router
+from starlette.staticfiles import StaticFiles
+
+from taskmq import errors
+from taskmq.app import App
+from taskmq.support.urls import without_passwords
+
+from .access import AccessMiddleware, AccessPolicy, Authenticate
+from .actions import ACTIONS, perform
+from .context import Context, Fields
+from .job_data import JobData, Redact
+from .rendering import Renderer
+from .sampler import Sampler
+from .submissions import read_form, read_json
+from .views import jobs, schedules, status, workflows
+
+__all__ = ["create_app"]
+
+audit = logging.getLogger("taskmq.web.audit")
+
+View = Callable[[Context, Fields], dict[str, Any]]
+VIEWS: dict[str, View] = {
+    "/": status.overview,
+    "/queues": status.queues,
+    "/workers": status.workers,
+    "/schedules": schedules.schedules,
+    "/jobs": jobs.jobs,
+    "/jobs/{id:path}": jobs.job,
+    "/dead-letters": jobs.dead_letters,
+    "/workflows": workflows.workflows,
+    "/workflows/{id:path}": workflows.workflow,
+}
+"""A view's template has the name of its function."""
+NOT_FOUND = (errors.UnknownJob, errors.UnknownSchedule, errors.UnknownWorkflow)
+TITLES = {403: "Not allowed", 404: "Not found", 503: "The store is unavailable"}
+
+
+def create_app(
+    app: object,
+    *,
+    password: str | None = None,
+    authenticate: Authenticate | None = None,
+    allowed_hosts: Sequence[str] = (),
+    read_only: bool = False,
+    redact: Redact | None = None,
+) -> Starlette:
+    """The dashboard of a `taskmq.App` or a Celery app. It can be mounted under any path.
+
+    >>> site.mount("/jobs", create_app(app, password=secret))
+
+    Without ``password`` (HTTP Basic) or ``authenticate``, it answers only direct requests from
+    this machine. ``allowed_hosts`` restricts the Host header. ``redact(task, field, value)``
+    filters job data before it is shown. Raises `ConfigError`.
+    """
+    engine = getattr(app, "__taskmq_app__", lambda: app)()
+    if not isinstance(engine, App):
+        raise errors.ConfigError(f"expected a taskmq.App or a Celery app, got {app!r}")
+    policy = AccessPolicy(password, authenticate, allowed_hosts, read_only)
+    sampler = Sampler(engine)
+    endpoints = Endpoints(Context(engine, sampler, JobData(engine, redact)))
+
+    @asynccontextmanager
+    async def lifespan(_: Starlette) -> AsyncIterator[None]:
+        sampler.start()
+        yield
+        await run_in_threadpool(sampler.stop)
+
+    dashboard = Starlette(
+        routes=[*endpoints.routes(), *_metrics_routes(engine)],
+        middleware=[Middleware(AccessMiddleware, policy=policy)],
+        exception_handlers={HTTPException: endpoints.error, errors.TaskmqError: endpoints.error},
+        lifespan=lifespan,
+    )
+    dashboard.state.sampler = sampler
+    return dashboard
+
+
+class Endpoints:
+    """Serves each view and action twice: for browsers, and as JSON under ``/api``."""
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        self._renderer = Renderer()
+
+    def routes(self) -> list[BaseRoute]:
+        routes: list[BaseRoute] = [
+            Mount("/static", StaticFiles(directory=Path(__file__).parent / "static"))
+        ]
+        for name in ACTIONS:
+            action = partial(self._action, name)
+            routes.append(Route(f"/actions/{name}", action, methods=["POST"]))
+            routes.append(Route(f"/api/{name}", action, methods=["POST"]))
+        for path, view in VIEWS.items():
+            page = partial(self._view, view)
+            routes.append(Route(path, page))
+            routes.append(Route("/api/overview" if path == "/" else f"/api{path}", page))
+        return routes
+
+    def error(self, request: Request, error: Exception) -> Response:
+        if isinstance(error, HTTPException):
+            code, message = error.status_code, error.detail
+        else:
+            message = str(error)
+            code = 503 if isinstance(error, errors.TransportError) else 400
+            code = 404 if isinstance(error, NOT_FOUND) else code
+        if _wants_json(request):
+            return _json({"error": message}, code)
+        title = TITLES.get(code, "The request was not accepted")
+        return self._page(request, "message", {"title": title, "text": message, "code": code}, code)
+
+    def _view(self, view: View, request: Request) -> Response:
+        values = view(self._context, Fields({**request.query_params, **request.path_params}))
+        values["limitations"] = self._context.app.transport.capabilities.limitations
+        values["has_store"] = getattr(self._context.app.transport, "keeps_jobs", True)
+        return _json(values) if _is_api(request) else self._page(request, view.__name__, values)
+
+    async def _action(self, name: str, request: Request) -> Response:
+        user = request.state.taskmq_user
+        try:
+            if user.read_only:
+                raise HTTPException(403, "The dashboard is read-only.")
+            fields = await (read_json if _is_api(request) else read_form)(request)
+        except HTTPException as refusal:
+            audit.warning("%r: %s refused: %s", user.name, name, refusal.detail)
+            raise
+        outcome = await run_in_threadpool(perform, self._context, name, Fields(fields), user.name)
+        if _wants_json(request):
+            return _json(outcome)
+        return self._page(request, "message", {"title": "Done", "text": outcome.message})
+
+    def _page(
+        self, request: Request, name: str, values: dict[str, Any], code: int = 200
+    ) -> Response:
+        app = self._context.app
+        shared = {"now": app.clock.now(), "store": without_passwords(app.config.transport)}
+        return self._renderer.page(request, name, {**values, **shared, "page": name}, code)
+
+
+def _metrics_routes(app: App) -> list[BaseRoute]:
+    if find_spec("prometheus_client") is None:
+        return []
+    from taskmq.observability.prometheus import store_metrics_app  # needs the optional package
+
+    # Route takes a plain function for a request handler; a router makes it an ASGI app.
+    return [Route("/metrics", Router(default=store_metrics_app(app)))]
+
+
+def _is_api(request: Request) -> bool:
+    path: str = request.scope["path"]
+    return path.removeprefix(request.scope.get("root_path", "")).startswith("/api/")
+
+
+def _wants_json(request: Request) -> bool:
+    return _is_api(request) or request.headers.get("accept") == "application/json"
+
+
+def _json(value: object, code: int = 200) -> Response:
+    return Response(msgspec.json.encode(value), code, media_type="application/json")

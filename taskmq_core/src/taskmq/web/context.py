@@ -1,0 +1,72 @@
+"""The objects that views and actions share, and their validated input."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime, timezone
+from typing import Any
+
+from taskmq.app import App
+from taskmq.errors import ConfigError
+from taskmq.support.units import parse_duration
+
+from .job_data import JobData
+from .sampler import Sampler
+
+__all__ = ["Context", "Fields"]
+
+
+@dataclass(frozen=True)
+class Context:
+    app: App
+    sampler: Sampler
+    data: JobData
+
+
+@dataclass(frozen=True)
+class Fields:
+    """The fields of a query string, form or JSON body. Methods raise `ConfigError`."""
+
+    values: Mapping[str, Any]
+
+    def text(self, name: str) -> str:
+        """A field's text; empty if it is absent."""
+        return _checked(name, self.values.get(name, ""))
+
+    def required(self, name: str) -> str:
+        if not self.text(name):
+            raise ConfigError(f"{name} is missing")
+        return self.text(name)
+
+    def ids(self) -> list[str]:
+        ids = self.values.get("ids")
+        if not isinstance(ids, list) or not ids:
+            raise ConfigError("no jobs selected: ids must be a list of at least one job id")
+        return list(dict.fromkeys(_checked("each of ids", each) for each in ids))
+
+    def instant(self, name: str, now: float) -> float | None:
+        """An ISO 8601 time (UTC unless it has an offset), or a duration before ``now``."""
+        text = self.text(name).strip()
+        if not text:
+            return None
+        try:
+            return now - parse_duration(text)
+        except ValueError:
+            pass
+        try:
+            moment = datetime.fromisoformat(text.replace("Z", "+00:00"))
+        except ValueError:
+            raise ConfigError(
+                f"{name} must be a time such as 2030-01-31T09:00 or an age such as 15m, "
+                f"got {text!r}"
+            ) from None
+        return moment.replace(tzinfo=moment.tzinfo or timezone.utc).timestamp()
+
+
+def _checked(name: str, value: object) -> str:
+    if not isinstance(value, str):
+        raise ConfigError(f"{name} must be a string, got {value!r}")
+    if "\0" in value or value.encode(errors="replace").decode() != value:
+        raise ConfigError(f"{name} must be valid Unicode without NUL characters")
+    return value

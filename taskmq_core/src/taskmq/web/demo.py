@@ -1,0 +1,47 @@
+"""``taskmq web --demo``: run the sample shop with two workers on a temporary store."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import tempfile
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+
+from taskmq.app import App
+
+from .demo_shop import make_app, send_traffic
+
+__all__ = ["running_demo"]
+
+WORKER = """
+import sys, types
+from taskmq.cli.main import main
+from taskmq.web.demo_shop import make_app
+sys.modules["shop"] = types.SimpleNamespace(app=make_app(sys.argv[1]))
+main(["worker", "-A", "shop:app", "--pool=threads", "--concurrency=4", "--name", sys.argv[2]])
+"""
+
+
+@contextmanager
+def running_demo() -> Iterator[App]:
+    """The shop's app, while its workers run and jobs arrive."""
+    with ExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="taskmq-demo-"))
+        url = f"sqlite:///{folder}/jobs.db"
+        app = stack.enter_context(closing(make_app(url)))
+        app.transport.stats()  # creates the store before the workers race for it
+        environment = {k: v for k, v in os.environ.items() if not k.startswith("TASKMQ_")}
+        for name in ("shop-1", "shop-2"):
+            command = [sys.executable, "-c", WORKER, url, name]
+            worker = subprocess.Popen(command, env=environment, stderr=subprocess.DEVNULL)
+            stack.enter_context(worker)
+            stack.callback(worker.terminate)
+        stopped = threading.Event()
+        traffic = threading.Thread(target=send_traffic, args=(app, stopped), daemon=True)
+        traffic.start()
+        stack.callback(traffic.join)
+        stack.callback(stopped.set)
+        yield app

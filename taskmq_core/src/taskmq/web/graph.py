@@ -1,0 +1,145 @@
+"""Lay out a workflow in columns by depth, with each large fan-out collapsed into one box."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from graphlib import CycleError, TopologicalSorter
+
+from taskmq.admin.jobs import dependencies_of
+from taskmq.model.ids import origin_of
+from taskmq.model.workflow_plans import Plan
+from taskmq.records import JobRecord
+
+__all__ = ["Box", "Edge", "Graph", "graph_of"]
+
+WIDTH, HEIGHT, COLUMN, ROW, MARGIN = 200, 60, 260, 78, 12
+MAX_SIBLINGS = 4
+"""More jobs of one task in one column are collapsed."""
+MAX_BOXES = 300
+URGENCY = ("FAILED", "RUNNING", "RETRYING", "QUEUED", "WAITING", "EXPIRED", "REVOKED", "SKIPPED")
+"""A collapsed box takes the first of these states that one of its jobs has."""
+
+
+@dataclass(frozen=True)
+class Box:
+    """One job, or several of one task. ``job`` is the one that most needs attention."""
+
+    label: str
+    job: str
+    state: str
+    size: int
+    counts: dict[str, int]
+    x: int
+    y: int
+
+
+@dataclass(frozen=True)
+class Edge:
+    """``source`` and ``target`` are positions in `Graph.boxes`; ``path`` is SVG path data."""
+
+    source: int
+    target: int
+    inferred: bool
+    path: str
+
+
+@dataclass(frozen=True)
+class Graph:
+    boxes: list[Box]
+    edges: list[Edge]
+    width: int
+    height: int
+    omitted: int
+    """Boxes beyond `MAX_BOXES`."""
+
+
+@dataclass(frozen=True)
+class _Node:
+    id: str
+    name: str
+    task: str
+    state: str
+    after: Sequence[str]
+    inferred: bool = False
+
+
+def graph_of(plan: Plan, jobs: Sequence[JobRecord]) -> Graph:
+    nodes = _nodes(plan, jobs)
+    groups = _groups(nodes)
+    shown = groups[:MAX_BOXES]
+    heights = Counter(depth for depth, _ in shown)
+    tallest, rows, boxes = max(heights.values(), default=0), Counter[int](), []
+    for depth, members in shown:
+        y = MARGIN + rows[depth] * ROW + (tallest - heights[depth]) * ROW // 2
+        rows[depth] += 1
+        boxes.append(_box(members, MARGIN + depth * COLUMN, y))
+    places = {node.id: place for place, (_, members) in enumerate(shown) for node in members}
+    links = {
+        (places[parent], places[node.id]): node.inferred
+        for node in nodes.values()
+        for parent in node.after
+        if parent in places and node.id in places
+    }
+    edges = [Edge(a, b, inferred, _curve(boxes[a], boxes[b])) for (a, b), inferred in links.items()]
+    width = max((box.x for box in boxes), default=0) + WIDTH + MARGIN
+    height = max((box.y for box in boxes), default=0) + HEIGHT + MARGIN
+    return Graph(boxes, edges, width, height, len(groups) - len(shown))
+
+
+def _nodes(plan: Plan, jobs: Sequence[JobRecord]) -> dict[str, _Node]:
+    states = {job.id: job.state.value for job in jobs}
+    nodes = {}
+    for node in plan.nodes:
+        after = [plan.nodes[place].id for place in node.after]
+        nodes[node.id] = _Node(node.id, node.name, node.task, states.get(node.id, "UNKNOWN"), after)
+    ended = sorted((job.finished_at, job.id) for job in jobs if job.finished_at is not None)
+    for job in jobs:
+        if job.id in nodes:
+            continue
+        after, inferred = dependencies_of(job), False
+        if not after and origin_of(job.id) != job.id:
+            after = [origin_of(job.id)]
+        elif not job.envelope and job.attempt == 1 and job.visible_at > job.enqueued_at:
+            # A success loses its envelope, but it became visible when its last dependency ended.
+            place = bisect_right(ended, job.visible_at, key=lambda each: each[0])
+            earlier = [job_id for _, job_id in ended[max(0, place - 2) : place] if job_id != job.id]
+            after, inferred = earlier[-1:], True
+        nodes[job.id] = _Node(job.id, job.task, job.task, job.state.value, after, inferred)
+    return nodes
+
+
+def _groups(nodes: dict[str, _Node]) -> list[tuple[int, list[_Node]]]:
+    """The members of each box with its depth, from left to right."""
+    parents = {name: [p for p in node.after if p in nodes] for name, node in nodes.items()}
+    try:
+        order = list(TopologicalSorter(parents).static_order())
+    except CycleError:  # edges inferred from equal instants
+        order = list(nodes)
+    depths: dict[str, int] = {}
+    for name in order:
+        depths[name] = max((depths.get(parent, 0) + 1 for parent in parents[name]), default=0)
+    siblings: dict[tuple[int, str], list[_Node]] = {}
+    for node in nodes.values():
+        siblings.setdefault((depths[node.id], node.task), []).append(node)
+    groups: list[tuple[int, list[_Node]]] = []
+    for (depth, _), members in siblings.items():
+        is_large = len(members) > MAX_SIBLINGS
+        groups += [(depth, members)] if is_large else [(depth, [node]) for node in members]
+    return sorted(groups, key=lambda group: group[0])
+
+
+def _box(members: list[_Node], x: int, y: int) -> Box:
+    counts = Counter(node.state for node in members)
+    state = next((each for each in URGENCY if each in counts), members[0].state)
+    first = next(node for node in members if node.state == state)
+    label = first.name if len(members) == 1 else first.task
+    return Box(label, first.id, state, len(members), dict(counts), x, y)
+
+
+def _curve(source: Box, target: Box) -> str:
+    start, y1, y2 = source.x + WIDTH, source.y + HEIGHT // 2, target.y + HEIGHT // 2
+    middle = (start + target.x) // 2
+    return f"M{start} {y1} C{middle} {y1} {middle} {y2} {target.x} {y2}"

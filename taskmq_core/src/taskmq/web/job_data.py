@@ -1,0 +1,147 @@
+"""Prepare job data for display. Only JSON is parsed, and all of it passes the redaction hook."""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from taskmq.app import App
+from taskmq.codec import BUILT_IN, SKIPPED, Payload
+from taskmq.envelope import load
+from taskmq.errors import TaskmqError
+from taskmq.model import progress
+from taskmq.model.payload_references import OFFLOADED
+from taskmq.records import Failure, JobRecord
+
+__all__ = ["JobData", "Redact", "Value", "error_kind"]
+
+logger = logging.getLogger("taskmq.web")
+
+Redact = Callable[[str, str, Any], Any]
+"""``redact(task, field, value)`` returns the value to show."""
+
+JSON_CODECS = BUILT_IN | {"kombu-json"}
+MAX_SHOWN = 100_000
+"""Characters of one value."""
+
+
+@dataclass(frozen=True)
+class Value:
+    """JSON as ``text``, or a ``note`` that says why it is missing or incomplete."""
+
+    text: str = ""
+    note: str = ""
+    editable: bool = False
+    codec: str = ""
+
+
+def error_kind(job: JobRecord) -> str:
+    """The exception type or dead-letter reason by which dead letters are grouped."""
+    if job.failure is not None and job.dead_reason != "worker_lost":
+        return job.failure.type.removeprefix("builtins.")
+    return job.dead_reason or ""
+
+
+class JobData:
+    def __init__(self, app: App, redact: Redact | None) -> None:
+        self._app, self._redact = app, redact
+
+    def row(self, job: JobRecord) -> dict[str, Any]:
+        """The fields of a job in a list."""
+        message = "" if job.failure is None else self._text(job, "error", job.failure.message)
+        names = ("id", "task", "queue", "state", "priority", "attempt", "worker", "workflow")
+        instants = ("enqueued_at", "started_at", "finished_at")
+        fields = {name: getattr(job, name) for name in (*names, *instants)}
+        return {**fields, "error": error_kind(job), "message": message.partition("\n")[0][:300]}
+
+    def redacted(self, job: JobRecord) -> JobRecord:
+        """The job with its error texts redacted."""
+        failure = job.failure
+        if failure is not None:
+            failure = Failure(
+                type=failure.type,
+                message=self._text(job, "error", failure.message),
+                traceback=self._text(job, "traceback", failure.traceback),
+            )
+        history = [replace(e, detail=self._text(job, "error", e.detail)) for e in job.history]
+        return replace(job, failure=failure, history=tuple(history))
+
+    def arguments(self, job: JobRecord) -> dict[str, Value]:
+        """``args`` and ``kwargs``."""
+        names = ("args", "kwargs")
+        if not job.envelope:
+            return dict.fromkeys(names, Value(note="Arguments are not kept after a job succeeds."))
+        try:
+            envelope = load(job.envelope)
+            if envelope.codec == OFFLOADED:
+                envelope = self._app.fetch(envelope)
+        except TaskmqError as error:
+            note = f"The arguments cannot be read: {self._text(job, 'error', str(error))}"
+            return dict.fromkeys(names, Value(note=note))
+        return {
+            name: self._value(job, name, Payload(envelope.codec, bytes(getattr(envelope, name))))
+            for name in names
+        }
+
+    def result(self, job: JobRecord) -> Value | None:
+        payload = job.result
+        if payload is None:
+            return None
+        if payload.codec == SKIPPED:
+            return Value(note="Skipped: another job had done the same work.")
+        if payload.codec == OFFLOADED:
+            return Value(note="The result is in the payload store: see `taskmq inspect`.")
+        return self._value(job, "result", payload)
+
+    def progress(self, job: JobRecord) -> dict[str, Any] | None:
+        """The job's last report, with a ``fraction`` if it counts towards a total."""
+        found = self._app.transport.documents(progress.KIND, [job.id])
+        if not found:
+            return None
+        report = msgspec.json.decode(found[0].data, type=progress.Report)
+        meta = self._value(job, "progress", report.meta)
+        return {"state": report.state, "at": report.at, "meta": meta, "fraction": _fraction(meta)}
+
+    def _value(self, job: JobRecord, field: str, payload: Payload) -> Value:
+        if payload.codec not in JSON_CODECS:
+            return Value(note=f"Encoded with {payload.codec}. The dashboard decodes only JSON.")
+        try:
+            value = json.loads(payload.data)
+            stored = _pretty(value)
+        except (ValueError, RecursionError):
+            return Value(note="The stored value is not valid JSON.")
+        text = stored if self._redact is None else _pretty(self._hook(job, field, value))
+        if len(text) > MAX_SHOWN:
+            return Value(text[:MAX_SHOWN], f"The first {MAX_SHOWN:,} of {len(text):,} characters.")
+        if text != stored:
+            return Value(text, "Redacted.")
+        return Value(text, editable=True, codec=payload.codec)
+
+    def _text(self, job: JobRecord, field: str, text: str) -> str:
+        return str(self._hook(job, field, text)) if text else ""
+
+    def _hook(self, job: JobRecord, field: str, value: Any) -> Any:
+        try:
+            return value if self._redact is None else self._redact(job.task, field, value)
+        except Exception as error:  # its message may quote the secret
+            logger.warning("The redaction hook raised %s for %s", type(error).__name__, field)
+            return "(hidden: the redaction hook failed)"
+
+
+def _pretty(value: Any) -> str:
+    text = json.dumps(value, indent=2, ensure_ascii=False, default=str)
+    return text.encode(errors="backslashreplace").decode()  # a lone surrogate stays an escape
+
+
+def _fraction(meta: Value) -> float | None:
+    try:
+        counts = json.loads(meta.text)
+        return min(1.0, float(counts.get("done", counts.get("current")) / counts["total"]))
+    except (ValueError, TypeError, LookupError, AttributeError, ArithmeticError):
+        return None

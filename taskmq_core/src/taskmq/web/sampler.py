@@ -1,0 +1,143 @@
+"""One sampler reads queue depths and worker counters for all viewers, and keeps their history."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from taskmq.app import App
+from taskmq.errors import TaskmqError
+from taskmq.records import QueueStats, WorkerRecord
+
+__all__ = ["Point", "Sampler", "Snapshot"]
+
+logger = logging.getLogger("taskmq.web")
+
+MIN_INTERVAL = 2.0
+MAX_INTERVAL = 60.0
+REST_FACTOR = 100
+"""The sampler rests this many times as long as a sample took, so it uses about 1 % of the time."""
+HISTORY = 3600.0
+"""Seconds of history. Sampling also stops this long after the last request."""
+CHEAP = 0.05
+"""Seconds. After an action, a request waits for new depths only if they are this quick to read."""
+
+
+@dataclass(frozen=True)
+class Snapshot:
+    at: float
+    queues: Sequence[QueueStats]
+    workers: Sequence[WorkerRecord]
+
+
+@dataclass(frozen=True)
+class Point:
+    """One sample of the charts. ``None`` means unknown."""
+
+    at: float
+    throughput: float | None
+    """Deliveries finished per second, between each live worker's last two heartbeats."""
+    failures: float | None
+    """Growth of the dead letters per minute."""
+    depth: int
+    wait: float | None
+    """Seconds for which the oldest ready job has waited."""
+
+
+class Sampler:
+    """Samples in a thread, so that the cost of counting jobs is never part of a page."""
+
+    def __init__(self, app: App) -> None:
+        self._app = app
+        self._sampling = threading.RLock()
+        self._starting = threading.Lock()
+        self._stopped = threading.Event()
+        self._thread: threading.Thread | None = None
+        self._snapshot: Snapshot | None = None
+        self._points: deque[Point] = deque(maxlen=int(HISTORY / MIN_INTERVAL))
+        self._rates: dict[str, float] = {}
+        self._cost = 0.0
+        self._requested_at = 0.0
+        self._is_outdated = False
+
+    def snapshot(self) -> Snapshot:
+        """The latest sample. Raises `TransportError` if it has to take one and cannot."""
+        self.start()
+        known = self._snapshot
+        if known is None or self._app.clock.now() - known.at > 2 * MAX_INTERVAL:
+            with self._sampling:
+                newer = self._snapshot
+                return self.sample() if newer is None or newer is known else newer
+        return self.sample() if self._is_outdated and self._cost < CHEAP else known
+
+    def points(self, since: float) -> list[Point]:
+        return [point for point in self._points.copy() if point.at >= since]
+
+    def invalidate(self) -> None:
+        """Note that an action has changed the depths."""
+        self._is_outdated = True
+
+    def sample(self) -> Snapshot:
+        """Read the store now."""
+        with self._sampling:
+            store, started = self._app.transport, time.monotonic()
+            self._is_outdated = False
+            queues, workers = store.stats(), store.workers()
+            self._cost = time.monotonic() - started
+            snapshot = Snapshot(self._app.clock.now(), queues, workers)
+            self._points.append(self._point(snapshot, self._snapshot))
+            self._snapshot = snapshot
+            return snapshot
+
+    def start(self) -> None:
+        """Keep sampling for `HISTORY` seconds from now."""
+        with self._starting:
+            self._requested_at = time.monotonic()
+            if self._thread is None or not self._thread.is_alive():
+                self._stopped.clear()
+                self._thread = threading.Thread(target=self._run, name="taskmq-web", daemon=True)
+                self._thread.start()
+
+    def stop(self) -> None:
+        self._stopped.set()
+        if self._thread is not None:
+            self._thread.join(timeout=5)
+
+    def _run(self) -> None:
+        while time.monotonic() - self._requested_at < HISTORY:
+            if self._stopped.wait(min(MAX_INTERVAL, max(MIN_INTERVAL, REST_FACTOR * self._cost))):
+                return
+            try:
+                self.sample()
+            except TaskmqError as error:  # the pages report an outage
+                logger.debug("Cannot sample the store: %s", error)
+
+    def _point(self, new: Snapshot, old: Snapshot | None) -> Point:
+        depth = sum(queue.ready for queue in new.queues)
+        oldest = [q.oldest_ready_at for q in new.queues if q.oldest_ready_at is not None]
+        wait = max(0.0, new.at - min(oldest)) if oldest else None if depth else 0.0
+        if old is None:
+            return Point(new.at, None, None, depth, wait)
+        dead = {queue.queue: queue.dead for queue in old.queues}
+        growth = sum(max(0, queue.dead - dead.get(queue.queue, 0)) for queue in new.queues)
+        failures = 60 * growth / max(new.at - old.at, MIN_INTERVAL)
+        return Point(new.at, self._throughput(new, old), failures, depth, wait)
+
+    def _throughput(self, new: Snapshot, old: Snapshot) -> float | None:
+        earlier, rates = {worker.id: worker for worker in old.workers}, {}
+        live = [worker for worker in new.workers if not worker.is_stale(new.at)]
+        for worker in live:
+            last = earlier.get(worker.id)
+            if last is None or not last.is_same_run(worker):
+                continue
+            if worker.heartbeat_at > last.heartbeat_at:
+                done = max(0, worker.processed - last.processed)
+                rates[worker.id] = done / (worker.heartbeat_at - last.heartbeat_at)
+            elif worker.id in self._rates:
+                rates[worker.id] = self._rates[worker.id]
+        self._rates = rates
+        return sum(rates.values()) if rates or not live else None

@@ -1,0 +1,57 @@
+"""Read the body of a POST, and protect it against cross-site request forgery."""
+
+from __future__ import annotations
+
+import json
+import re
+import secrets
+from typing import Any
+from urllib.parse import parse_qs
+
+from starlette.exceptions import HTTPException
+from starlette.requests import Request
+
+__all__ = ["COOKIE", "csrf_token", "read_form", "read_json"]
+
+COOKIE = "taskmq_csrf"
+MAX_BODY = 4 * 1024 * 1024
+
+
+def csrf_token(request: Request) -> str:
+    """The token in the browser's cookie, or a new one."""
+    token = request.cookies.get(COOKIE, "")
+    return token if re.fullmatch(r"[0-9a-f]{32}", token) else secrets.token_hex(16)
+
+
+async def read_form(request: Request) -> dict[str, Any]:
+    """A form's fields. Its token must equal the cookie's."""
+    values = parse_qs((await _body(request)).decode(errors="replace"), keep_blank_values=True)
+    fields: dict[str, Any] = {name: each[-1] for name, each in values.items()}
+    if not secrets.compare_digest(fields.pop("csrf", "").encode(), csrf_token(request).encode()):
+        raise HTTPException(403, "The CSRF token is missing or wrong. Reload the page and retry.")
+    return {**fields, "ids": values["ids"]} if "ids" in values else fields
+
+
+async def read_json(request: Request) -> dict[str, Any]:
+    """An API call's fields. Another site cannot send this content type without a CORS preflight."""
+    if request.headers.get("content-type", "").partition(";")[0].strip() != "application/json":
+        raise HTTPException(415, "Send a JSON object with Content-Type: application/json.")
+    try:
+        fields = json.loads(await _body(request) or b"{}")
+    except (ValueError, RecursionError) as error:
+        raise HTTPException(400, f"The body is not valid JSON: {error}.") from None
+    if not isinstance(fields, dict):
+        raise HTTPException(400, "The body must be a JSON object.")
+    return fields
+
+
+async def _body(request: Request) -> bytes:
+    # Cookies are shared between ports and subdomains, so the token alone does not exclude those.
+    if request.headers.get("sec-fetch-site", "none") not in ("same-origin", "none"):
+        raise HTTPException(403, "Requests from other sites are refused.")
+    body = bytearray()
+    async for chunk in request.stream():
+        body += chunk
+        if len(body) > MAX_BODY:
+            raise HTTPException(413, f"The request is larger than {MAX_BODY:,} bytes.")
+    return bytes(body)

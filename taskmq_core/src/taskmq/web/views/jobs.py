@@ -1,0 +1,107 @@
+"""The job search, the page of one job, and the dead letters."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+
+from taskmq.admin.diagnosis import diagnose
+from taskmq.admin.jobs import SearchPage, look_up, search, situation_of
+from taskmq.errors import ConfigError, UnknownJob
+from taskmq.model.scans import JobScan
+from taskmq.records import JobRecord
+from taskmq.states import TERMINAL, JobState
+from taskmq.web.context import Context, Fields
+from taskmq.web.job_data import error_kind
+
+__all__ = ["dead_letters", "job", "jobs"]
+
+PAGE = 50
+GROUPED = 500
+"""Dead letters that one page reads and groups."""
+MAX_FINDINGS = 20
+STATES = {state.value: state for state in JobState if state is not JobState.UNKNOWN}
+
+
+def jobs(context: Context, fields: Fields) -> dict[str, Any]:
+    store, now = context.app.transport, context.app.clock.now()
+    state = fields.text("state").upper()
+    if state and state not in STATES:
+        raise ConfigError(f"state must be one of {', '.join(STATES)}, got {state!r}")
+    wanted = JobScan(
+        state=STATES.get(state),
+        queue=fields.text("queue") or None,
+        task=fields.text("task").strip() or None,
+        since=fields.instant("since", now),
+        until=fields.instant("until", now),
+        limit=PAGE,
+    )
+    if job_id := fields.text("id").strip():
+        found = look_up(store, job_id)
+        page = SearchPage([] if found is None else [found])
+    else:
+        page = search(store, wanted, fields.text("cursor"))
+    snapshot = context.sampler.snapshot()
+    tasks = {task for worker in snapshot.workers for task in worker.tasks}
+    tasks.update(each.task for each in page.jobs)
+    return {
+        "jobs": [context.data.row(each) for each in page.jobs],
+        "cursor": page.cursor,
+        "newest_first": page.newest_first,
+        "note": page.note,
+        "known_queues": [queue.queue for queue in snapshot.queues],
+        "known_tasks": sorted(tasks),
+    }
+
+
+def job(context: Context, fields: Fields) -> dict[str, Any]:
+    store, data, job_id = context.app.transport, context.data, fields.required("id")
+    found = look_up(store, job_id)
+    if found is None:
+        raise UnknownJob(f"job {job_id} is not in the store: it was never stored, or has expired")
+    shown = data.redacted(found)
+    queues = context.sampler.snapshot().queues
+    situation = situation_of(store, shown, context.app.clock.now(), queues)
+    findings = diagnose(shown, situation)
+    if len(findings) > MAX_FINDINGS:
+        more = f"and {len(findings) - MAX_FINDINGS:,} more"
+        findings[MAX_FINDINGS:] = [replace(findings[-1], text=more)]
+    details = ("deliveries", "reclaims", "visible_at", "expires_at", "dead_reason", "revoked_by")
+    return {
+        "job": {
+            **data.row(found),
+            **{name: getattr(shown, name) for name in (*details, "failure", "history")},
+            **data.arguments(found),
+            "result": data.result(found),
+            "progress": data.progress(found),
+            "finished": found.state in TERMINAL,
+        },
+        "findings": findings,
+    }
+
+
+def dead_letters(context: Context, fields: Fields) -> dict[str, Any]:
+    wanted = JobScan(
+        state=JobState.FAILED,
+        queue=fields.text("queue") or None,
+        task=fields.text("task") or None,
+        limit=GROUPED,
+    )
+    page, error = search(context.app.transport, wanted, fields.text("cursor")), fields.text("error")
+    letters = [letter for letter in page.jobs if error in ("", error_kind(letter))]
+    groups: dict[tuple[str, str], list[JobRecord]] = {}
+    for letter in letters:
+        groups.setdefault((letter.task, error_kind(letter)), []).append(letter)
+    return {
+        "groups": [
+            {"task": task, "error": kind, "count": len(each), "latest": _latest(context, each)}
+            for (task, kind), each in sorted(groups.items(), key=lambda item: -len(item[1]))
+        ],
+        "jobs": [context.data.row(letter) for letter in letters[: GROUPED if error else PAGE]],
+        "grouped": len(letters),
+        "cursor": page.cursor,
+    }
+
+
+def _latest(context: Context, letters: list[JobRecord]) -> dict[str, Any]:
+    return context.data.row(max(letters, key=lambda letter: letter.finished_at or 0.0))

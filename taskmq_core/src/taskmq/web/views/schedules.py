@@ -1,0 +1,64 @@
+"""The schedule page."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from taskmq.admin.schedules import ExternalSchedule, external_schedules
+from taskmq.scheduler import ScheduleInfo, Schedules
+from taskmq.web.context import Context, Fields
+
+__all__ = ["schedules"]
+
+UPCOMING = 3
+
+
+def schedules(context: Context, fields: Fields) -> dict[str, Any]:
+    rows = [_stored(info) for info in Schedules(context.app).all()]
+    if (external := external_schedules(context.app)) is not None:
+        rows += [_external(schedule) for schedule in external.all()]
+    return {"schedules": rows}
+
+
+def _stored(info: ScheduleInfo) -> dict[str, Any]:
+    entry, instant, upcoming = info.entry, info.next_run, list[float]()
+    while entry is not None and instant is not None and len(upcoming) < UPCOMING:
+        upcoming.append(instant.timestamp())
+        instant = entry.schedule.next_after(instant)
+    last = info.journal.runs[-1] if info.journal is not None and info.journal.runs else None
+    state, detail = _state(info)
+    return {
+        "name": info.name,
+        "task": "" if entry is None else entry.schedule.task,
+        "rule": "" if entry is None else str(entry.schedule.rule),
+        "state": state,
+        "detail": detail,
+        "next_runs": upcoming,
+        "last_run_at": None if last is None else last.due,
+        "last_job": None if last is None else last.job_id,
+    }
+
+
+def _state(info: ScheduleInfo) -> tuple[str, str]:
+    if info.entry is None or info.broken:
+        return "broken", info.broken
+    if info.entry.disabled:
+        return "disabled", info.entry.disabled
+    if info.entry.paused_at is not None:
+        return "paused", f"by {info.entry.paused_by}"
+    if info.overdue is not None:
+        return "overdue", "Is a scheduler running? Start taskmq worker or taskmq beat."
+    return ("active" if info.next_run else "finished"), ""
+
+
+def _external(schedule: ExternalSchedule) -> dict[str, Any]:
+    return {
+        "name": schedule.name,
+        "task": schedule.task,
+        "rule": schedule.rule,
+        "state": "beat",
+        "detail": "Celery beat runs it. To pause it, edit beat_schedule.",
+        "next_runs": [] if schedule.next_run_at is None else [schedule.next_run_at],
+        "last_run_at": schedule.last_run_at,
+        "last_job": None,
+    }

@@ -1,0 +1,57 @@
+"""The dashboard of a Celery app: on a store, on Redis, and on a broker without a store."""
+
+from contextlib import ExitStack
+
+import pytest
+from starlette.testclient import TestClient
+
+from celery import Celery, chord
+from celery.schedules import crontab
+from taskmq.web import create_app
+
+LISTS = ("", "queues", "workers", "schedules", "jobs", "dead-letters", "workflows")
+
+
+@pytest.fixture
+def start():
+    def started(broker, **settings):
+        app = stack.enter_context(Celery("shop", broker=broker, set_as_current=False, **settings))
+        app.conf.beat_schedule = {
+            "daily": {"task": "add", "schedule": crontab(0, 6), "args": (1, 2)}
+        }
+        add = app.task(name="add", shared=False)(lambda x, y: x + y)
+        client = TestClient(create_app(app), "http://localhost", client=("127.0.0.1", 1))
+        return add, stack.enter_context(client)
+
+    with ExitStack() as stack:
+        yield started
+
+
+def test_a_canvas_and_a_beat_entry(start, tmp_path):
+    add, client = start(f"sqlite:///{tmp_path}/jobs.db", backend="rpc://")
+    chord([add.s(n, n) for n in range(6)], add.s([])).delay()
+    (canvas,) = client.get("/api/workflows").json()["workflows"]
+    graph = client.get(f"/api/workflows/{canvas['id']}").json()["graph"]
+    assert (graph["boxes"][0]["size"], graph["boxes"][-1]["state"]) == (6, "WAITING")
+    assert client.get("/api/schedules").json()["schedules"][0]["next_runs"]
+    job = client.post("/api/schedules/run", json={"name": "daily"}).json()["job"]
+    assert client.get(f"/api/jobs/{job}").json()["job"]["args"]["text"] == "[\n  1,\n  2\n]"
+    assert {client.get(f"/{path}").status_code for path in LISTS} == {200}
+
+
+def test_messages_in_redis_are_listed_as_queued(start, redis_url):
+    add, client = start(redis_url)
+    job = add.delay(1, 2).id
+    assert [each["id"] for each in client.get("/api/jobs?state=queued").json()["jobs"]] == [job]
+    assert client.get("/api/overview").json()["totals"]["ready"] == 1
+    assert {client.get(f"/{path}").status_code for path in (*LISTS, f"jobs/{job}")} == {200}
+
+
+def test_a_broker_without_a_store_says_what_it_cannot_show(start, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    folders = dict.fromkeys(("data_folder_in", "data_folder_out", "control_folder"), str(tmp_path))
+    add, client = start("filesystem://", broker_transport_options=folders)
+    add.delay(1, 2)
+    assert client.get("/api/overview").json()["totals"]["ready"] == 1
+    for path in LISTS:
+        assert "This broker has no job store" in client.get(f"/{path}").text
