@@ -10,7 +10,7 @@ PARALLEL = -n $$(( $$(getconf _NPROCESSORS_ONLN) + 2 )) --dist worksteal
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env lock upgrade servers demo check docs test test-full test-all matrix installs soak compat compat-ci swap swap-ci lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo demo-web check docs test test-web test-full test-all matrix installs soak compat compat-ci swap swap-ci lint contracts typecheck format coverage bench dist clean
 
 # $(call step,what is done,command,what to say when it fails)
 step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
@@ -37,6 +37,9 @@ servers: env ## install the servers that tests use (as root), or say which are m
 demo: env ## watch an unmodified Celery program work on the engine, without any server
 	@$(BIN)/python demo/run.py
 
+demo-web: env ## serve the dashboard of a sample app with live traffic
+	@$(BIN)/taskmq web --demo
+
 check: lint contracts typecheck ## the quick loop: lint, types and the unit tests that need no server
 	$(call step,unit tests,$(BIN)/pytest -q -n auto -m "not slow and not extended and not integration" tests/unit $(ARGS),a test failed (see above))
 
@@ -49,6 +52,13 @@ test: lint contracts typecheck servers ## check style, layers and types, and run
 
 test-full: lint contracts typecheck servers ## the same with the longest tests, and with coverage
 	$(call step,tests,$(BIN)/pytest $(PARALLEL) --cov --cov-report=term $(ARGS),a test failed or coverage fell below its floor (see above))
+
+test-web: env servers ## the dashboard in Chromium; installs Playwright, and as root on Debian Chromium
+	@$(BIN)/pip install --quiet --disable-pip-version-check 'playwright>=1.48'
+	@test -n "$$CHROMIUM" || command -v chromium >/dev/null \
+		|| { apt-get update -qq && apt-get install -y -qq --no-install-recommends chromium; } \
+		|| { echo "make $@: install Chromium, or set CHROMIUM to its path" >&2; exit 1; }
+	@$(BIN)/pytest tests/browser/browser_dashboard.py $(ARGS)
 
 test-all: env servers ## run the tests on every Python from 3.10 to 3.14 found here
 	@$(BIN)/python tools/test_all.py $(ARGS)

@@ -53,6 +53,7 @@ nav:
       - howto/workflows.md
       - howto/async.md
       - howto/control.md
+      - howto/dashboard.md
       - howto/deploy.md
       - howto/django.md
       - howto/flow-control.md
