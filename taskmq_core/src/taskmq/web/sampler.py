@@ -33,6 +33,10 @@ class Snapshot:
     queues: Sequence[QueueStats]
     workers: Sequence[WorkerRecord]
 
+    @property
+    def live_workers(self) -> list[WorkerRecord]:
+        return [worker for worker in self.workers if not worker.is_stale(self.at)]
+
 
 @dataclass(frozen=True)
 class Point:
@@ -129,7 +133,7 @@ class Sampler:
 
     def _throughput(self, new: Snapshot, old: Snapshot) -> float | None:
         earlier, rates = {worker.id: worker for worker in old.workers}, {}
-        live = [worker for worker in new.workers if not worker.is_stale(new.at)]
+        live = new.live_workers
         for worker in live:
             last = earlier.get(worker.id)
             if last is None or not last.is_same_run(worker):

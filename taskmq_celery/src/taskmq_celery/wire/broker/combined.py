@@ -8,7 +8,9 @@ from typing import Any
 
 from taskmq.envelope import Sealed
 from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import JobFilter
+from taskmq.states import JobState
 from taskmq.transport import Enqueued, Listener, Transport
 from taskmq_celery.control.revocation import UNFINISHED
 from taskmq_celery.results.custom_states import SAVED_GROUP
@@ -49,6 +51,12 @@ class BrokerTransport(MergedTransport):
     def keeps_jobs(self) -> bool:
         """Whether a store has been chosen. Without one, the dashboard sees only the broker."""
         return self.chosen is not None
+
+    def scan(self, wanted: JobScan) -> ScanPage | None:
+        """The chosen store's jobs. Dead letters are also in the broker, so `find` reads those."""
+        page = None if wanted.state is JobState.FAILED else scan_of(self.chosen, wanted)
+        note = "Messages in the broker's queues are counted under Queues, but cannot be listed."
+        return None if page is None else ScanPage(page.jobs, page.cursor, note)
 
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         if self.chosen:

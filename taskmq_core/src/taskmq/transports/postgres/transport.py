@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -11,7 +11,6 @@ from taskmq.clock import Clock, SystemClock
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportUnavailable
 from taskmq.model.documents import Document, DocumentChange
-from taskmq.model.scans import JobScan, ScanPage
 from taskmq.records import (
     Dropped,
     JobFilter,
@@ -43,9 +42,11 @@ from .enqueue import enqueue
 from .exchange import Exchanger
 from .listener import Hub
 from .options import Options, parse
-from .scan import scan
 from .schema import migrate_schema
 from .wire import encode, replacement, texts
+
+if TYPE_CHECKING:
+    from taskmq.model.scans import JobScan, ScanPage
 
 __all__ = ["PostgresTransport", "from_url"]
 
@@ -178,6 +179,8 @@ class PostgresTransport:
 
     def scan(self, wanted: JobScan) -> ScanPage:
         """See `taskmq.model.scans`."""
+        from .scan import scan  # imported lazily: workers never scan
+
         return scan(self.database, wanted)
 
     def revoke(

@@ -8,7 +8,6 @@ from typing import Any
 
 import msgspec
 
-from taskmq.model.scans import WINDOW, JobScan, ScanPage, page_of
 from taskmq.records import JobFilter, JobRecord, PausedQueue, PausedWorkflow, QueueStats
 from taskmq.states import JobState
 from taskmq.transport import Delivery, LeaseStatus
@@ -16,7 +15,7 @@ from taskmq.transport import Delivery, LeaseStatus
 from .server import Server
 from .wire import Arguments, decode_stored, records_of
 
-__all__ = ["check", "find", "get", "paused", "paused_workflows", "scan", "stats"]
+__all__ = ["check", "find", "get", "paused", "paused_workflows", "stats"]
 
 _decode_stats = msgspec.msgpack.Decoder(list[list[Any]]).decode
 _decode_pause = msgspec.msgpack.Decoder(tuple[str, float, str]).decode
@@ -66,15 +65,15 @@ def find(server: Server, wanted: JobFilter) -> list[JobRecord]:
     if wanted.workflow is not None:
         return _records(_search(server, {**arguments, "lane": f"workflow:{wanted.workflow}"}))
     if wanted.dead:
-        names = [wanted.queue] if wanted.queue is not None else _queues(server)
+        names = [wanted.queue] if wanted.queue is not None else queue_names(server)
         found: list[Placed] = []
         for name in names:
             found += _search(server, {**arguments, "lane": f"dead:{name}"})
         return _records(sorted(found, key=itemgetter(0))[: wanted.limit])
-    ids = _look_up(server, wanted)
+    ids = look_up(server, wanted)
     if ids is None:
         return _records(_search(server, arguments))
-    return _records(_search_among(server, arguments, ids))
+    return _records(search_among(server, arguments, ids))
 
 
 Placed = tuple[int, JobRecord]
@@ -85,11 +84,11 @@ def _records(found: Sequence[Placed]) -> list[JobRecord]:
     return [record for _, record in found]
 
 
-def _queues(server: Server) -> list[str]:
+def queue_names(server: Server) -> list[str]:
     return [name.decode() for name in server.ask("SMEMBERS", "queues")]
 
 
-def _look_up(server: Server, wanted: JobFilter) -> list[str] | None:
+def look_up(server: Server, wanted: JobFilter) -> list[str] | None:
     """All that may match, in store order, where that are few by its state; else ``None``."""
     if wanted.parked:
         lanes, shared = ["leased"], ["forsaken"]
@@ -106,7 +105,7 @@ def _look_up(server: Server, wanted: JobFilter) -> list[str] | None:
     return None if found is None else [job_id.decode() for job_id in found]
 
 
-def _search_among(server: Server, arguments: Arguments, ids: Sequence[str]) -> list[Placed]:
+def search_among(server: Server, arguments: Arguments, ids: Sequence[str]) -> list[Placed]:
     found: list[Placed] = []
     for start in range(0, len(ids), LOOKED_AT_ONCE):
         left = arguments["limit"] - len(found)
@@ -140,56 +139,14 @@ def _search(server: Server, arguments: Arguments) -> list[Placed]:
     while place is not None:
         step = {**arguments, "after": place, "limit": arguments["limit"] - len(found)}
         columns, place = server.run("find", step)
-        found += _placed(columns)
+        found += placed(columns)
     return found
 
 
-def _placed(columns: Any) -> list[Placed]:
+def placed(columns: Any) -> list[Placed]:
     places = [decode_stored(data).seq for data in columns[1]]
     records = [record for record in records_of(columns) if record is not None]
     return list(zip(places, records, strict=True))
-
-
-# -- scan ----------------------------------------------------------------------------------------
-
-SCAN_STEP = 2000
-"""Jobs that one call of ``scan.lua`` examines."""
-
-
-def scan(server: Server, wanted: JobScan) -> ScanPage:
-    """See `taskmq.model.scans`."""
-    if wanted.state is JobState.RUNNING:
-        ids = _look_up(server, JobFilter(states=(wanted.state,), queue=wanted.queue))
-        if ids is not None:
-            leased = _search_among(server, {"wanted": {}, "limit": len(ids)}, ids)
-            older = [each for each in leased if wanted.before is None or each[0] < wanted.before]
-            matches = [each for each in reversed(older) if wanted.matches(each[1])]
-            return page_of(matches, wanted.limit, None)
-    lanes = ["order"]
-    if wanted.state is JobState.FAILED:
-        lanes = [f"dead:{name}" for name in _queues(server) if wanted.queue in (None, name)]
-    parts = [_scan_lane(server, wanted, lane) for lane in lanes]
-    floor = max((place for _, place in parts if place is not None), default=None)
-    found = [each for part, _ in parts for each in part if floor is None or each[0] >= floor]
-    return page_of(sorted(found, key=itemgetter(0), reverse=True), wanted.limit, floor)
-
-
-def _scan_lane(server: Server, wanted: JobScan, lane: str) -> tuple[list[Placed], int | None]:
-    """The matches in one window of a sorted set, and the position to continue from."""
-    fields = msgspec.to_builtins(wanted)
-    conditions = {name: value for name, value in fields.items() if value is not None}
-    found: list[Placed] = []
-    place = wanted.before
-    for _ in range(WINDOW // SCAN_STEP):
-        step: Arguments = {"wanted": conditions, "lane": lane}
-        step["limit"] = wanted.limit + 1 - len(found)
-        if place is not None:
-            step["before"] = place
-        columns, place = server.run("scan", step)
-        found += _placed(columns)
-        if place is None or len(found) > wanted.limit:
-            break
-    return found, place
 
 
 # -- queues --------------------------------------------------------------------------------------

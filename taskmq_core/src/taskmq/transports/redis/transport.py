@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec.structs import replace
@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from taskmq.clock import Clock, SystemClock
 from taskmq.envelope import Sealed
 from taskmq.model.documents import Document, DocumentChange
-from taskmq.model.scans import JobScan, ScanPage
 from taskmq.records import (
     WORKER_MEMORY,
     Dropped,
@@ -45,6 +44,9 @@ from .listener import Hub
 from .options import Options, parse
 from .server import Server
 from .wire import Arguments, encode, encode_record, replacement_of, run_of
+
+if TYPE_CHECKING:
+    from taskmq.model.scans import JobScan, ScanPage
 
 __all__ = ["RedisTransport", "from_url"]
 
@@ -212,7 +214,9 @@ class RedisTransport:
 
     def scan(self, wanted: JobScan) -> ScanPage:
         """See `taskmq.model.scans`."""
-        return query.scan(self._server, wanted)
+        from .scan import scan  # imported lazily: workers never scan
+
+        return scan(self._server, wanted)
 
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""

@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from sqlite3 import Connection
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from taskmq.clock import Clock, SystemClock
 from taskmq.envelope import Sealed
 from taskmq.model.documents import Document, DocumentChange
-from taskmq.model.scans import JobScan, ScanPage
 from taskmq.model.weighted_turns import Turns
 from taskmq.records import (
     JobFilter,
@@ -46,10 +45,12 @@ from .listener import Hub
 from .options import Options, parse
 from .reserve import look, reserve
 from .rows import DEAD, FINISHED
-from .scan import scan
 from .settle import check, extend, settle
 from .shared_database import prefixed
 from .statements import ENQUEUE as SQL
+
+if TYPE_CHECKING:
+    from taskmq.model.scans import JobScan, ScanPage
 
 __all__ = ["SqliteTransport", "from_url"]
 
@@ -161,6 +162,8 @@ class SqliteTransport:
 
     def scan(self, wanted: JobScan) -> ScanPage:
         """See `taskmq.model.scans`."""
+        from .scan import scan  # imported lazily: workers never scan
+
         return self._database.read(scan, wanted)
 
     def revoke(

@@ -22,7 +22,7 @@ def overview(context: Context, fields: Fields) -> dict[str, Any]:
         raise ConfigError(f"range must be one of {', '.join(RANGES)}, got {name!r}")
     found = queues(context, fields)
     now = context.app.clock.now()
-    live = [worker for worker in context.sampler.snapshot().workers if not worker.is_stale(now)]
+    live = context.sampler.snapshot().live_workers
     totals = {count: sum(queue[count] for queue in found["queues"]) for count in COUNTS}
     return {
         **found,
@@ -37,7 +37,7 @@ def queues(context: Context, fields: Fields) -> dict[str, Any]:
     paused = {pause.queue: pause for pause in context.app.paused()}
     snapshot = context.sampler.snapshot()
     stats = {each.queue: each for each in snapshot.queues}
-    live = [worker for worker in snapshot.workers if not worker.is_stale(snapshot.at)]
+    live = snapshot.live_workers
     names = {*stats, *paused, *(name for worker in live for name in worker.queues)}
     names.update(task.policy.queue for task in context.app.tasks if task.policy.queue)
     rows = [
