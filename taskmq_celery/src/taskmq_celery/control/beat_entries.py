@@ -15,7 +15,7 @@ from taskmq.admin.schedules import ExternalSchedule
 from taskmq.errors import TransportUnavailable, UnknownSchedule
 from taskmq_celery.wire.mode import wire_of
 
-from .beat_state import Journal, Run
+from .beat_state import LastRuns, Run
 
 __all__ = ["BeatEntries"]
 
@@ -32,7 +32,7 @@ class BeatEntries:
         # On a kombu broker the last runs are messages, and reading them hides them from a beat.
         if entries and wire_of(self._app).broker != "kombu":
             with _engine_errors():
-                runs = Journal(self._app).read(*entries)
+                runs = LastRuns(self._app).read(*entries)
         return [self._described(entry, run) for entry, run in zip(entries, runs, strict=True)]
 
     def run(self, name: str) -> str:
