@@ -1,12 +1,15 @@
 """The dashboard of a Celery app: on a store, on Redis, and on a broker without a store."""
 
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
 from starlette.testclient import TestClient
 
 from celery import Celery, chord
 from celery.schedules import crontab
+from taskmq import App, Config
+from taskmq.records import Failure
+from taskmq.transport import DeadLetter, Reservation
 from taskmq.web import create_app
 
 LISTS = ("", "queues", "workers", "schedules", "jobs", "dead-letters", "workflows")
@@ -37,6 +40,19 @@ def test_a_canvas_and_a_beat_entry(start, tmp_path):
     job = client.post("/api/schedules/run", json={"name": "daily"}).json()["job"]
     assert client.get(f"/api/jobs/{job}").json()["job"]["args"]["text"] == "[\n  1,\n  2\n]"
     assert {client.get(f"/{path}").status_code for path in LISTS} == {200}
+
+
+def test_editing_a_celery_task_needs_its_app(start, tmp_path):
+    url = f"sqlite:///{tmp_path}/jobs.db"
+    add, client = start(url, backend="rpc://")
+    edit = {"id": add.delay(1, "x").id, "args": [1, 2]}
+    with closing(App(Config(transport=url))) as bare:
+        wanted = Reservation(queues={"celery": 1}, worker="w", lease=60, limit=1)
+        (delivery,) = bare.transport.reserve(wanted)
+        bare.transport.settle([DeadLetter(delivery, "error", Failure(type="TypeError"))])
+        with TestClient(create_app(bare), "http://localhost", client=("127.0.0.1", 1)) as other:
+            assert "--app" in other.post("/api/dead-letters/edit", json=edit).json()["error"]
+    assert client.post("/api/dead-letters/edit", json=edit).json()["count"] == 1
 
 
 def test_messages_in_redis_are_listed_as_queued(start, redis_url):

@@ -84,10 +84,14 @@ class JobData:
         except TaskmqError as error:
             note = f"The arguments cannot be read: {self._text(job, 'error', str(error))}"
             return dict.fromkeys(names, Value(note=note))
-        return {
+        values = {
             name: self._value(job, name, Payload(envelope.codec, bytes(getattr(envelope, name))))
             for name in names
         }
+        if job.dead_reason and envelope.codec in JSON_CODECS and not self._knows(envelope.codec):
+            note = "Editing a Celery task's arguments needs its app: start with --app."
+            return {name: Value(each.text, each.note or note) for name, each in values.items()}
+        return values
 
     def result(self, job: JobRecord) -> Value | None:
         payload = job.result
@@ -107,6 +111,13 @@ class JobData:
         report = msgspec.json.decode(found[0].data, type=progress.Report)
         meta = self._value(job, "progress", report.meta)
         return {"state": report.state, "at": report.at, "meta": meta, "fraction": _fraction(meta)}
+
+    def _knows(self, json_codec: str) -> bool:
+        try:
+            self._app.codecs.decode(Payload(json_codec, b"[]"))
+        except TaskmqError:
+            return False
+        return True
 
     def _value(self, job: JobRecord, field: str, payload: Payload) -> Value:
         if payload.codec not in JSON_CODECS:
