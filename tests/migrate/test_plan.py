@@ -190,3 +190,9 @@ def test_a_broker_that_only_a_compose_file_shows_is_enough():
     assert not convert(files).result.plan.finished
     compose = "services:\n  w:\n    environment:\n      CELERY_BROKER_URL: redis://db\n"
     assert convert({**files, "docker-compose.yml": compose}).result.plan.finished
+
+
+@pytest.mark.parametrize(("use", "is_converted"), [("apply_async", True), ("apply", False)])
+def test_a_package_without_an_app_keeps_a_task_that_it_runs_itself(use, is_converted):
+    run = convert({"jobs.py": JOBS, "web.py": f'from jobs import send\nsend.{use}(("a",))\n'})
+    assert ("@task(" in run.files["jobs.py"]) == is_converted

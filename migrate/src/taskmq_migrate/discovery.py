@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import fnmatch
 import os
-import re
 import subprocess
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
@@ -118,14 +117,14 @@ class Filter:
         for rule in rules:
             for kind in rule.kinds:
                 words.setdefault(kind, set()).update(each.encode() for each in rule.words)
-        self._patterns = {
-            kind: re.compile(b"|".join(re.escape(each) for each in sorted(found)))
+        # A word that contains another adds nothing.
+        self._words = {
+            kind: [each for each in found if not any(other in each for other in found - {each})]
             for kind, found in words.items()
         }
 
     def wants(self, kind: Kind, raw: bytes) -> bool:
-        pattern = self._patterns.get(kind)
-        return pattern is not None and pattern.search(raw) is not None
+        return any(word in raw for word in self._words.get(kind, ()))
 
     def candidate(self, root: Path, name: str) -> tuple[Kind | None, bytes]:
         """Kind and content of a file; no kind where no rule could be about it."""
@@ -137,6 +136,6 @@ class Filter:
                 kind = kind_of(name, file.readline(80))
             if kind is None:
                 return None, b""
-        if kind not in self._patterns:
+        if kind not in self._words:
             return None, b""
         return kind, (root / name).read_bytes()

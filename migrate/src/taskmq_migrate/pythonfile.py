@@ -21,6 +21,8 @@ from .scopes import Scope, Tree
 __all__ = ["PythonFile"]
 
 N = TypeVar("N", bound=cst.CSTNode)
+KEPT_CHARACTERS = 1_500_000
+"""A syntax tree takes about 130 times the memory of its text."""
 FORM_FEEDS = re.compile(r"(?m)(?:^|(?<=\r))\f+")
 Where = cst.CSTNode | Span
 SUBMITS = frozenset({"apply_async", "delay", "submit"})
@@ -47,6 +49,35 @@ class _Places(metadata.ByteSpanPositionProvider):
         return self._computed
 
 
+class _Syntax:
+    """The parse of one text. It does not depend on the file's path or on the project."""
+
+    def __init__(self, text: str) -> None:
+        self._text = text
+        try:
+            self.module = cst.parse_module(text)
+        except cst.ParserSyntaxError as error:
+            lines = text.splitlines()
+            shown = lines[error.raw_line - 1].strip()[:60] if error.raw_line <= len(lines) else ""
+            raise Unreadable(f"line {error.raw_line} is no Python: {shown}") from None
+        except RecursionError:
+            raise Unreadable("is nested too deeply to be parsed") from None
+
+    @cached_property
+    def tree(self) -> Tree:
+        return Tree(self.module)
+
+    @cached_property
+    def places(self) -> Mapping[cst.CSTNode, Any]:
+        places = _Places()
+        if places.walk(self.module) != self._text:
+            raise Unreadable("the parser cannot reproduce it exactly")
+        return places.found
+
+
+_KEPT: dict[str, _Syntax] = {}
+
+
 class PythonFile(Document):
     """A Python module. Parsing is done at once, and raises `Unreadable`; the rest when asked."""
 
@@ -55,22 +86,20 @@ class PythonFile(Document):
         # The parser loses form feeds at the start of a line: it reads the text without them.
         self._dropped = [each.span() for each in FORM_FEEDS.finditer(text)]
         parsed = FORM_FEEDS.sub("", text) if self._dropped else text
-        try:
-            module = cst.parse_module(parsed)
-        except cst.ParserSyntaxError as error:
-            lines = parsed.splitlines()
-            shown = lines[error.raw_line - 1].strip()[:60] if error.raw_line <= len(lines) else ""
-            raise Unreadable(f"line {error.raw_line} is no Python: {shown}") from None
-        except RecursionError:
-            raise Unreadable("is nested too deeply to be parsed") from None
         self._parsed = parsed
-        self.module = module
+        self._syntax = _KEPT.get(parsed) or _Syntax(parsed)
+        self.module = self._syntax.module
+
+    def keep_syntax(self) -> None:
+        """Let later passes over the same text reuse this parse, while the cache has room."""
+        if sum(map(len, _KEPT)) + len(self._parsed) <= KEPT_CHARACTERS:
+            _KEPT[self._parsed] = self._syntax
 
     # ------------------------------------------------------------------------------- tree
 
     @cached_property
     def _tree(self) -> Tree:
-        return Tree(self.module)
+        return self._syntax.tree
 
     def nodes(self, kind: type[N]) -> list[N]:
         """All nodes of a type, in the order of the source. Whitespace is none."""
@@ -101,10 +130,7 @@ class PythonFile(Document):
 
     @cached_property
     def _places(self) -> Mapping[cst.CSTNode, Any]:
-        places = _Places()
-        if places.walk(self.module) != self._parsed:
-            raise Unreadable("the parser cannot reproduce it exactly")
-        return places.found
+        return self._syntax.places
 
     @cached_property
     def _characters(self) -> list[int] | None:

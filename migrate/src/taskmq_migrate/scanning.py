@@ -24,6 +24,7 @@ __all__ = ["Progress", "Spread", "gather_facts", "process_pool", "read", "silent
 
 T = TypeVar("T")
 R = TypeVar("R")
+CHUNK = 50
 FEW = 24
 """Files that are done sooner in one process than a second one starts."""
 
@@ -36,21 +37,40 @@ def silent(what: str, done: int, total: int) -> None:
 
 
 class Spread(Protocol):
-    """Does something with many items, and gives the results in their order."""
+    """Maps a function over files and yields the results in order. An item is a path, or a tuple
+    that starts with one."""
 
     def __call__(self, work: Callable[[T], R], items: Sequence[T]) -> Iterable[R]: ...
 
 
 @contextmanager
 def process_pool(jobs: int, files: int) -> Iterator[Spread]:
-    """A way to do something with many files, in order: here, or in processes of their own."""
+    """A `Spread` in this process, or over ``jobs`` others."""
     if jobs <= 1 or files <= FEW:
         yield lambda work, items: map(work, items)
         return
     context = multiprocessing.get_context("spawn")
-    with ProcessPoolExecutor(jobs, mp_context=context) as pool:
-        size = max(1, min(16, files // (jobs * 4)))
-        yield lambda work, items: pool.map(work, items, chunksize=size)
+    pools = [ProcessPoolExecutor(1, mp_context=context) for _ in range(jobs)]
+    owners: dict[object, int] = {}
+
+    def spread(work: Callable[[T], R], items: Sequence[T]) -> Iterator[R]:
+        # A file always goes to the same process, which may still have its syntax tree.
+        paths = [item[0] if isinstance(item, tuple) else item for item in items]
+        places = [owners.setdefault(path, len(owners) % jobs) for path in paths]
+        shares = [
+            [item for item, at in zip(items, places, strict=True) if at == n] for n in range(jobs)
+        ]
+        results = [
+            pool.map(work, share, chunksize=CHUNK)
+            for pool, share in zip(pools, shares, strict=True)
+        ]
+        return (next(results[at]) for at in places)
+
+    try:
+        yield spread
+    finally:
+        for pool in pools:
+            pool.shutdown(cancel_futures=True)
 
 
 def gather_facts(
@@ -135,6 +155,7 @@ def _gather(root: Path, name: str) -> ModuleFacts | None:
         return None
     if not isinstance(file, PythonFile):
         return None
+    file.keep_syntax()
     return replace(gather(file), depth=_depth(root, name))
 
 

@@ -26,6 +26,8 @@ FORWARDED = frozenset(
     | {"push_request", "pop_request", "request_stack", "max_retries", "default_retry_delay"}
 )
 """Attributes that a native task takes from Celery while the app is a Celery app."""
+SENDING = frozenset({"apply_async", "s", "si", "signature", "delay_on_commit"})
+"""Those that, like ``delay``, cannot work without an app of the host project in any case."""
 DIRECT = frozenset({CALLED, "run"})
 RETRY_SETTINGS = frozenset({"max_retries", "default_retry_delay"})
 
@@ -55,7 +57,7 @@ def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
             state, reason = task.state, task.reason
             if state in (TaskState.READY, TaskState.WITH_APP):
                 reasons = [*_project_reasons(task, hints, facts, has_app)]
-                reasons += _use_reasons(task, own, has_app)
+                reasons += _use_reasons(task, own, has_app, hints)
                 if reasons:
                     state, reason = TaskState.BLOCKED, reasons[0]
                     message = f"this stays a Celery task: {reason}"
@@ -97,7 +99,9 @@ def _has_retry_options(facts: Facts) -> bool:
     return any(not RETRY_OPTIONS.isdisjoint(names) for names in classes)
 
 
-def _use_reasons(task: Definition, uses: Sequence[Use], has_app: bool) -> Iterator[str]:
+def _use_reasons(
+    task: Definition, uses: Sequence[Use], has_app: bool, hints: Hints
+) -> Iterator[str]:
     """The uses that would fail if the task were native inside the Celery app."""
     for use in uses:
         name = use.attribute
@@ -106,8 +110,16 @@ def _use_reasons(task: Definition, uses: Sequence[Use], has_app: bool) -> Iterat
                 yield f"{use.path} passes it on as a value, so its uses cannot be followed"
         elif name not in NATIVE | FORWARDED | DIRECT or (use.replaced and name in RETRY_SETTINGS):
             yield f"{use.path} {'replaces' if use.replaced else 'uses'} its attribute {name}"
-        elif not has_app and name not in NATIVE and (name not in DIRECT or task.uses_request):
+        elif not has_app and _needs_default_app(task, use, hints):
             yield f"{use.path} needs a Celery app for it, and the project creates none"
+
+
+def _needs_default_app(task: Definition, use: Use, hints: Hints) -> bool:
+    """Whether a use works in Celery without any app, through the default one."""
+    if use.attribute in SENDING:
+        is_mocked = task.name.rpartition(".")[2] in hints.mocks or bool(hints.class_mocks)
+        return use.replaced or is_mocked or "test" in use.path
+    return use.attribute not in NATIVE and (use.attribute not in DIRECT or task.uses_request)
 
 
 def _last_step_blockers(task: Definition, uses: Sequence[Use]) -> Iterator[Finding]:

@@ -95,7 +95,9 @@ def _try(
     text, coding = decode(raw, kind)
     original = open_document(path, kind, text, facts)
     partial = settle(original, early, allowed.unsafe, allowed)
-    final = settle(partial.file, rules, allowed.unsafe)
+    settled = {each.id for each in early if each.stage_of() is Stage.ANY}
+    settled -= {rule.id for rule, _ in partial.left}
+    final = settle(partial.file, [each for each in rules if each.id not in settled], allowed.unsafe)
 
     left = [finding_of(final.file, rule, site) for rule, site in final.left]
     blocking = [
