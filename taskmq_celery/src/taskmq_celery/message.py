@@ -107,14 +107,14 @@ INTERNAL_HEADERS = frozenset(
 
 
 class Member(NamedTuple):
-    """A canvas, as JSON text, and where it stands."""
+    """A canvas as JSON text, and its position in the workflow."""
 
     signature: str
     place: Any
 
 
 class WorkflowAdditions:
-    """What one run of a task adds to its workflow."""
+    """The jobs that one run of a task adds to its workflow."""
 
     def __init__(self, is_in_workflow: bool = False) -> None:
         self.is_in_workflow = is_in_workflow
@@ -153,7 +153,7 @@ class Message:
 
     @property
     def ignore_result(self) -> bool:
-        """Whether nobody wants to know what it returns."""
+        """Whether the task's result is ignored."""
         return bool(self.headers.get("ignore_result"))
 
     def with_header(self, name: str, value: Any) -> Message:
@@ -161,7 +161,7 @@ class Message:
         return replace(self, headers={**self.headers, name: value})
 
     def as_request(self) -> dict[str, Any]:
-        """What error callbacks are told of the task, if it never runs."""
+        """The request that error callbacks get if the task never runs."""
         headers = {k: v for k, v in self.headers.items() if k not in INTERNAL_HEADERS}
         return {
             **headers,
@@ -182,11 +182,8 @@ def call_of(
     workflow: str | None = None,
     result_ttl: float | None = None,
 ) -> taskmq.Call[Any]:
-    """The job for a message.
-
-    ``after`` are the jobs that it waits for, ``feeds`` says that others wait for its result,
-    ``result_ttl`` is how long a success is remembered, in seconds (as configured if not given).
-    """
+    """The engine call for a message. ``after`` are its dependencies, ``feeds`` says that other jobs
+    need its result, and ``result_ttl`` overrides how many seconds a success is kept."""
     headers = _packed(message)
     eta, expires = message.eta, message.expires
     if after:
@@ -264,18 +261,19 @@ def _is_typed(value: Any) -> bool:
 
 
 def are_listed(args: Any) -> bool:
-    """Whether arguments were given as a list, and it makes a difference."""
+    """Whether the arguments were given as a list, where that shows in the request."""
     return isinstance(args, list) and bool(args)
 
 
 def limits(pair: Any) -> tuple[float | None, float | None]:
-    """(hard, soft) in seconds. 0 is none, as is a soft one that the hard one comes before."""
+    """The (hard, soft) time limits in seconds. 0, and a soft limit above the hard one, mean
+    none."""
     hard, soft = (float(limit) if limit else None for limit in pair or (None, None))
     return hard, None if hard and soft and soft >= hard else soft
 
 
 def job_priority(priority: Any) -> int | None:
-    """Celery's 0 to 9, higher first; brokers that count further are cut off at the best."""
+    """Clamp a Celery priority to the engine's range. Higher runs first."""
     return None if priority is None else min(BEST, max(WORST, int(priority)))
 
 
@@ -336,7 +334,7 @@ def retry_envelope(ctx: TaskContext, celery_task: Any, retry: Any) -> Sealed | N
 
 
 def requeued_envelope(ctx: TaskContext) -> Sealed:
-    """The envelope of a task that gives itself back: the next run is no retry of Celery's."""
+    """The envelope after ``Reject(requeue=True)``. Its next run does not count as a retry."""
     headers = ctx.envelope.headers
     return _changed(
         ctx.app, ctx.envelope, headers={**headers, REQUEUED: headers.get(REQUEUED, 0) + 1}
@@ -360,10 +358,8 @@ def _encoded(engine: taskmq.App, arguments: tuple[Any, Any], codec: str) -> dict
 
 
 def remaining_countdown(ctx: TaskContext) -> float | None:
-    """Seconds for which a job of a chain has still to wait, for a ``countdown`` of its own.
-
-    ``None`` if its ``expires`` has passed. 0 for every job without such a delay, at no cost.
-    """
+    """The seconds that a chain step must still wait for its ``countdown``: 0 if it has none,
+    ``None`` if it has expired."""
     relative = ctx.envelope.headers.get(RELATIVE)
     if relative is None or ctx.attempt > 1:
         return 0.0
@@ -378,12 +374,12 @@ def remaining_countdown(ctx: TaskContext) -> float | None:
 
 
 def renamed(call: taskmq.Call[Any], job_id: str) -> taskmq.Call[Any]:
-    """The same call as another job: it keeps its id as a header."""
+    """Copy a call under a new job id. The task id is kept in a header."""
     options, own = call.with_, call.id or call.with_.id
     options = replace(options, id=job_id, headers={ID: own, **(options.headers or {})})
     return msgspec.structs.replace(call, id=job_id, with_=options)
 
 
 def with_id(message: Message, job_id: str) -> Message:
-    """The same message as another job: it keeps its id as a header."""
+    """Copy a message under a new job id. The task id is kept in a header."""
     return replace(message, id=job_id, headers={**message.headers, ID: message.id})

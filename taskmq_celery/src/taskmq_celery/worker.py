@@ -78,7 +78,7 @@ def lacks_patches(pool: str) -> bool:
 
 @contextmanager
 def _quiet_engine() -> Iterator[None]:
-    """Celery's own lines tell the same story; what the engine warns of is still heard."""
+    """Hide the engine's log lines below WARNING, since Celery's own lines report the same."""
     engine_logger = logging.getLogger("taskmq")
     level = engine_logger.level
     if level == logging.NOTSET and not logger.isEnabledFor(logging.DEBUG):
@@ -91,7 +91,7 @@ def _quiet_engine() -> Iterator[None]:
 
 @dataclass(frozen=True)
 class WorkerPlan:
-    """What the user asked for, in Celery's words. Durations are seconds."""
+    """The worker's options, in Celery's terms. Durations are seconds."""
 
     hostname: str
     queues: Sequence[str]
@@ -106,44 +106,44 @@ class WorkerPlan:
 
 
 class WorkerObserver(Protocol):
-    """What is told of an `EngineWorker`, in the thread that runs it."""
+    """Receives the notifications of an `EngineWorker`, in the thread that runs it."""
 
     def on_ready(self) -> None:
-        """It is registered and about to take the first job."""
+        """The worker is registered and about to take its first job."""
 
     @property
     def wants_received(self) -> bool:
-        """Whether anybody looks at arriving jobs; otherwise they are not even unpacked."""
+        """Whether `on_received` is needed. If not, arriving jobs are not decoded for it."""
 
     def on_received(self, jobs: Sequence[ReceivedJob]) -> None:
-        """These have arrived, in the order in which they will start."""
+        """Jobs have arrived, in the order in which they will start."""
 
     def on_dropped(self, task_id: str, task: str, reason: str) -> None:
-        """It is over without a run that could tell: ``expired``, ``revoked``, ``worker_lost``…"""
+        """A job has ended without a run: ``expired``, ``revoked``, ``worker_lost`` and so on."""
 
     @property
     def refuses_some(self) -> bool:
-        """Whether there is anything that it does not let start: `refuses` is asked only then."""
+        """Whether `refuses` can be true for any job. It is called only then."""
 
     def refuses(self, job: ReceivedJob) -> bool:
-        """Whether a job that has arrived does not start: it ends as revoked."""
+        """Whether an arriving job must end as revoked instead of starting."""
 
     @property
     def takes(self) -> Collection[str]:
-        """Names of the tasks whose jobs the program sees to itself: they are not run."""
+        """The names of the tasks whose jobs the application handles itself."""
 
     def on_taken(self, jobs: Sequence[TakenJob]) -> None:
-        """Jobs of these have arrived."""
+        """Jobs of the tasks in `takes` have arrived."""
 
     def on_leaving(self, taken: int) -> None:
-        """It takes no more jobs; the program has so many. See `EngineWorker.give_back`."""
+        """The worker takes no more jobs. Gets the number that the application still holds; see
+        `EngineWorker.give_back`."""
 
     def on_ended(self, names: Sequence[str], succeeded: Sequence[str]) -> None:
-        """Runs of tasks with these names have ended, and the store knows; ids of those that have
-        returned."""
+        """Runs have been settled. Gets their task names, and the ids of those that succeeded."""
 
     def on_stopped(self) -> None:
-        """Nothing runs any more."""
+        """No job is running any more."""
 
     def on_child_start(self, index: int) -> None:
         """In a child process, before its first job."""
@@ -153,12 +153,10 @@ class WorkerObserver(Protocol):
 
 
 def lease_settings(conf: Any) -> dict[str, float]:
-    """How long a worker that fell silent keeps its jobs, in seconds, if somebody has said so.
-
-    ``TASKMQ_LEASE`` goes before ``broker_transport_options={"lease": …}``. It is no limit on how
-    long a task may take: a worker that lives renews its leases. Celery's ``visibility_timeout``
-    is such a limit, and therefore not taken for it. Raises `taskmq.ConfigError`.
-    """
+    """The lease in seconds, if one is configured: how long an unresponsive worker keeps its jobs.
+    ``TASKMQ_LEASE`` overrides the transport option ``lease``. A live worker renews its leases, so
+    this does not limit a task's run time. Celery's ``visibility_timeout`` does, and so is not used.
+    Raises `taskmq.ConfigError`."""
     text = os.environ.get("TASKMQ_LEASE") or (conf.broker_transport_options or {}).get("lease")
     if text is None:
         return {}
@@ -213,11 +211,11 @@ class EngineWorker:
 
     @property
     def inspection(self) -> Inspection:
-        """What is to be known of it while it runs."""
+        """The worker's current state, for ``celery inspect``."""
         return Inspection(self.engine, self._worker)
 
     def purge(self) -> int:
-        """Delete what waits in the worker's queues; how many jobs there were."""
+        """Delete the waiting jobs in the worker's queues and return their number."""
         return sum(self.engine.transport.purge(queue) for queue in self._worker.queues)
 
     def consume(self, queues: Sequence[str]) -> None:
@@ -232,12 +230,12 @@ class EngineWorker:
             logger.exception("Cannot report %d tasks as received", len(deliveries))
 
     def limit(self, task: str, rate: Rate | None) -> None:
-        """Start a task so often at most from now on. From any thread."""
+        """Change a task's rate limit. Thread-safe."""
         self._worker.limit(task, rate)
 
     def limit_time(self, task: str, hard: float | None, soft: float | None) -> None:
-        """Let jobs of a task that come without limits take so many seconds at most from now on. A
-        soft limit that the hard one comes before is none. From any thread."""
+        """Set a task's time limits for jobs that have none. A soft limit above the hard one is
+        ignored. Thread-safe."""
         hard, soft = limits((hard, soft))
         self._worker.limit_time(task, soft, hard)
 
@@ -246,17 +244,17 @@ class EngineWorker:
         self._worker.restart_pool()
 
     def give_back(self) -> None:
-        """Some worker is to have all jobs that the program has and has said nothing of. A stop
-        waits for what it says, or for this. From any thread."""
+        """Release the jobs that the application holds and has not settled. A stop waits until they
+        are settled or released. Thread-safe."""
         self._taken.give_all_back()
 
     def stop(self, within: float | None = None) -> None:
-        """Finish what runs, give back the rest, and what still runs after ``within`` seconds.
-        Safe in a signal handler."""
+        """Finish running jobs and release the others; after ``within`` seconds, release the running
+        ones too. Safe in a signal handler."""
         self._worker.stop(within)
 
     def stop_now(self) -> None:
-        """Leave what runs: another worker will run it again. Safe in a signal handler."""
+        """Abandon running jobs; another worker will run them again. Safe in a signal handler."""
         self._worker.stop_now()
 
 

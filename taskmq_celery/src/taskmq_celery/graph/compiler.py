@@ -59,13 +59,10 @@ Start = Callable[["Graph", Signature, Place], str]
 
 
 class Graph:
-    """The jobs that are to be stored in one step.
-
-    ``build(signature, place)`` makes the message of a task that waits for others.
-    ``start(graph, signature, place)`` is for a task that waits for none: it sees to it that `head`
-    is called, and gives the id. ``taken`` are ids of jobs that exist: a task that has such an id
-    becomes another job.
-    """
+    """Compiles a canvas into jobs that are stored in one step. ``build(signature, place)`` makes
+    the message of a task with dependencies. ``start(graph, signature, place)`` handles a task
+    without any: it must call `head` and return the id. ``taken`` are ids that exist already; a task
+    with such an id gets a new job id."""
 
     def __init__(
         self,
@@ -99,18 +96,18 @@ class Graph:
 
     @property
     def messages(self) -> list[Message]:
-        """Of the tasks that are not stored yet."""
+        """The messages of the tasks that are not stored yet."""
         return [node.message for node in self.nodes[self._stored :] if node.kind == "task"]
 
     @property
     def is_stored(self) -> bool:
-        """Whether there is nothing that is not stored yet."""
+        """Whether every job has been stored."""
         return self._stored == len(self.nodes)
 
     # -- growing -----------------------------------------------------------------------------
 
     def head(self, message: Message, links: Iterable[Signature], chain: Sequence[Any]) -> Message:
-        """Add a task that waits for none, with what is linked to it and what is to follow."""
+        """Add a task without dependencies, with its links and successors."""
         message = self._add(message)
         source = Source(One(message.id))
         self._link(message.id, list(links))
@@ -149,10 +146,8 @@ class Graph:
         *,
         adopt: bool = True,
     ) -> End | None:
-        """Add all tasks of a signature; gives its end, ``None`` for an empty canvas.
-
-        ``adopt``: what starts it is to have it among its children.
-        """
+        """Add all tasks of a signature and return its output; ``None`` for an empty canvas. With
+        ``adopt``, the starting task lists it among its children."""
         grow = {CHAIN: self._chain, GROUP: self._group, CHORD: self._chord}.get(signature["task"])
         if grow is None:
             return self._task(signature, source, place, more, adopt)
@@ -215,7 +210,7 @@ class Graph:
         return end
 
     def _told_already(self, message: Message, awaited: Iterable[str]) -> dict[str, list[int]]:
-        """Which error callbacks of a task behind a group are those of bodies in the group, too."""
+        """The error callbacks of a task after a group that chord bodies in the group have too."""
         told: dict[str, list[int]] = {}
         for job in awaited:
             body = self._messages.get(job)
@@ -277,8 +272,8 @@ class Graph:
         return end
 
     def _tell_of(self, end: str, body: str) -> None:
-        """Error callbacks of a chord's body are told of the task that ends its chain, the one that
-        programs have the result of."""
+        """Point a chord body's error callbacks at the last task of its chain, whose result the
+        caller holds."""
         places = self._telling.pop(body, [])
         for place in places:
             name = self._messages[end].headers["id"]
@@ -377,13 +372,13 @@ class Graph:
         return message
 
     def _awaited(self, end: End) -> list[str]:
-        """The jobs to wait for: of a group, one for each member."""
+        """The jobs to wait for: one for each member of a group."""
         if isinstance(end, One):
             return [end.job]
         return [one.job if isinstance(one, One) else self._gather(one) for one in end.ends]
 
     def _gather(self, end: Many) -> str:
-        """A job that returns the list of what the members of a group return."""
+        """Add a job that returns the list of a group's results."""
         job = self._gathered.get(end)
         if job is None:
             after = tuple(Dependency(one, 0, collect=True) for one in self._awaited(end))
@@ -401,13 +396,12 @@ class Graph:
         return replace(source, end=One(self._gather(end)))
 
     def _last(self, end: End) -> Message | None:
-        """The last task of an end; ``None`` where an ``apply_async`` of the user's gave the id of
-        something else."""
+        """The last task of an output; ``None`` if a custom ``apply_async`` returned another id."""
         known = [self._messages[job] for job in waited_for(end) if job in self._messages]
         return known[-1] if known else None
 
     def _below(self, end: End, place: Place) -> Place:
-        """With the ids of what comes before; behind a group, that is the last of its tasks."""
+        """Add the ids of the preceding tasks. After a group, that is its last task."""
         above = self._last(end)
         parent = waited_for(end)[-1] if above is None else above.headers["id"]
         root = parent if above is None else above.headers.get("root_id") or parent
@@ -427,9 +421,9 @@ class Graph:
         *,
         unfinished: bool = False,
     ) -> list[taskmq.Call[Any]]:
-        """The jobs, as the engine is told of them; each is given once. As part of a ``workflow``
-        that exists, the end is awaited by somebody there. If it is ``unfinished``, any job may be
-        awaited by one to come."""
+        """Return the jobs not yet handed over, as engine calls. In an existing ``workflow``,
+        another job waits for the last one. If the graph is ``unfinished``, later jobs may wait for
+        any of them."""
         nodes = self.nodes[self._stored :]
         self._stored = len(self.nodes)
         end = [self.end.job] if workflow is not None and isinstance(self.end, One) else []
