@@ -104,6 +104,7 @@ def test_the_engine_imports_only_msgspec_outside_its_adapters_and_edges() -> Non
         "taskmq.transports.amqp",
         "taskmq.transports.postgres",
         "taskmq.transports.redis",
+        "taskmq.web",
     )
     assert third_party_imports("taskmq", outside=adapters_and_edges) <= {"msgspec", *NEW_STDLIB}
 

@@ -101,7 +101,7 @@ def test_a_worker_that_cannot_start_is_told_of(app: Celery) -> None:
 
 def test_without_the_ping_task_the_check_says_so(app: Celery) -> None:
     del app.tasks["celery.ping"]
-    with pytest.raises(RuntimeError, match=r"celery\.ping is no task of"):
+    with pytest.raises(RuntimeError, match=r"celery\.ping is not registered in"):
         enter_and_leave(app)
 
 

@@ -153,4 +153,4 @@ def test_terminate_kills_what_runs(program: Any) -> None:
 def test_a_broker_in_memory_keeps_tasks_in_the_workers_process(program: Any) -> None:
     worker = program.ready_worker("-c", "2", CELERY_BROKER_URL="memory://")
     assert worker.stop() == 0
-    assert "the broker is local to this process; tasks run in threads" in worker.output
+    assert "the broker is local to this process, so tasks run in threads" in worker.output

@@ -77,7 +77,7 @@ def test_a_broken_entry_does_not_stop_the_others(
     with caplog.at_level(logging.ERROR, "celery.beat"):
         run_for(scheduler, now, 5.5)
     assert scheduler.sent == ["good"] * 5
-    assert "entry broken cannot say when it is due" in caplog.text
+    assert "cannot compute when entry broken is due" in caplog.text
 
 
 def test_a_change_of_the_schedule_is_seen(make_app: Callable[..., Any], now: Any) -> None:
