@@ -94,11 +94,12 @@ class TestWorkController(worker.WorkController):
                 logging.getLogger().removeHandler(handler)
             if self._listener is not None:
                 self._listener.stop()
+                self.logger_queue.close()
 
     def _listen_to_children(self) -> logging.Handler | None:
         if not issubclass(self.pool_cls, Prefork):
             return None
-        self.logger_queue = multiprocessing.get_context("fork").Queue()
+        self.logger_queue = _RecordQueue()
         handler = self.QueueHandler(self.logger_queue)
         logging.getLogger().addHandler(handler)
         self._listener = logging.handlers.QueueListener(self.logger_queue, _Relay())
@@ -119,6 +120,23 @@ class TestWorkController(worker.WorkController):
 
     def on_end(self) -> None:
         """The store stays open: the test goes on using the app."""
+
+
+class _RecordQueue:
+    """A queue between processes that writes at once. ``multiprocessing.Queue`` writes from a
+    thread, so it loses the last records of a child that exits without waiting for it."""
+
+    def __init__(self) -> None:
+        self._pipe = multiprocessing.get_context("fork").SimpleQueue()
+
+    def put_nowait(self, record: logging.LogRecord | None) -> None:
+        self._pipe.put(record)
+
+    def get(self, block: bool = True) -> Any:
+        return self._pipe.get()
+
+    def close(self) -> None:
+        self._pipe.close()
 
 
 class _Relay(logging.Handler):
