@@ -37,7 +37,7 @@ def test_probes_through_an_outage_and_a_loop_that_is_stuck(fleet: Any) -> None:
     assert health(path)[0] == 0
     assert health(path, "--ready") == (1, "not ready: the store is unavailable\n")
     outage.unlink()
-    worker.wait_for_log("the store is available again")
+    worker.wait_for_log("the store is available again after")
     assert health(path, "--ready")[0] == 0
 
     fleet.touch("stuck")
