@@ -94,7 +94,7 @@ class Planner:
             tasks=tuple(sorted(decisions.tasks)),
             steps=_steps(trials, decisions, surveys),
             app=app,
-            last_step=tuple(name for name, trial in trials.items() if trial.is_final_larger),
+            last_step=tuple(name for name, trial in trials.items() if trial.changes_in_last_step),
             blockers=tuple(blockers),
             finished=finished,
         )

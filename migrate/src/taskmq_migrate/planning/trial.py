@@ -61,8 +61,7 @@ class Trial:
     final: Outcome
     blockers: list[Finding] = field(default_factory=list)
     """What the last step would leave behind, by the lines of the file as it is now."""
-    is_final_larger: bool = False
-    """Whether the last step changes anything here."""
+    changes_in_last_step: bool = False
 
 
 def try_file(

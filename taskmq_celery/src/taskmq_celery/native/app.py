@@ -20,7 +20,7 @@ from taskmq_celery.engine import engine_for
 from taskmq_celery.wire.mode import wire_of
 
 from .celery_methods import add_celery_methods
-from .counterpart import register_counterpart
+from .counterpart import counterpart_of, register_counterpart
 from .options import call_options, needs_store
 from .results import CeleryResult
 from .values import encode_arguments
@@ -145,7 +145,7 @@ class EngineApp(App):
 
     def _publish(self, call: Call[R]) -> Result[R]:
         app = self.celery_app
-        counterpart = app.tasks.get(call.task.name) or register_counterpart(app, call.task)
+        counterpart = counterpart_of(app, call.task)
         options = call_options(app, call.with_)
         if call.id is not None:
             options["task_id"] = call.id

@@ -11,7 +11,7 @@ from taskmq.client.adoption import find_app
 from taskmq.context import active_context
 
 from .context import CeleryContext
-from .counterpart import register_counterpart
+from .counterpart import counterpart_of
 from .results import CeleryResult
 
 __all__ = ["CeleryMethods", "add_celery_methods"]
@@ -99,8 +99,7 @@ class CeleryMethods(Task[..., Any]):
         return import_module("celery._state").get_current_app()
 
     def _counterpart(self) -> Any:
-        app = self._celery_app()
-        return app.tasks.get(self.name) or register_counterpart(app, self)
+        return counterpart_of(self._celery_app(), self)
 
 
 def add_celery_methods(task: Task[..., Any]) -> None:

@@ -11,7 +11,12 @@ from .options import native_options, policy_needs_store, task_options
 from .run import NativeRun
 from .values import encode_arguments
 
-__all__ = ["register_counterpart"]
+__all__ = ["counterpart_of", "register_counterpart"]
+
+
+def counterpart_of(app: Any, task: Task[..., Any]) -> Any:
+    """The counterpart of ``task`` in a Celery app, registered on first use."""
+    return app.tasks.get(task.name) or register_counterpart(app, task)
 
 
 def register_counterpart(app: Any, task: Task[..., Any]) -> Any:

@@ -81,26 +81,26 @@ class NativeRun:
 
     def _returned(self, context: CeleryContext, result: Any) -> Any:
         if type(result) is Replacement:
-            self._growth("replace")
+            self._workflow_additions("replace")
             ignore = self._exceptions.Ignore("Replaced by a workflow")
             end = SimpleNamespace(job=result.to)
             ignore.graph = SimpleNamespace(calls=lambda *_: result.calls, end=end)
             raise ignore
         if type(result) is Extension:
-            self._growth("extend").calls += result.calls
+            self._workflow_additions("extend").calls += result.calls
             result = result.result
         call_hook(self._task, "on_success", context, result)
         self._ended(context, JobState.SUCCEEDED, None)
         return encode_result(self._task, result)
 
-    def _growth(self, method: str) -> Any:
-        growth = self._celery_task.request.get(GROWTH)
-        if growth is None:
+    def _workflow_additions(self, method: str) -> Any:
+        additions = self._celery_task.request.get(GROWTH)
+        if additions is None:
             raise ConfigError(
                 f"{self._task.name}: {method}() needs a native job, and this run came from a "
                 "Celery message or is eager. Submit the task in a taskmq.workflow.Workflow"
             )
-        return growth
+        return additions
 
     def _retry(
         self, context: CeleryContext, error: BaseException | None, delay: float | None
