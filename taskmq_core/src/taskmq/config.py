@@ -23,7 +23,7 @@ from .envelope import DAY
 from .errors import ConfigError
 from .model.limits import Capacity, Rate, RateScope, check_rate
 from .support.units import DURATION_EXAMPLE, SIZE_EXAMPLE, parse_duration, parse_size
-from .support.urls import without_passwords
+from .support.urls import normalized, without_passwords
 from .support.validation import (
     Check,
     boolean,
@@ -79,7 +79,7 @@ DURATIONS = (
     *("task_timeout", "task_hard_timeout"),
 )
 SIZES = ("max_memory_per_child", "max_message_bytes", "max_result_bytes", "offload_above")
-URLS = ("transport", "payload_store", "celery_result_backend")
+URLS = ("transport", "outbox", "payload_store", "celery_result_backend")
 
 
 def _only_known_fields(cls: type[T]) -> type[T]:
@@ -201,6 +201,9 @@ class Config:
     """How long a store may take to accept jobs before `TransportUnavailable` is raised."""
     spool: str | None = None
     """Path of a file that keeps jobs while the store cannot be reached (`taskmq.spool`)."""
+    outbox: str | None = None
+    """URL of the application's PostgreSQL or SQLite database. Jobs submitted with ``connection=``
+    are written there, and workers relay them to the store (`taskmq.outbox`)."""
     max_message_bytes: int = 256 * 1024
     max_result_bytes: int = 64 * 1024 * 1024
     """A job with a larger result becomes a dead letter, unless results are offloaded."""
@@ -413,6 +416,16 @@ def _payload_url(name: str, value: object) -> None:
         )
 
 
+def _outbox_url(name: str, value: object) -> None:
+    scheme, _, rest = normalized(value).partition("://") if isinstance(value, str) else ("", "", "")
+    is_file = scheme == "sqlite" and rest.partition("?")[0].strip("/") not in ("", ":memory:")
+    if not is_file and scheme not in ("postgresql", "postgres"):
+        raise ConfigError(
+            f"{name} must be the URL of your application's database, such as "
+            f"postgresql://host/shop or sqlite:///shop.db, got {_shown(value)}"
+        )
+
+
 def _address(name: str, value: object) -> None:
     parse_address(name, value)
 
@@ -468,6 +481,7 @@ _CHECKS: dict[str, Check] = {
     "id_format": one_of("ulid", "uuid"),
     "publish_timeout": positive,
     "spool": optional(name_of),
+    "outbox": optional(_outbox_url),
     "max_message_bytes": count,
     "max_result_bytes": count,
     "payload_store": optional(_payload_url),
