@@ -22,6 +22,7 @@ import msgspec
 from .errors import ConfigError, DecodeError, EncodeError
 from .model import typed_values
 from .model.payload_references import OFFLOADED
+from .model.type_adapters import TypeAdapter, TypeAdapters
 
 __all__ = [
     "BUILT_IN",
@@ -32,6 +33,7 @@ __all__ = [
     "Codec",
     "CodecRegistry",
     "Payload",
+    "TypeAdapter",
     "refuse_non_finite",
 ]
 
@@ -79,6 +81,7 @@ class CodecRegistry:
         """``discover`` looks up a codec that a task or call names but that is not registered."""
         self.fetch: Callable[[Payload], Payload] | None = None
         """Loads an offloaded payload, if the app has a payload store."""
+        self.adapters = TypeAdapters()
         self._discover = discover
         self._types: dict[type, tuple[str, Callable[[Any], Any]]] = {}
         self._decoders: dict[str, Callable[[Any], Any]] = dict(typed_values.DECODERS)
@@ -86,13 +89,13 @@ class CodecRegistry:
         self._codecs: dict[str, Codec] = {}
         if serializer == "json":
             self._plain: Callable[[Any], bytes] = partial(_dump, default=self._no_plain_form)
-            self._tagged: Callable[[Any], bytes] = partial(_dump, default=self._tag)
+            self._tagged: Callable[[Any], bytes] = partial(_dump, default=self._tagged_form)
             self._load: Callable[[bytes], Any] = json.loads
             self._lines: Callable[[Sequence[Any]], bytes] | None = None
         else:
             plain = msgspec.json.Encoder(enc_hook=self._no_plain_form)
             self._plain, self._lines = plain.encode, plain.encode_lines
-            self._tagged = msgspec.json.Encoder(enc_hook=self._tag).encode
+            self._tagged = msgspec.json.Encoder(enc_hook=self._tagged_form).encode
             self._load = msgspec.json.Decoder().decode
 
     def register(self, codec: Codec) -> None:
@@ -136,6 +139,11 @@ class CodecRegistry:
             raise ConfigError(f"a type named {name!r} is registered already; pass another name=")
         self._types[kind] = (name, encode)
         self._decoders[name] = decode
+
+    def add_adapter(self, adapter: TypeAdapter) -> None:
+        """Allow the types of ``adapter`` where an annotation names them. Call it before the first
+        job. A type given to `register_type` keeps its own functions."""
+        self.adapters.add(adapter)
 
     def is_json(self, codec: str) -> bool:
         """Whether payloads of that wire name are JSON text. Raises `DecodeError` if unknown."""
@@ -242,7 +250,16 @@ class CodecRegistry:
     def _no_plain_form(self, value: Any) -> Any:
         if type(value) in self._types:
             raise _NeedsTag  # nested in a dataclass or struct, which was not inspected
-        return self._tag(value)
+        adapter = self.adapters.find(type(value))
+        if adapter is None:
+            kind = f"{type(value).__module__}.{type(value).__qualname__}"
+            raise EncodeError(f"cannot encode a {kind}; register it with app.register_codec")
+        plain = adapter.encode(value)
+        refuse_non_finite(plain)
+        return plain
+
+    def _tagged_form(self, value: Any) -> Any:
+        return self._escape(value if type(value) in self._types else self._no_plain_form(value))
 
     def _needs_tag(self, value: Any) -> bool:
         if type(value) in self._types:
@@ -271,13 +288,7 @@ class CodecRegistry:
         return value if simple is value else self._escape(simple)
 
     def _tag(self, value: Any) -> dict[str, Any]:
-        try:
-            name, encode = self._types[type(value)]
-        except KeyError:
-            kind = f"{type(value).__module__}.{type(value).__qualname__}"
-            raise EncodeError(
-                f"cannot encode a {kind}; register it with app.register_codec"
-            ) from None
+        name, encode = self._types[type(value)]
         return {TAG: name, VALUE: self._escape(encode(value))}
 
     def _untag(self, value: Any) -> Any:

@@ -25,6 +25,7 @@ from .model.progress import Progress
 from .records import JobRecord
 from .states import TERMINAL, JobState
 from .support.to_thread import in_thread
+from .support.validation import positive
 
 if TYPE_CHECKING:
     from .app import App
@@ -109,13 +110,16 @@ class Result(Generic[R]):
         """Whether the job has failed, or was skipped because a dependency did not succeed."""
         return self.state in (JobState.FAILED, JobState.SKIPPED)
 
-    def wait(self, timeout: float | None = None) -> JobState:
+    def wait(self, timeout: float | None = None, poll: float | None = None) -> JobState:
         """Block until the job is finished, whatever the outcome.
 
+        The store wakes the caller. With ``poll``, the job is also read at that interval in seconds.
         Raises `ResultTimeout` after ``timeout`` seconds and `UnknownJob` for an id the store
         does not know.
         """
-        return self.wait_for_record(timeout).state
+        if poll is not None:
+            positive("poll", poll)
+        return _Wait(self, timeout, poll).run().state
 
     @overload
     def get(self, timeout: float | None = None, *, propagate: Literal[True] = True) -> R: ...
@@ -190,7 +194,7 @@ class Result(Generic[R]):
         value = self.app.codecs.decode(record.result)
         task = self._task or self.app.tasks.find(record.task)
         hint = task.result_type if task else None
-        return cast("R", value if hint is None else convert(value, hint))
+        return cast("R", value if hint is None else convert(value, hint, self.app.codecs.adapters))
 
     def __str__(self) -> str:
         return self.id
@@ -202,8 +206,11 @@ class Result(Generic[R]):
 class _Wait:
     """Waits for the end of one job, in the calling thread."""
 
-    def __init__(self, result: Result[Any], timeout: float | None) -> None:
+    def __init__(
+        self, result: Result[Any], timeout: float | None, poll: float | None = None
+    ) -> None:
         self._result = result
+        self._poll = poll
         self._timeout = timeout
 
     def run(self) -> JobRecord:
@@ -242,7 +249,7 @@ class _Wait:
                 left = None if deadline is None else deadline - time.monotonic()
                 if left is not None and left <= 0:
                     raise timed_out(record, self._timeout)
-                listener.wait(left)
+                listener.wait(left if self._poll is None else min(self._poll, left or self._poll))
                 ended: JobRecord | None = getattr(listener, "ended", None)
                 if ended is not None:  # some stores send the record with the wake-up
                     return ended

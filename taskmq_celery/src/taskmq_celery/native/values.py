@@ -46,7 +46,7 @@ def decode_result(task: Task[..., Any] | None, value: Any) -> Any:
     """`decode_arguments` for a return value."""
     if task is None or task.result_type is None:
         return value
-    return convert(_restored(task, value), task.result_type)
+    return convert(_restored(task, value), task.result_type, task.app.codecs.adapters)
 
 
 def _plain(task: Task[..., Any], value: Any) -> Any:

@@ -1,7 +1,8 @@
 """Convert decoded arguments and results to the types in a task's annotations.
 
-JSON has no datetime, set or dataclass. A value is converted, by msgspec, only where the annotation
-names such a type; ``int``, ``str``, plain containers and unannotated values are left alone.
+JSON has no datetime, set or dataclass. A value is converted, by msgspec or a type adapter, only
+where the annotation names such a type; ``int``, ``str``, plain containers and unannotated values
+are left alone.
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ from taskmq.codec import CodecRegistry
 from taskmq.errors import DecodeError, EncodeError
 from taskmq.support.annotations import Unresolved, field_hints, hints_of, signature_of
 
+from .type_adapters import TypeAdapters
+
 __all__ = [
     "ArgumentCheck",
     "ArgumentConverter",
@@ -38,6 +41,7 @@ ArgumentConverter = Callable[
 ArgumentCheck = Callable[[Sequence[Any], Mapping[str, Any], CodecRegistry, "str | None"], None]
 """Takes a call's arguments, the app's codecs and the name of the codec in use."""
 
+BUILT_IN = TypeAdapters()
 PLAIN = (str, int, float, bool, type(None))
 CONVERTED = (
     datetime.datetime,
@@ -57,7 +61,9 @@ CONVERTED = (
 )
 
 
-def needs_conversion(hint: Any, seen: tuple[Any, ...] = ()) -> bool:
+def needs_conversion(
+    hint: Any, seen: tuple[Any, ...] = (), adapters: TypeAdapters = BUILT_IN
+) -> bool:
     """Whether JSON would change a value of this type. ``seen`` ends a recursive type."""
     if any(hint is each for each in seen):
         return False
@@ -66,25 +72,29 @@ def needs_conversion(hint: Any, seen: tuple[Any, ...] = ()) -> bool:
     seen = (*seen, hint)
     for wrapped in ("__supertype__", "__value__"):  # a NewType, a `type` statement
         if hasattr(hint, wrapped):
-            return needs_conversion(getattr(hint, wrapped), seen)
+            return needs_conversion(getattr(hint, wrapped), seen, adapters)
     origin, arguments = typing.get_origin(hint), typing.get_args(hint)
-    if any(needs_conversion(argument, seen) for argument in arguments):
+    if any(needs_conversion(argument, seen, adapters) for argument in arguments):
         return True
     kind = origin or hint
     if not isinstance(kind, type):
         return False
+    if kind not in PLAIN and adapters.find(kind) is not None:
+        return True
     if hasattr(kind, "__required_keys__"):  # a TypedDict
-        return any(needs_conversion(field, seen) for field in field_hints(kind))
+        return any(needs_conversion(field, seen, adapters) for field in field_hints(kind))
     if issubclass(kind, Mapping):
         return bool(arguments) and arguments[0] is not str
     is_record = dataclasses.is_dataclass(kind) or hasattr(kind, "__attrs_attrs__")
     return is_record or issubclass(kind, CONVERTED)
 
 
-def convert(value: Any, hint: Any) -> Any:
+def convert(value: Any, hint: Any, adapters: TypeAdapters = BUILT_IN) -> Any:
     """``value`` as ``hint``. Raises `DecodeError` if it does not fit."""
     try:
-        return msgspec.convert(value, hint, str_keys=True, dec_hook=_keep_instance)
+        if (decode := adapters.decoder(hint)) is not None:
+            return decode(value)
+        return msgspec.convert(value, hint, str_keys=True, dec_hook=adapters.decode)
     except Exception as error:  # a dataclass may raise anything when it is made
         raise DecodeError(str(error)) from None
 
@@ -92,7 +102,7 @@ def convert(value: Any, hint: Any) -> Any:
 class _Parameters:
     """Finds the parameter that each argument of a call goes to, for those that have a hint."""
 
-    def __init__(self, function: Callable[..., Any], bound: bool) -> None:
+    def __init__(self, function: Callable[..., Any], bound: bool, adapters: TypeAdapters) -> None:
         self.hints: dict[str, Any] = {}
         """By parameter: the type to convert to, or an `Unresolved`."""
         self._by_position: list[str] = []
@@ -101,7 +111,7 @@ class _Parameters:
         written = hints_of(function)
         parameters = list(signature_of(function).parameters.values()) if written else []
         for parameter in parameters[bound:]:
-            hint = _conversion_of(written.get(parameter.name), parameter.default)
+            hint = _conversion_of(written.get(parameter.name), adapters, parameter.default)
             if hint is not None:
                 self.hints[parameter.name] = hint
             if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
@@ -124,20 +134,20 @@ class _Parameters:
 
 
 def argument_converter(
-    function: Callable[..., Any], *, bound: bool = False
+    function: Callable[..., Any], *, bound: bool = False, adapters: TypeAdapters = BUILT_IN
 ) -> ArgumentConverter | None:
     """A converter for a call of ``function``, or ``None`` if no annotation asks for one.
 
     ``bound``: the first parameter is filled in already.
     """
-    parameters = _Parameters(function, bound)
+    parameters = _Parameters(function, bound, adapters)
     hints = {name: h for name, h in parameters.hints.items() if not isinstance(h, Unresolved)}
     if not hints:
         return None
 
     def as_annotated(name: str, value: Any) -> Any:
         try:
-            return convert(value, hints[name]) if name in hints else value
+            return convert(value, hints[name], adapters) if name in hints else value
         except DecodeError as error:
             raise DecodeError(f"argument {name!r}: {error}") from None
 
@@ -150,10 +160,12 @@ def argument_converter(
     return converted
 
 
-def argument_check(function: Callable[..., Any], *, bound: bool = False) -> ArgumentCheck | None:
+def argument_check(
+    function: Callable[..., Any], *, bound: bool = False, adapters: TypeAdapters = BUILT_IN
+) -> ArgumentCheck | None:
     """A check that raises `EncodeError` for an argument that would arrive as another type, because
     its annotation cannot be converted to. ``None`` if ``function`` has no such annotation."""
-    parameters = _Parameters(function, bound)
+    parameters = _Parameters(function, bound, adapters)
     unusable = {name: h for name, h in parameters.hints.items() if isinstance(h, Unresolved)}
     if not unusable:
         return None
@@ -189,29 +201,26 @@ def _changed_type(sent: Any, received: Any) -> str:
     return f"a {type(sent).__name__} would arrive as a {type(received).__name__}"
 
 
-def _conversion_of(hint: Any, default: object = inspect.Parameter.empty) -> Any:
+def _conversion_of(
+    hint: Any, adapters: TypeAdapters, default: object = inspect.Parameter.empty
+) -> Any:
     """The type to convert to, an `Unresolved` where that is beyond msgspec, and ``None`` where
     JSON changes nothing."""
     if isinstance(hint, Unresolved):
         return hint
     try:
-        if hint is None or not needs_conversion(hint):
+        if hint is None or not needs_conversion(hint, (), adapters):
             return None
         if default is None:
             hint = hint | None  # `when: datetime = None` means it
-        msgspec.json.Decoder(hint, dec_hook=_keep_instance)
+        if adapters.decoder(hint) is None:
+            msgspec.json.Decoder(hint, dec_hook=adapters.decode)
     except (NameError, NotImplementedError, TypeError) as error:
         return Unresolved(inspect.formatannotation(hint), str(error))
     return hint
 
 
-def result_type(function: Callable[..., Any]) -> Any | None:
+def result_type(function: Callable[..., Any], adapters: TypeAdapters = BUILT_IN) -> Any | None:
     """The return annotation if a result needs converting to it, else ``None``."""
-    hint = _conversion_of(hints_of(function).get("return"))
+    hint = _conversion_of(hints_of(function).get("return"), adapters)
     return None if isinstance(hint, Unresolved) else hint
-
-
-def _keep_instance(hint: type, value: Any) -> Any:
-    if isinstance(value, hint):
-        return value
-    raise NotImplementedError(hint)
