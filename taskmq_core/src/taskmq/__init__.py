@@ -33,6 +33,7 @@ from .errors import (
     TransportError,
     UnknownJob,
 )
+from .injection import INJECTED
 from .middleware import Middleware, Run
 from .model.limits import Rate
 from .model.progress import Progress
@@ -43,6 +44,7 @@ from .tasks import Task
 from .transport import Transport
 
 __all__ = [
+    "INJECTED",
     "App",
     "Call",
     "Clock",

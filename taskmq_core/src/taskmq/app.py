@@ -328,6 +328,8 @@ class App(QueueOperations):
     def add_middleware(self, middleware: Middleware) -> None:
         """Run ``middleware`` around submits and runs, inside the middleware added before."""
         self.middleware.add(middleware)
+        for each in self.tasks:
+            each.find_injected(self)
 
     def add_hook(self, hook: WorkerHook) -> None:
         """Call ``hook`` for every worker that runs this app's jobs, and for its child processes."""

@@ -3,7 +3,16 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
@@ -87,6 +96,25 @@ class Middleware:
     def after_run(self, run: Run, state: JobState) -> None:
         """The attempt is over, and ``state`` is about to be stored."""
 
+    def injects(self, task: Task[..., Any]) -> Collection[str]:
+        """Return the parameters of ``task`` that `provide` supplies. Callers do not pass them.
+
+        Called when a task is registered or middleware is added, not for each job.
+        """
+        return ()
+
+    def provide(self, task: Task[..., Any], stack: ExitStack) -> Mapping[str, Any]:
+        """Return one job's value for each parameter that `injects` named.
+
+        Called inside all ``around_run`` methods and within the job's timeout. Push teardown onto
+        ``stack``: it runs after every outcome, sees the task's exception and cannot suppress it.
+        """
+        raise NotImplementedError(f"{type(self).__name__} must define provide()")
+
+    async def aprovide(self, task: Task[..., Any], stack: AsyncExitStack) -> Mapping[str, Any]:
+        """Replaces `provide` for ``async def`` tasks, if setup or teardown has to await."""
+        return self.provide(task, stack.enter_context(ExitStack()))
+
 
 @asynccontextmanager
 async def _as_async(manager: AbstractContextManager[Any]) -> AsyncIterator[None]:
@@ -115,11 +143,12 @@ class MiddlewareChain:
         given: object = middleware
         if not isinstance(given, Middleware):
             raise ConfigError(f"middleware must be an instance of taskmq.Middleware, got {given!r}")
-        for name in (*SUBMIT_METHODS, *RUN_METHODS):
+        for name in (*SUBMIT_METHODS, *RUN_METHODS, "injects", "provide"):
             if iscoroutinefunction(getattr(middleware, name)):
                 raise ConfigError(
                     f"{type(middleware).__name__}.{name} must not be a coroutine function; to "
-                    "await, define around_async_run with @contextlib.asynccontextmanager"
+                    "await, define around_async_run with @contextlib.asynccontextmanager, or "
+                    "aprovide"
                 )
         self._members += (middleware,)
         self.wraps_submits |= _overrides(middleware, SUBMIT_METHODS)

@@ -32,6 +32,7 @@ from .call import NO_OPTIONS, Call, Options, Partial, When
 from .client.adoption import find_app
 from .context import TaskContext, current_task
 from .errors import ConfigError, TaskNotBound
+from .injection import Injection, injection_of, without_parameters
 from .model.argument_conversion import (
     ArgumentCheck,
     ArgumentConverter,
@@ -67,6 +68,8 @@ POLICY = tuple(TaskPolicy.__dataclass_fields__)
 NONE_GIVEN = (None,) * 7
 SUBMIT_OPTIONS = ("queue", "eta", "expires", "timeout", "priority", "key", "headers", "connection")
 HOOKS = ("before_start", "on_success", "on_failure", "on_retry", "on_lost", "after_return")
+FROM_SIGNATURE = ("signature", "converter", "type_check", "flow", "_arity", "_option_parameters")
+"""The cached properties that depend on which parameters are injected."""
 
 
 class Task(Generic[P, R]):
@@ -106,6 +109,9 @@ class Task(Generic[P, R]):
     dedup_ttl: ClassVar[float | None] = None
     convert: ClassVar[bool] = True
     router: ClassVar[Router | None] = None
+
+    injection: Injection | None = None
+    """The task's injected parameters, if it has any; see `Middleware.injects`."""
 
     def __init__(self) -> None:
         if not self.name:
@@ -291,10 +297,19 @@ class Task(Generic[P, R]):
         """Called by the app when the task is registered."""
         if not self.is_free_for(app):
             raise ConfigError(f"task {self.name!r} belongs to another app already")
-        _ = self.flow  # which raises if it does not fit the signature
+        self.find_injected(app)
         self._app = app
         if self.policy.router is not None:
             app.routing.active = True
+
+    def find_injected(self, app: App) -> None:
+        """Ask the app's middleware which parameters it injects. Raises `ConfigError`."""
+        injection = injection_of(self, list(app.middleware))
+        if injection is not None or self.injection is not None:
+            self.injection = injection
+            for name in FROM_SIGNATURE:
+                vars(self).pop(name, None)
+        _ = self.flow  # which raises if it does not fit the signature
 
     def unbind(self) -> None:
         """Let another app register the task."""
@@ -321,6 +336,18 @@ class Task(Generic[P, R]):
 
     @cached_property
     def signature(self) -> inspect.Signature:
+        """The signature for callers: `declared_signature` without injected parameters."""
+        if self.injection is None:
+            return self.declared_signature
+        return signature_of(self._for_callers(self.function))
+
+    def _for_callers(self, function: Callable[..., Any]) -> Callable[..., Any]:
+        if self.injection is None:
+            return function
+        return without_parameters(function, self.injection.names)
+
+    @cached_property
+    def declared_signature(self) -> inspect.Signature:
         """The body's signature; ``(*args, **kwargs)`` if it cannot be inspected."""
         declared = getattr(self, "__wrapped__", None)
         if not self.policy.convert and hasattr(declared, "__wrapped__"):
@@ -341,12 +368,14 @@ class Task(Generic[P, R]):
 
     @cached_property
     def converter(self) -> ArgumentConverter | None:
-        return argument_converter(self.function) if self.policy.convert else None
+        if not self.policy.convert:
+            return None
+        return argument_converter(self._for_callers(self.function))
 
     @cached_property
     def type_check(self) -> ArgumentCheck | None:
         """Refuses an argument whose type its annotation cannot restore; see `argument_check`."""
-        return argument_check(self.function) if self.policy.convert else None
+        return argument_check(self._for_callers(self.function)) if self.policy.convert else None
 
     @cached_property
     def result_type(self) -> Any | None:
@@ -375,10 +404,16 @@ class Task(Generic[P, R]):
         """Raises ``TypeError`` if the body cannot be called like this."""
         if not kwargs and self._arity and self._arity[0] <= len(args) <= self._arity[1]:
             return
+        if self._app is None:
+            find_app(self)  # Its middleware may inject parameters.
+        if self.injection is not None:
+            self.injection.check_not_passed(kwargs)
         try:
             self.signature.bind(*args, **kwargs)
         except TypeError as error:
-            raise TypeError(f"{self.name}{self.signature}: {error}") from None
+            injected = ", ".join(sorted(self.injection.names)) if self.injection else ""
+            note = f" (injected in the worker: {injected})" if injected else ""
+            raise TypeError(f"{self.name}{self.signature}: {error}{note}") from None
 
     def __repr__(self) -> str:
         return f"<task {self.name}>"
@@ -424,13 +459,15 @@ class FunctionTask(Task[P, R]):
     def converter(self) -> ArgumentConverter | None:
         if not self.policy.convert:
             return None
-        return argument_converter(self.__wrapped__, bound=self.function is not self.__wrapped__)
+        bound = self.function is not self.__wrapped__
+        return argument_converter(self._for_callers(self.__wrapped__), bound=bound)
 
     @cached_property
     def type_check(self) -> ArgumentCheck | None:
         if not self.policy.convert:
             return None
-        return argument_check(self.__wrapped__, bound=self.function is not self.__wrapped__)
+        bound = self.function is not self.__wrapped__
+        return argument_check(self._for_callers(self.__wrapped__), bound=bound)
 
     @cached_property
     def result_type(self) -> Any | None:

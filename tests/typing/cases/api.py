@@ -10,6 +10,7 @@ from typing import Any
 from typing_extensions import assert_type
 
 from taskmq import (
+    INJECTED,
     App,
     Call,
     Config,
@@ -201,6 +202,15 @@ assert_type(handle.created, bool)
 assert_type(handle.wait(5), JobState)
 assert_type(handle.revoke(), bool)
 assert_type(app.result("J1"), Result[Any])
+
+
+@app.task
+def with_injected(doc_id: int, *, db: dict[str, int] = INJECTED) -> int:
+    return db["rows"] + doc_id
+
+
+assert_type(with_injected.delay(7), Result[int])
+with_injected.delay("7")  # E: arg-type | reportArgumentType
 
 
 # -- values and contexts -------------------------------------------------------------------------

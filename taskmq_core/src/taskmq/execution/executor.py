@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Coroutine, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
@@ -60,6 +60,7 @@ from taskmq.transport import (
 )
 
 from .dedup import Dedup, skipped
+from .injected_calls import await_injected, call_injected
 from .outcomes import OUTAGE_DELAY, OutcomeResolver, call_hook, state_after
 
 if TYPE_CHECKING:
@@ -188,7 +189,7 @@ class Executor:
                 args, kwargs = inject(delivery, envelope, self._codecs.decode, args, kwargs)
             if task.converter is not None:
                 args, kwargs = task.converter(args, kwargs)
-            if task.hooks or self._middleware.wraps_runs:
+            if task.hooks or task.injection or self._middleware.wraps_runs:
                 task.check(args, kwargs)
         except PayloadLost as error:
             self._drop(delivery, error.reason, envelope)
@@ -267,7 +268,10 @@ class Executor:
             if task.hooks:
                 _call_before_start(task, context)
             if run is not None:
-                result = self._run_in_middleware(run)
+                around = self._middleware.arun if task.is_async else self._middleware.run
+                result = around(run, self._body(task, envelope.timeout))
+            elif task.injection is not None:
+                result = self._body(task, envelope.timeout)(*args, **kwargs)
             elif envelope.timeout is None or self._interrupt is None:
                 result = task.body(*args, **kwargs)
             else:
@@ -298,19 +302,24 @@ class Executor:
             self._notify(settlement, delivery, envelope, task, context, runtime)
         return Outcome(settlement, runtime)
 
-    def _run_in_middleware(self, run: Run) -> Any:
-        """The result, or a coroutine for it. A timeout interrupts the task, not the middleware."""
-        task, timeout, interrupt = run.task, run.context.envelope.timeout, self._interrupt
+    def _body(self, task: Task[..., Any], timeout: float | None) -> Callable[..., Any]:
+        """The task with its injection and timeout. A timeout does not interrupt middleware."""
         if task.is_async:
-            return self._middleware.arun(run, task.body)
-        if timeout is None or interrupt is None:
-            return self._middleware.run(run, task.body)
+            if task.injection is None:
+                return task.body
+            return partial(await_injected, task.injection, None, None)
+        interrupt = self._interrupt
+        limit = None if timeout is None or interrupt is None else interrupt(timeout)
+        if task.injection is not None:
+            return partial(call_injected, task.injection, limit or nullcontext())
+        if limit is None:
+            return task.body
 
         def limited(*args: Any, **kwargs: Any) -> Any:
-            with interrupt(timeout):
+            with limit:
                 return task.body(*args, **kwargs)
 
-        return self._middleware.run(run, limited)
+        return limited
 
     def _claim(self, delivery: Delivery, envelope: Envelope) -> Outcome | None:
         """Claim the dedup key. Return the job's outcome if it must not run."""
@@ -361,6 +370,10 @@ class Executor:
             if run is not None:
                 result = await self._middleware.arun(
                     run, partial(_interruptible, task, context, interrupter)
+                )
+            elif task.injection is not None:
+                result = await await_injected(
+                    task.injection, context, interrupter, *attempt.args, **attempt.kwargs
                 )
             else:
                 interrupter.hold(context)
@@ -554,6 +567,8 @@ async def _interruptible(
     *args: Any,
     **kwargs: Any,
 ) -> Any:
+    if task.injection is not None:
+        return await await_injected(task.injection, context, interrupter, *args, **kwargs)
     interrupter.hold(context)
     try:
         return await task.body(*args, **kwargs)

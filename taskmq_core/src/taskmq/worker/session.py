@@ -319,6 +319,8 @@ def check_pool_supports_tasks(app: App, pool: Pool, config: Config) -> None:
     unlimited = []
     shared = app.transport.capabilities.shared
     for task in app.tasks:
+        if task.injection is not None:
+            task.injection.check_supplied()
         if task.is_async and not pool.runs_coroutines:
             raise ConfigError(
                 f"task {task.name!r} is async def, which the {config.pool} pool cannot run: use "
