@@ -162,7 +162,7 @@ def test_a_revealed_secret_arrives():
             return token.get_secret_value()
 
     echo, _ = echo_task(App(Config(eager=True)), Revealed)
-    assert echo.delay(Revealed(token="t0")).get().token.get_secret_value() == "t0"
+    assert echo.delay(Revealed(token=SecretStr("t0"))).get().token.get_secret_value() == "t0"
 
 
 def test_an_adapter_converts_the_types_that_it_handles():

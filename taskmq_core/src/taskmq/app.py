@@ -43,6 +43,7 @@ from .execution.foreign_jobs import ForeignJobs, celery_jobs
 from .hooks import WorkerHook
 from .middleware import Middleware, MiddlewareChain
 from .model import progress
+from .model.given_transport import GivenTransport
 from .plugins import PREFIX, Plugins
 from .result import Result
 from .support.imports import import_optional, import_task_module
@@ -335,7 +336,7 @@ class App(QueueOperations):
         """Call ``hook`` for every worker that runs this app's jobs, and for its child processes."""
         self.hooks.append(hook)
 
-    def load_plugins(self, *modules: str | ModuleType) -> None:
+    def load_plugins(self, *modules: str | ModuleType | Iterable[str | ModuleType]) -> None:
         """Load plugin modules that have no entry point. Each must define ``register(plugins)``.
 
         Takes modules or their names, and loads each once. Raises `ConfigError`.
@@ -503,6 +504,10 @@ class App(QueueOperations):
     def _open(self) -> Transport:
         if self._eager is not None:
             return self._eager.open()
+        if isinstance(self.config.transport, GivenTransport):
+            given: Transport = self.config.transport.instance
+            check_required(self.config.require, self.store_name, given.capabilities)
+            return given
         transport = None if self.foreign is None else self.foreign.open_transport()
         if transport is None:
             transport = self.plugins.open_transport(self.config.transport, clock=self.clock)
@@ -568,7 +573,7 @@ class App(QueueOperations):
         if self.spool is not None:
             self.spool.close()
         transport, self._transport = self._transport, None
-        if transport is not None:
+        if transport is not None and not isinstance(self.config.transport, GivenTransport):
             transport.close()
 
     def __enter__(self) -> App:

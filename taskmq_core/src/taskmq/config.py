@@ -21,6 +21,7 @@ from typing import Any, Literal, TypeVar, get_args
 
 from .envelope import DAY
 from .errors import ConfigError
+from .model.given_transport import GivenTransport, is_transport
 from .model.limits import Capacity, Rate, RateScope, check_rate
 from .support.units import DURATION_EXAMPLE, SIZE_EXAMPLE, parse_duration, parse_size
 from .support.urls import normalized, without_passwords
@@ -76,10 +77,10 @@ Kubernetes injects for a service named ``taskmq``."""
 DURATIONS = (
     *("lease", "heartbeat_interval", "shutdown_timeout", "publish_timeout", "block_timeout"),
     *("result_ttl", "key_ttl", "dedup_ttl", "park_ttl", "dead_letter_ttl"),
-    *("task_timeout", "task_hard_timeout"),
+    *("task_timeout", "task_hard_timeout", "poll_interval", "max_poll_interval"),
 )
 SIZES = ("max_memory_per_child", "max_message_bytes", "max_result_bytes", "offload_above")
-URLS = ("transport", "outbox", "payload_store", "celery_result_backend")
+URLS = ("transport", "result", "outbox", "payload_store", "celery_result_backend")
 
 
 def _only_known_fields(cls: type[T]) -> type[T]:
@@ -142,9 +143,11 @@ class Config:
     ``"300M"``, is converted.
     """
 
-    transport: str = "memory://"
+    transport: str | Any = "memory://"
     """URL of the store, such as ``memory://``, ``sqlite:///path``, ``redis://…``,
-    ``postgresql://…`` or ``amqp://…``."""
+    ``postgresql://…`` or ``amqp://…``. Or an open `Transport`, which the app never closes."""
+    result: str | None = None
+    """Results are stored with their jobs, so this can only repeat ``transport``."""
     default_queue: str = "default"
     queues: Mapping[str, QueueConfig] = field(default_factory=dict)
     """Settings by queue name. Queues need not be declared; the default weight is 1."""
@@ -169,6 +172,11 @@ class Config:
     prefetch: int | None = None
     """The maximum number of deliveries a worker holds. ``None``: adaptive, from its slot count up
     to 256."""
+    poll_interval: float | None = None
+    """How often an idle worker checks for jobs without being woken by the store. ``None``: only
+    during maintenance."""
+    max_poll_interval: float | None = None
+    """An upper bound for ``poll_interval``, and its default."""
     lease: float = 60.0
     """How long a job stays with an unresponsive worker before another can reclaim it."""
     heartbeat_interval: float = 10.0
@@ -239,7 +247,15 @@ class Config:
     def __post_init__(self) -> None:
         if self.eager and not self.transport:  # Test settings often name no store.
             object.__setattr__(self, "transport", "memory://")
+        if is_transport(self.transport):
+            object.__setattr__(self, "transport", GivenTransport.of(self.transport))
         _convert_and_check(self, _CHECKS)
+        if self.result is not None and normalized(self.result) != normalized(self.transport):
+            raise ConfigError(
+                f"results are stored with their jobs, in one atomic step: remove result= and set "
+                f"transport={_shown(self.result)} to keep both there. store_results=False keeps "
+                "no results, and payload_store moves large ones elsewhere"
+            )
         if self.heartbeat_interval > self.lease:
             raise ConfigError(
                 f"heartbeat_interval ({self.heartbeat_interval:g} s) must not exceed lease "
@@ -284,6 +300,15 @@ class Config:
                 values[name] = _parse(variable, name, environ[variable], hints[name])
                 _CHECKS[name](variable, values[name])
         return cls(**{**values, **explicit})
+
+    def validate(self) -> None:
+        """Check the settings again; creating them has already done so. Raises `ConfigError`."""
+        self.__post_init__()
+
+    @property
+    def idle_poll(self) -> float | None:
+        """The seconds between an idle worker's checks for jobs, if either setting asks for any."""
+        return min(filter(None, (self.poll_interval, self.max_poll_interval)), default=None)
 
     def replace(self, **changes: Any) -> Config:
         """A copy with ``changes``, checked again."""
@@ -454,6 +479,7 @@ _QUEUE_CHECKS: dict[str, Check] = {
 
 _CHECKS: dict[str, Check] = {
     "transport": _url,
+    "result": optional(_url),
     "default_queue": name_of,
     "queues": _queues,
     "concurrency": count,
@@ -465,6 +491,8 @@ _CHECKS: dict[str, Check] = {
     "max_memory_per_child": optional(count),
     "autoscale": optional(_autoscale),
     "prefetch": optional(count),
+    "poll_interval": optional(positive),
+    "max_poll_interval": optional(positive),
     "lease": positive,
     "heartbeat_interval": positive,
     "shutdown_timeout": not_negative,

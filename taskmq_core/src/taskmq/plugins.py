@@ -117,13 +117,16 @@ class Plugins:
 
     # -- loading -------------------------------------------------------------------------------
 
-    def load(self, *modules: str | ModuleType) -> None:
+    def load(self, *modules: str | ModuleType | Iterable[str | ModuleType]) -> None:
         """Import each module and call its ``register``, once per module.
 
         Raises `ConfigError` if the module is missing, fails, is not a plugin, or needs another API
         version.
         """
         for named in modules:
+            if not isinstance(named, (str, ModuleType)) and isinstance(named, Iterable):
+                self.load(*named)
+                continue
             name = named if isinstance(named, str) else named.__name__
             if name in self.loaded:
                 continue

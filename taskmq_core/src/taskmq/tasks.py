@@ -24,6 +24,7 @@ from typing import (
     Any,
     ClassVar,
     Generic,
+    Literal,
     ParamSpec,
     TypeVar,
 )
@@ -42,6 +43,7 @@ from .model.argument_conversion import (
 )
 from .model.policy import TaskPolicy
 from .model.task_limits import Rules, rules_of
+from .model.type_adapters import TypeAdapters
 from .support.annotations import signature_of
 from .support.to_thread import in_thread
 
@@ -90,7 +92,7 @@ class Task(Generic[P, R]):
     name: str = ""
     queue: ClassVar[str | None] = None
     priority: ClassVar[int] = 0
-    retry: ClassVar[Retry | None] = None
+    retry: ClassVar[Retry | Literal["default"] | None] = None
     timeout: ClassVar[float | None] = None
     hard_timeout: ClassVar[float | None] = None
     ack: ClassVar[AckPolicy] = "on_success"
@@ -339,7 +341,7 @@ class Task(Generic[P, R]):
         """The signature for callers: `declared_signature` without injected parameters."""
         if self.injection is None:
             return self.declared_signature
-        return signature_of(self._for_callers(self.function))
+        return signature_of(self._for_callers(self.function), adapters=self._adapters)
 
     def _for_callers(self, function: Callable[..., Any]) -> Callable[..., Any]:
         if self.injection is None:
@@ -366,6 +368,10 @@ class Task(Generic[P, R]):
         """The lifecycle hooks that this task overrides."""
         return frozenset(h for h in HOOKS if getattr(type(self), h) is not getattr(Task, h))
 
+    @property
+    def _adapters(self) -> TypeAdapters:
+        return TypeAdapters() if self._app is None else self._app.codecs.adapters
+
     @cached_property
     def converter(self) -> ArgumentConverter | None:
         if not self.policy.convert:
@@ -375,11 +381,13 @@ class Task(Generic[P, R]):
     @cached_property
     def type_check(self) -> ArgumentCheck | None:
         """Refuses an argument whose type its annotation cannot restore; see `argument_check`."""
-        return argument_check(self._for_callers(self.function)) if self.policy.convert else None
+        if not self.policy.convert:
+            return None
+        return argument_check(self._for_callers(self.function), adapters=self._adapters)
 
     @cached_property
     def result_type(self) -> Any | None:
-        return result_type(self.function) if self.policy.convert else None
+        return result_type(self.function, self._adapters) if self.policy.convert else None
 
     @cached_property
     def flow(self) -> Rules | None:
@@ -460,18 +468,22 @@ class FunctionTask(Task[P, R]):
         if not self.policy.convert:
             return None
         bound = self.function is not self.__wrapped__
-        return argument_converter(self._for_callers(self.__wrapped__), bound=bound)
+        return argument_converter(
+            self._for_callers(self.__wrapped__), bound=bound, adapters=self._adapters
+        )
 
     @cached_property
     def type_check(self) -> ArgumentCheck | None:
         if not self.policy.convert:
             return None
         bound = self.function is not self.__wrapped__
-        return argument_check(self._for_callers(self.__wrapped__), bound=bound)
+        return argument_check(
+            self._for_callers(self.__wrapped__), bound=bound, adapters=self._adapters
+        )
 
     @cached_property
     def result_type(self) -> Any | None:
-        return result_type(self.__wrapped__) if self.policy.convert else None
+        return result_type(self.__wrapped__, self._adapters) if self.policy.convert else None
 
 
 class CoroutineTask(FunctionTask[P, R]):

@@ -21,6 +21,7 @@ from .exits import CommandFailed, Exit
 
 __all__ = [
     "explain_import",
+    "find_object",
     "load_app",
     "open_app",
     "open_store",
@@ -50,7 +51,7 @@ def run_front_end(command: str, arguments: argparse.Namespace) -> int | None:
     """Run ``worker`` or ``beat`` for an app that starts its own (``__taskmq_run__``), such as a
     Celery app, and return the exit code. ``None`` for any other app."""
     spec = "" if arguments.transport else _spec(arguments)
-    found = _find(spec) if spec else None
+    found = find_object(spec) if spec else None
     if not hasattr(type(found), "__taskmq_run__"):
         return None
     front_end: Any = found
@@ -113,7 +114,7 @@ def load_app(spec: str, *, any_front_end: bool = False) -> App:
     says what is missing, or where the module's own code failed. ``any_front_end`` also accepts an
     object that has an engine behind it (``__taskmq_app__()``), such as a Celery app.
     """
-    found = _find(spec)
+    found = find_object(spec)
     if any_front_end and hasattr(type(found), "__taskmq_app__"):
         found = found.__taskmq_app__()
     if isinstance(found, App):
@@ -125,7 +126,7 @@ def load_app(spec: str, *, any_front_end: bool = False) -> App:
     raise ConfigError(f"{shown} is of type {kind.__qualname__}, not a taskmq.App")
 
 
-def _find(spec: str) -> Any:
+def find_object(spec: str) -> Any:
     """The object at ``module:attribute``."""
     name, _, path = spec.partition(":")
     if not name or name.endswith(".py") or "/" in name:

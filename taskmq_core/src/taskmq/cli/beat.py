@@ -12,13 +12,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from types import FrameType
 
-from taskmq import App, logs
+from taskmq import App, ConfigError, logs
 from taskmq.scheduler import Scheduler
 from taskmq.worker import Worker, WorkerHook, WorkerReport
 
 from .app_loading import open_store, program_of, run_front_end
 from .exits import Exit
 from .output import wants_color
+from .schedule_source import load_schedules
 from .systemd import ServiceManager
 from .values import counted
 
@@ -33,9 +34,19 @@ CLEANUP_TIMEOUT = 2.0
 
 def beat(arguments: argparse.Namespace) -> int:
     """Run a scheduler alone until it is told to stop, or look once with ``--once``."""
-    if (code := run_front_end("beat", arguments)) is not None:
+    if arguments.state is not None:
+        raise ConfigError(
+            "remove --state: schedule state is kept in the job store, where every scheduler "
+            "shares it. `taskmq schedule list` shows it"
+        )
+    if arguments.schedule:
+        app, schedules = load_schedules(arguments)
+        # Under a program name of their own, or the app's workers would remove them as undefined.
+        others = {f"beat --schedule {arguments.schedule}": schedules}
+    elif (code := run_front_end("beat", arguments)) is not None:
         return code
-    app = open_store(arguments)
+    else:
+        app, others = open_store(arguments), {}
     log_format = arguments.log_format or app.config.log_format
     color = log_format == "pretty" and wants_color(sys.stderr)
     logs.configure(arguments.log_level, format=log_format, stream=sys.stderr, color=color)
@@ -46,7 +57,9 @@ def beat(arguments: argparse.Namespace) -> int:
             "jobs\n"
         )
     with app:
-        scheduler = Scheduler(app, program=program_of(arguments))
+        scheduler = Scheduler(
+            app, program=program_of(arguments), others=others, poll=arguments.poll
+        )
         if arguments.once:
             scheduler.run_once()
             return Exit.OK

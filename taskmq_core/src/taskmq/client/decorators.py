@@ -6,6 +6,7 @@ import inspect
 from collections.abc import Callable, Coroutine
 from typing import Any, Concatenate, Literal, ParamSpec, Protocol, TypeVar, overload
 
+from taskmq.codec import JSON
 from taskmq.errors import ConfigError
 from taskmq.model.policy import TaskPolicy
 from taskmq.support.validation import nearest
@@ -111,6 +112,7 @@ def task_of(
     """Build the task for a function. ``options`` override the policy of ``base``. Raises
     `ConfigError`."""
     kind: type[FunctionTask[..., Any]]
+    options = _serializer_as_codec(options)
     kind = CoroutineTask if inspect.iscoroutinefunction(function) else FunctionTask
     if base is not None:
         _check(base, function)
@@ -154,6 +156,24 @@ def _check(base: TaskBase, function: Callable[..., Any]) -> None:
             f"base={given.__name__}: its run() and the task {getattr(function, '__name__', '')} "
             "must both be `async def`, or both be plain functions"
         )
+
+
+def _serializer_as_codec(options: dict[str, Any]) -> dict[str, Any]:
+    """``serializer=`` is another name for ``codec=``. The built-in ones write the same JSON."""
+    if "serializer" not in options:
+        return options
+    others = dict(options)
+    name = others.pop("serializer")
+    if "codec" in others:
+        raise ConfigError("serializer= and codec= are the same option: pass only one")
+    if name == "typed":
+        raise ConfigError("serializer='typed' applies to a whole app: set it in Config(...)")
+    if name == "pickle":
+        raise ConfigError(
+            "serializer='pickle' is not supported, because reading it can run code: annotate the "
+            "parameters, or use app.register_codec for your types"
+        )
+    return {**others, "codec": JSON if name == "msgspec" else name}
 
 
 def _policy(options: dict[str, Any]) -> TaskPolicy:

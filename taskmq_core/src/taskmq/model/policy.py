@@ -7,7 +7,7 @@ from typing import get_args
 
 from taskmq.envelope import AckPolicy
 from taskmq.errors import ConfigError
-from taskmq.retry import Retry
+from taskmq.retry import DEFAULT_RETRY, Retry
 from taskmq.support.validation import (
     Check,
     boolean,
@@ -34,6 +34,7 @@ class TaskPolicy:
     ``queue`` and ``store_result`` default to the app's configuration. ``timeout`` is a cooperative
     deadline in seconds; the processes pool interrupts the task at it, and kills its process at
     ``hard_timeout``. ``max_deliveries`` is how many lost workers make a job a dead letter.
+    ``retry="default"`` means ``Retry()``.
 
     ``rate_limit`` (``"100/m"`` or a `Rate`) limits starts and ``concurrency_limit`` limits running
     jobs, across all workers, per task or per key. With ``rate_scope="worker"`` each worker enforces
@@ -72,6 +73,9 @@ class TaskPolicy:
     router: Router | None = field(default=None, hash=False)
 
     def __post_init__(self) -> None:
+        given: object = self.retry
+        if given == "default":
+            object.__setattr__(self, "retry", DEFAULT_RETRY)
         for name, check in _CHECKS.items():
             check(name, getattr(self, name))
         limits_in_order(self.timeout, self.hard_timeout)
@@ -83,7 +87,7 @@ class TaskPolicy:
 
 def _retry(name: str, value: object) -> None:
     if not isinstance(value, Retry):
-        raise ConfigError(f"{name} must be a Retry, got {value!r}")
+        raise ConfigError(f"{name} must be a Retry or 'default', got {value!r}")
 
 
 _CHECKS: dict[str, Check] = {

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 import msgspec
 
@@ -19,13 +19,17 @@ __all__ = ["publish", "restore"]
 logger = logging.getLogger("taskmq.scheduler")
 
 
-def publish(app: App, store: ScheduleStore, program: str) -> None:
-    """Store the app's schedules as those of ``program``, and delete the ones it no longer defines.
+def publish(
+    app: App, store: ScheduleStore, program: str, schedules: Sequence[Schedule] | None = None
+) -> None:
+    """Store ``schedules`` (default: the app's) as those of ``program``, and delete its others.
 
     Every process does this at startup, so the last to start wins. With an empty ``program``,
     nothing is deleted. Raises `TransportError`.
     """
-    defined = {schedule.name: schedule for schedule in app.schedules}
+    defined = {
+        schedule.name: schedule for schedule in (app.schedules if schedules is None else schedules)
+    }
     if not defined and not program:
         return
     known = {record.name: record for record in store.records()}
@@ -43,13 +47,16 @@ def publish(app: App, store: ScheduleStore, program: str) -> None:
         _remove_undefined(store, program, defined, known)
 
 
-def restore(app: App, store: ScheduleStore, program: str) -> None:
+def restore(
+    app: App, store: ScheduleStore, program: str, schedules: Sequence[Schedule] | None = None
+) -> None:
     """Write back schedules that the store has lost. Existing ones are left alone, because another
     version of the program may have written them."""
-    if not app.schedules:
+    schedules = app.schedules if schedules is None else schedules
+    if not schedules:
         return
     known = {record.name for record in store.records()}
-    for schedule in app.schedules:
+    for schedule in schedules:
         if schedule.name not in known:
             logger.warning("schedule %r was missing from the store: restored", schedule.name)
             _write(app, store, program, schedule, None)

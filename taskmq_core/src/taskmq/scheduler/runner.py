@@ -5,9 +5,11 @@ from __future__ import annotations
 import logging
 import threading
 import time
+from collections.abc import Mapping, Sequence
 
 from taskmq.app import App
 from taskmq.errors import SchemaMismatch, StoreCorrupt, TransportError
+from taskmq.schedule import Schedule
 from taskmq.transport import Listener
 
 from .leader import RENEW, Leadership
@@ -40,12 +42,23 @@ class Scheduler:
 
     At startup it stores the app's schedules (`App.schedule`), leader or not, so the last process to
     start wins. Schedules that ``program`` used to define and no longer does are deleted; with an
-    empty ``program`` none are.
+    empty ``program`` none are. ``others`` are further schedules, by the program that defines them.
+    With ``poll``, schedules are also reloaded at that interval in seconds.
     """
 
-    def __init__(self, app: App, *, program: str = "") -> None:
+    def __init__(
+        self,
+        app: App,
+        *,
+        program: str = "",
+        others: Mapping[str, Sequence[Schedule]] | None = None,
+        poll: float | None = None,
+    ) -> None:
         self.app = app
         self.program = program
+        self._others = others or {}
+        self._poll = poll
+        self._reloaded_at = 0.0
         self._lead = Leadership(app.transport, app.clock)
         self._schedules = ScheduleStore(app.transport)
         self._tick = Tick(app)
@@ -99,7 +112,7 @@ class Scheduler:
                 if self._listener is not None:
                     self._listener.clear()
                 wait = self.step()
-                self._wait(wait)
+                self._wait(min(wait, self._poll or wait))
         finally:
             self._lead.release()
             listener, self._listener = self._listener, None
@@ -165,6 +178,8 @@ class Scheduler:
     def _step(self) -> float:
         self._publish()
         led = self._lead.is_trusted
+        if self._poll and self.app.clock.monotonic() - self._reloaded_at >= self._poll:
+            self._stale = True
         if self._stale and (led or not self._records):
             self._reload()
         if not self._records:
@@ -188,10 +203,14 @@ class Scheduler:
         if self._published != len(self.app.schedules):
             self.app.load()
             publish(self.app, self._schedules, self.program)
+            for program, schedules in self._others.items():
+                publish(self.app, self._schedules, program, schedules)
             self._published = len(self.app.schedules)
             self._stale = True
         elif self._failing:
             restore(self.app, self._schedules, self.program)
+            for program, schedules in self._others.items():
+                restore(self.app, self._schedules, program, schedules)
 
     def _listen(self) -> Listener:
         if self._listener is None:
@@ -201,6 +220,7 @@ class Scheduler:
 
     def _reload(self) -> None:
         self._stale = False
+        self._reloaded_at = self.app.clock.monotonic()
         began = time.monotonic()
         records = self._schedules.changed(self._records)
         self._reload_seconds = time.monotonic() - began

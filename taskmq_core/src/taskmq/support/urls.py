@@ -5,7 +5,9 @@ from __future__ import annotations
 import re
 from urllib.parse import quote
 
-__all__ = ["normalized", "without_passwords"]
+from taskmq.errors import ConfigError
+
+__all__ = ["normalized", "rename_prefix", "without_passwords"]
 
 SCHEME_ALIASES = {
     "postgresql+asyncpg": "postgresql",
@@ -75,3 +77,11 @@ def without_passwords(url: str) -> str:
     if "://" not in url:  # a URL that lacks its scheme
         url = re.sub(r":[^@]*@(?:.*@)?", ":***@", url, count=1)
     return OPTIONS.sub(r"\1***", IN_NESTED_URL.sub(r"\1:***", url))
+
+
+def rename_prefix(options: dict[str, str], name: str) -> None:
+    """Turn the URL option ``prefix``, which every server store accepts, into the store's own."""
+    if "prefix" in options:
+        prefix = options.pop("prefix")
+        if options.setdefault(name, prefix) != prefix:
+            raise ConfigError(f"the URL options prefix and {name} mean the same: pass only one")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from .clock import FakeClock
+from .clock import FakeClock, freeze_time
 from .crash import WorkerCrashed
 from .faults import (
     Delay,
@@ -14,6 +14,7 @@ from .faults import (
     LoseWakeup,
     RandomFaults,
 )
+from .transport_check import transport_conformance
 from .workers import WorkerDriver, eager, isolated, worker_for
 from .wrapper import TransportWrapper
 
@@ -31,6 +32,8 @@ __all__ = [
     "WorkerCrashed",
     "WorkerDriver",
     "eager",
+    "freeze_time",
     "isolated",
+    "transport_conformance",
     "worker_for",
 ]

@@ -3,8 +3,15 @@
 from __future__ import annotations
 
 import threading
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import datetime, timezone
+from unittest import mock
 
-__all__ = ["FakeClock"]
+from taskmq.clock import Clock, SystemClock
+
+__all__ = ["FakeClock", "fake_clock_of", "freeze_time"]
 
 START = 1_700_000_000.0
 
@@ -51,3 +58,30 @@ class FakeClock:
         """Set the wall clock to ``at`` epoch seconds, forwards or backwards."""
         with self._lock:
             self._now = at
+
+
+@contextmanager
+def freeze_time(at: float | str | datetime | None = None) -> Iterator[FakeClock]:
+    """Stop the clock of every app in this process, at ``at`` (default: now), and yield it.
+
+    ``at`` is epoch seconds, ISO 8601 text or a datetime; a time without a zone is UTC. Memory and
+    SQLite stores follow the clock. Redis and PostgreSQL keep the server's time: use `isolated`.
+
+    >>> with freeze_time() as clock, worker_for(app) as w:
+    ...     remind.submit("milk", eta=3600)
+    ...     clock.advance(3600)
+    ...     w.run_until_idle()
+    """
+    if isinstance(at, str):
+        at = datetime.fromisoformat(at.replace("Z", "+00:00"))
+    if isinstance(at, datetime):
+        at = at.replace(tzinfo=at.tzinfo or timezone.utc).timestamp()
+    clock = FakeClock(time.time() if at is None else float(at))
+    with mock.patch.multiple(SystemClock, now=clock.now, monotonic=clock.monotonic):
+        yield clock
+
+
+def fake_clock_of(clock: Clock) -> FakeClock | None:
+    """The fake clock that ``clock`` is, or that `freeze_time` has put behind it."""
+    owner = getattr(clock.now, "__self__", None)
+    return owner if isinstance(owner, FakeClock) else None

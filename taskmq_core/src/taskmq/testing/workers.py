@@ -31,7 +31,7 @@ from taskmq.transport import Reservation, Transport
 from taskmq.transports.memory import MemoryTransport
 from taskmq.worker import Worker, WorkerReport
 
-from .clock import FakeClock
+from .clock import FakeClock, fake_clock_of
 from .crash import CrashingTransport, CrashPoints, WorkerCrashed
 from .faults import FaultyTransport, Plan
 
@@ -50,6 +50,7 @@ def worker_for(
     pool: Literal["solo", "threads", "asyncio"] = "solo",
     concurrency: int | None = None,
     crash_at: CrashAt | None = None,
+    fail_at: CrashAt | None = None,
     faults: Plan | None = None,
 ) -> Iterator[WorkerDriver]:
     """Create a test worker on the app's store. It runs jobs only when asked to.
@@ -59,8 +60,8 @@ def worker_for(
 
     ``crash_at={"flaky": 2}`` kills the worker the second time that a job of ``flaky`` has run,
     before the store hears of it: the job is not settled, its lease has to end, and the next worker
-    gets it. ``faults`` is what happens to the worker's calls of the store. Raises `ConfigError`
-    for a task that the app does not have.
+    gets it. ``fail_at`` is another name for it. ``faults`` is what happens to the worker's calls of
+    the store. Raises `ConfigError` for a task that the app does not have.
 
     >>> with worker_for(app, crash_at={"flaky": 2}) as w:
     ...     handle = flaky.delay()
@@ -73,7 +74,7 @@ def worker_for(
         concurrency=concurrency or app.config.concurrency,
         unsupported_limits="warn",  # a test of a task does not need it to be killed
     )
-    points = _crash_points(app, crash_at or {})
+    points = _crash_points(app, {**(fail_at or {}), **(crash_at or {})})
     if points:
         config = config.replace(prefetch=config.concurrency)  # so that few jobs die with it
     yield WorkerDriver(app, config, points, faults)
@@ -112,11 +113,12 @@ class WorkerDriver:
         This includes retries that become due within ``seconds``. Raises ``TypeError`` if the
         app's clock is not a `FakeClock`.
         """
-        clock = self._app.clock
-        if not isinstance(clock, FakeClock):
+        clock = fake_clock_of(self._app.clock)
+        if clock is None:
             raise TypeError(
                 f"advance() moves a FakeClock, and the clock of this app is a "
-                f"{type(clock).__name__}: make it App(..., clock=FakeClock()), or use isolated(app)"
+                f"{type(self._app.clock).__name__}: make it App(..., clock=FakeClock()), or use "
+                "isolated(app) or freeze_time()"
             )
         end = clock.now() + seconds
         reports = [self.run_until_idle()]
@@ -179,7 +181,7 @@ class WorkerDriver:
     def _wait_until_due(self, deadline: float | None) -> bool:
         """Whether something is due now that was not."""
         clock, due = self._app.clock, self._next_due_at()
-        if deadline is None or due is None or isinstance(clock, FakeClock):
+        if deadline is None or due is None or fake_clock_of(clock):
             return False
         before = clock.now()
         if due - before > deadline - time.monotonic():

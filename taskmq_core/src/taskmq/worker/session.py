@@ -119,7 +119,7 @@ class Session:
             on_dropped=on_dropped,
             on_leases_lost=on_leases_lost,
         )
-        self._wakeups = WakeupWatcher(transport, queues, inbox.notice)
+        self._wakeups = WakeupWatcher(transport, queues, inbox.notice, config.idle_poll)
         self._prefetch = credit = Prefetch(
             self.pool.slots, config.prefetch, beside=self.pool.has_children
         )

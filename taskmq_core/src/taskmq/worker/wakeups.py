@@ -17,7 +17,8 @@ logger = logging.getLogger("taskmq.worker")
 
 
 class WakeupWatcher:
-    """Calls ``on_change`` once after each `watch`, when the store may have new work.
+    """Calls ``on_change`` once after each `watch`, when the store may have new work, or
+    after ``poll`` seconds.
 
     A `Listener` wants clear, look, wait, in this order, from one thread at a time. The look is the
     loop's. Where the listener calls back, the store's own thread is the one that tells the loop:
@@ -27,13 +28,18 @@ class WakeupWatcher:
     """
 
     def __init__(
-        self, transport: Reserver, queues: Sequence[str], on_change: Callable[[], None]
+        self,
+        transport: Reserver,
+        queues: Sequence[str],
+        on_change: Callable[[], None],
+        poll: float | None = None,
     ) -> None:
         self._transport = transport
         self._queues: Sequence[str] = queues
         self._listened: Sequence[str] = queues
         self._swap = threading.Lock()  # held while the listener is woken, or another one comes
         self._on_change = on_change
+        self._poll = poll
         self._listener: Listener | None = None
         self._requests: SimpleQueue[None] = SimpleQueue()
         self._stop = threading.Event()
@@ -66,6 +72,7 @@ class WakeupWatcher:
         listener = self._listener
         calls_back = (
             listener is not None
+            and self._poll is None
             and self._listened is self._queues
             and listener.call_back(self._notify)
         )
@@ -118,7 +125,7 @@ class WakeupWatcher:
     def _wait(self, listener: Listener | None) -> None:
         try:
             if listener is not None:
-                listener.wait(None)
+                listener.wait(self._poll)
             self._backoff.reset()
         except Exception as error:
             # Look after a while instead of waiting for a signal; the look reports what is wrong.

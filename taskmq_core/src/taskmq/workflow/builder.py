@@ -17,7 +17,7 @@ from taskmq.support.validation import name_of, one_of
 from taskmq.tasks import Task
 
 from .mapping import collect_call, map_call
-from .node import Node, Slot, take_nodes
+from .node import Node, NodeResult, Slot, take_nodes
 from .run import WorkflowRun
 
 if TYPE_CHECKING:
@@ -73,7 +73,7 @@ class Workflow:
         name: str | None = None,
         run_if: RunIf | None = None,
         **kwargs: Any,
-    ) -> Node:
+    ) -> NodeResult:
         """Add a call, a task with arguments, or a nested workflow, and return its node.
 
         The node depends on the nodes among its arguments and in ``after``. For a nested workflow,
@@ -95,7 +95,7 @@ class Workflow:
 
     def map(
         self, task: Any, over: Node | Iterable[Any], *, name: str | None = None, **options: Any
-    ) -> list[Node] | Node:
+    ) -> list[NodeResult] | NodeResult:
         """Run a task for each item.
 
         For an iterable, return a list with one node per item. For a node that returns a list,

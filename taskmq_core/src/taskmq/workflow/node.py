@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypeAlias
 
 import msgspec
 
@@ -12,7 +12,7 @@ from taskmq.call import Call
 from taskmq.envelope import Dependency, RunIf
 from taskmq.errors import ConfigError
 
-__all__ = ["Node", "Slot", "take_nodes"]
+__all__ = ["Node", "NodeResult", "Slot", "take_nodes"]
 
 
 class Slot(msgspec.Struct, frozen=True):
@@ -27,8 +27,14 @@ PLAIN = frozenset({int, str, float, bool, bytes, type(None)})
 """Types of arguments that hold no node: mostly all there are, and quickly told."""
 
 
+if TYPE_CHECKING:
+    _Placeholder: TypeAlias = Any
+else:
+    _Placeholder = object
+
+
 @dataclass(eq=False, slots=True)
-class Node:
+class Node(_Placeholder):  # type: ignore[misc]  # it stands in for an argument of any type
     """A call of a workflow. Made by `Workflow.add`; give it to other calls as an argument, and
     they wait for its result."""
 
@@ -51,6 +57,10 @@ class Node:
         if not self.slots:
             return ()
         return tuple([Dependency(ids[s.source], s.into, s.collect) for s in self.slots])
+
+
+NodeResult: TypeAlias = "Node | Any"
+"""A `Node` as a type checker must see it, so that a list of nodes fits a ``list[int]``."""
 
 
 def take_nodes(call: Call[Any]) -> tuple[Call[Any], list[Slot]]:

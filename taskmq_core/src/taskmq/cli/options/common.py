@@ -17,6 +17,7 @@ __all__ = [
     "count",
     "duration",
     "int_range",
+    "interval",
     "name_list",
     "seconds",
     "size",
@@ -62,6 +63,12 @@ def seconds(text: str) -> float:
     value = duration(text)
     if not 0 <= value < 1e9:
         raise argparse.ArgumentTypeError(f"expected {DURATION_EXAMPLE}, got {text!r}")
+    return value
+
+
+def interval(text: str) -> float:
+    if not (value := seconds(text)):
+        raise argparse.ArgumentTypeError(f"expected more than 0 seconds, got {text!r}")
     return value
 
 

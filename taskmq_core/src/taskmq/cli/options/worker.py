@@ -14,6 +14,7 @@ from .common import (
     count,
     duration,
     int_range,
+    interval,
     name_list,
     seconds,
     size,
@@ -136,6 +137,18 @@ def _beat_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--once", action="store_true", help="enqueue the runs that are due, then exit"
     )
+    parser.add_argument(
+        "--schedule",
+        metavar="SOURCE",
+        help="a Python file or MODULE:ATTR with an app or a list of further schedules",
+    )
+    parser.add_argument(
+        "--poll",
+        type=interval,
+        metavar="SECONDS",
+        help="also reload the schedules at this interval (default: only when they change)",
+    )
+    parser.add_argument("--state", help=argparse.SUPPRESS)  # refused with an explanation
     parser.add_argument(
         "--log-level",
         choices=LEVELS,

@@ -28,28 +28,9 @@ def add_workflow_commands(actions: Any, add: AddCommand) -> None:
     listing.add_argument(
         "--limit", type=count, default=20, metavar="N", help="list at most N (default: 20)"
     )
-    show = add(
-        actions,
-        "show",
-        "workflow.show_workflow",
-        "show a workflow's progress, nodes and critical path",
-        "taskmq workflow show 01HF7YAT00P1RHENHKJCXP1W2M",
-        "taskmq workflow show 01HF7YAT00P1RHENHKJCXP1W2M --watch 1",
-    )
-    show.add_argument("workflow", metavar="ID")
-    show.add_argument(
-        "--limit", type=count, default=100, metavar="N", help="show at most N nodes (default: 100)"
-    )
-    show.add_argument(
-        "--watch",
-        type=seconds,
-        nargs="?",
-        const=1.0,
-        metavar="SECONDS",
-        help="refresh at this interval until the workflow ends",
-    )
-    for parser in (listing, show):
-        add_json(parser)
+    add_json(listing)
+    _add_show(actions, add, "show", "show a workflow's progress, nodes and critical path")
+    _add_show(actions, add, "status", "the same as show")
     graph = add(
         actions,
         "graph",
@@ -119,3 +100,21 @@ def add_workflow_commands(actions: Any, add: AddCommand) -> None:
         metavar="NODE",
         help="replay only this node's dead letters; may be repeated",
     )
+
+
+def _add_show(actions: Any, add: AddCommand, name: str, text: str) -> None:
+    example = f"taskmq workflow {name} 01HF7YAT00P1RHENHKJCXP1W2M"
+    show = add(actions, name, "workflow.show_workflow", text, example, f"{example} --watch 1")
+    show.add_argument("workflow", metavar="ID")
+    show.add_argument(
+        "--limit", type=count, default=100, metavar="N", help="show at most N nodes (default: 100)"
+    )
+    show.add_argument(
+        "--watch",
+        type=seconds,
+        nargs="?",
+        const=1.0,
+        metavar="SECONDS",
+        help="refresh at this interval until the workflow ends",
+    )
+    add_json(show)

@@ -67,7 +67,7 @@ def hello_for(settings: ChildSettings) -> Hello:
         spec=spec,
         factory_argument=argument,
         path=list(sys.path),
-        config=settings.config,
+        config=settings.config.replace(transport=str(settings.config.transport)),
         worker=settings.worker,
         log_level=logging.getLogger("taskmq").getEffectiveLevel(),
         events=settings.events,

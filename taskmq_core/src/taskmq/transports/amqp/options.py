@@ -10,7 +10,7 @@ from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
 from taskmq.errors import ConfigError
-from taskmq.support.urls import without_passwords
+from taskmq.support.urls import rename_prefix, without_passwords
 from taskmq.support.validation import nearest
 
 __all__ = ["GENERIC", "Options", "parse", "without_password"]
@@ -96,6 +96,7 @@ def parse(url: str) -> Options:
     for one in broker.split(";"):
         _check_address(shown, one)
     given = dict(parse_qsl(query, keep_blank_values=True))
+    rename_prefix(given, "namespace")
     forwarded = {name: given.pop(name) for name in list(given) if name.startswith(FORWARDED)}
     for name in given:
         if name not in KNOWN:

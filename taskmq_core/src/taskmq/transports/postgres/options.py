@@ -13,7 +13,7 @@ from psycopg import pq
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from taskmq.errors import ConfigError
-from taskmq.support.urls import without_passwords
+from taskmq.support.urls import rename_prefix, without_passwords
 from taskmq.support.validation import nearest
 
 __all__ = ["Options", "parse"]
@@ -60,6 +60,7 @@ def parse(url: str) -> Options:
     """
     parts = urlsplit(url)
     given = dict(parse_qsl(parts.query, keep_blank_values=True))
+    rename_prefix(given, "schema")
     known = {option.keyword.decode() for option in pq.Conninfo.get_defaults()}
     ours = {name: given.pop(name) for name in OURS if name in given}
     for name in given:

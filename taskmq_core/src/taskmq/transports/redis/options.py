@@ -9,7 +9,7 @@ from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from taskmq.errors import ConfigError
-from taskmq.support.urls import without_passwords
+from taskmq.support.urls import rename_prefix, without_passwords
 from taskmq.support.validation import nearest
 
 __all__ = ["SCHEMES", "Address", "Options", "batch_limit", "parse"]
@@ -154,6 +154,7 @@ def _shown(url: str) -> str:
 
 def _options(url: str, query: str) -> dict[str, str]:
     given = dict(parse_qsl(query, keep_blank_values=True))
+    rename_prefix(given, "namespace")
     for name in given:
         if name not in KNOWN:
             raise ConfigError(
