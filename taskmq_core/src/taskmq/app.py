@@ -97,9 +97,9 @@ class App(QueueOperations):
     """Whether a child's replacement may start, with the same index, before that child exits."""
     hard_limit_grace = 0.0
     """Seconds between SIGTERM and SIGKILL at a ``hard_timeout``. With 0 there is no SIGTERM."""
-    child_factory: Callable[[], tuple[str, bytes]] | None = None
+    child_factory: Callable[[], tuple[str, bytes | None]] | None = None
     """For an app that no module holds: returns a ``module:function`` and the argument from which
-    that function rebuilds the app in a spawned child."""
+    that function rebuilds the app in a spawned child. With ``None``, the path names the app."""
 
     def termination_signal(self, delivery: Delivery) -> int | None:
         """The signal that a terminated job gets before its child is killed. For subclasses."""
