@@ -341,7 +341,7 @@ class Task(Generic[P, R]):
         """The signature for callers: `declared_signature` without injected parameters."""
         if self.injection is None:
             return self.declared_signature
-        return signature_of(self._for_callers(self.function), adapters=self._adapters)
+        return signature_of(self._for_callers(self.function))
 
     def _for_callers(self, function: Callable[..., Any]) -> Callable[..., Any]:
         if self.injection is None:
@@ -376,7 +376,7 @@ class Task(Generic[P, R]):
     def converter(self) -> ArgumentConverter | None:
         if not self.policy.convert:
             return None
-        return argument_converter(self._for_callers(self.function))
+        return argument_converter(self._for_callers(self.function), adapters=self._adapters)
 
     @cached_property
     def type_check(self) -> ArgumentCheck | None:

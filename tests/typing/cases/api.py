@@ -241,13 +241,13 @@ raise current_task().retry("busy", delay=1)
 
 
 @app.task
-def total(numbers: list[int], scale: float = 1.0) -> float:
+def weigh(numbers: list[int], scale: float = 1.0) -> float:
     return sum(numbers) * scale
 
 
 def workflow_nodes_fit_any_parameter(flow: Workflow, declared: Node) -> None:
     first = flow.add(add.call(1))
     rest = [flow.add(add.call(first, n)) for n in range(3)]
-    flow.add(total.call(rest, scale=declared), after=first)
-    flow.add(total.call(flow.map(add, [1, 2])), after=rest)
-    total.call(rest, scale="x")  # E: arg-type | reportArgumentType
+    flow.add(weigh.call(rest, scale=declared), after=first)
+    flow.add(weigh.call(flow.map(add, [1, 2])), after=rest)
+    weigh.call(rest, scale="x")  # E: arg-type | reportArgumentType
