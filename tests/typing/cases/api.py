@@ -237,7 +237,6 @@ Config().lease = 5  # E: misc | reportAttributeAccessIssue
 assert_type(current_task(), TaskContext)
 assert_type(current_app(), App)
 assert_type(current_task().remaining(), float | None)
-raise current_task().retry("busy", delay=1)
 
 
 @app.task
@@ -251,3 +250,6 @@ def workflow_nodes_fit_any_parameter(flow: Workflow, declared: Node) -> None:
     flow.add(weigh.call(rest, scale=declared), after=first)
     flow.add(weigh.call(flow.map(add, [1, 2])), after=rest)
     weigh.call(rest, scale="x")  # E: arg-type | reportArgumentType
+
+
+raise current_task().retry("busy", delay=1)
