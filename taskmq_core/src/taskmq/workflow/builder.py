@@ -95,7 +95,7 @@ class Workflow:
 
     def map(
         self, task: Any, over: Node | Iterable[Any], *, name: str | None = None, **options: Any
-    ) -> list[NodeResult] | NodeResult:
+    ) -> NodeResult:
         """Run a task for each item.
 
         For an iterable, return a list with one node per item. For a node that returns a list,

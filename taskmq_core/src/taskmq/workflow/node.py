@@ -59,8 +59,8 @@ class Node(_Placeholder):  # type: ignore[misc]  # it stands in for an argument 
         return tuple([Dependency(ids[s.source], s.into, s.collect) for s in self.slots])
 
 
-NodeResult: TypeAlias = "Node | Any"
-"""A `Node` as a type checker must see it, so that a list of nodes fits a ``list[int]``."""
+NodeResult: TypeAlias = Any
+"""A `Node`. It is typed loosely, because a list of nodes must fit a ``list[int]`` parameter."""
 
 
 def take_nodes(call: Call[Any]) -> tuple[Call[Any], list[Slot]]:
