@@ -27,7 +27,7 @@ from .client.decorators import (
 )
 from .client.enqueue import store_jobs
 from .client.envelope_builder import EnvelopeBuilder
-from .client.optional_stores import make_offload, make_spool
+from .client.optional_stores import make_offload, make_outbox, make_spool, with_outbox
 from .client.registry import Registry
 from .client.result_watcher import ResultWatcher
 from .client.routing import Router, Routing
@@ -47,11 +47,12 @@ from .model.given_transport import GivenTransport
 from .plugins import PREFIX, Plugins
 from .result import Result
 from .support.imports import import_optional, import_task_module
-from .support.to_thread import in_thread
+from .support.to_thread import submit_in_thread
 from .tasks import CoroutineTask, FunctionTask, Task
 from .transport import Capabilities, Delivery, Transport
 
 if TYPE_CHECKING:
+    from .outbox import Outbox
     from .payloads import Offload, PayloadStore
     from .schedule import Schedule
     from .spool import Spool
@@ -131,7 +132,7 @@ class App(QueueOperations):
         self.hooks: list[WorkerHook] = []
         """Hooks for every worker of this app. They are called before the worker's own hook."""
         self.dead_letters = DeadLetterBox(self)
-        self.result_watcher = ResultWatcher(lambda: self.transport)
+        self.result_watcher = ResultWatcher(lambda: self.job_store)
         """Waits for results on behalf of coroutines."""
         self.foreign: ForeignJobs[Task[..., Any]] | None = None
         """Runs leftover Celery jobs; `load` sets it if ``config.drain_celery`` is on."""
@@ -173,6 +174,7 @@ class App(QueueOperations):
         """Makes a job id in the format of ``config.id_format``."""
         self.spool: Spool | None = make_spool(config, lambda: self.transport)
         """Holds jobs on this host during a store outage, if configured."""
+        vars(self).pop("outbox", None)
         eager = None
         if config.eager:
             self.clock = leaping = SkippingClock(self.clock)
@@ -447,13 +449,15 @@ class App(QueueOperations):
         pairs = zip(stored, calls, strict=True)
         return [Result(self, one.job_id, call.task, one.created) for one, call in pairs]
 
-    async def asubmit(self, call: Call[R]) -> Result[R]:
-        """`submit` for asyncio callers, through a thread."""
-        return await in_thread(self.submit, call)
+    async def asubmit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
+        """`submit` for asyncio callers, through a thread. ``connection`` can be async."""
+        return await submit_in_thread(self.submit, call, connection=connection)
 
-    async def asubmit_many(self, calls: Sequence[Call[R]]) -> list[Result[R]]:
-        """`submit_many` for asyncio callers, through a thread."""
-        return await in_thread(self.submit_many, calls)
+    async def asubmit_many(
+        self, calls: Sequence[Call[R]], *, connection: object | None = None
+    ) -> list[Result[R]]:
+        """`submit_many` for asyncio callers, like `asubmit`."""
+        return await submit_in_thread(self.submit_many, calls, connection=connection)
 
     def result(self, job_id: str) -> Result[Any]:
         """Return the handle of a job, given its id."""
@@ -518,6 +522,16 @@ class App(QueueOperations):
             raise
         return transport
 
+    @cached_property
+    def outbox(self) -> Outbox | None:
+        """Holds jobs submitted with ``connection=`` until a worker relays them, if configured."""
+        return make_outbox(self.config, lambda: self.transport)
+
+    @property
+    def job_store(self) -> Transport:
+        """`transport` for reading and revoking jobs by id: it also sees those in the outbox."""
+        return with_outbox(self.transport, None if self.is_eager else self.outbox)
+
     @property
     def capabilities(self) -> Capabilities | None:
         """The store's capabilities; ``None`` in a child process without access to the store."""
@@ -572,6 +586,8 @@ class App(QueueOperations):
         """Close the store. The next use reopens it; an in-memory store loses its jobs."""
         if self.spool is not None:
             self.spool.close()
+        if (outbox := vars(self).pop("outbox", None)) is not None:
+            outbox.close()
         transport, self._transport = self._transport, None
         if transport is not None and not isinstance(self.config.transport, GivenTransport):
             transport.close()

@@ -106,9 +106,9 @@ class Call(msgspec.Struct, Generic[R], frozen=True):
         """Store the job; see `taskmq.Task.submit`."""
         return self.task.app.submit(self, connection=connection)
 
-    async def asubmit(self) -> Result[R]:
-        """`submit` for asyncio callers, through a thread."""
-        return await self.task.app.asubmit(self)
+    async def asubmit(self, *, connection: object | None = None) -> Result[R]:
+        """`submit` for asyncio callers; see `taskmq.Task.asubmit`."""
+        return await self.task.app.asubmit(self, connection=connection)
 
 
 @dataclass(frozen=True)
@@ -130,3 +130,7 @@ class Partial(Generic[R]):
     def submit(self, *, connection: object | None = None) -> Result[R]:
         """Store the job with the arguments that it has."""
         return self.complete().submit(connection=connection)
+
+    async def asubmit(self, *, connection: object | None = None) -> Result[R]:
+        """`submit` for asyncio callers."""
+        return await self.complete().asubmit(connection=connection)

@@ -2,6 +2,7 @@
 
     TaskmqError
     ├── ConfigError                 a setting, URL or task definition is wrong
+    │   └── WrongDatabase           ``connection=`` is to another database
     ├── UnknownTask                 no task of that name is registered here
     ├── UnknownSchedule             the store has no schedule of that name
     ├── UnknownWorkflow             the store has no workflow of that id
@@ -90,6 +91,7 @@ __all__ = [
     "UnknownWorkflow",
     "UnsupportedVersion",
     "WorkerLost",
+    "WrongDatabase",
 ]
 
 
@@ -99,6 +101,10 @@ class TaskmqError(Exception):
 
 class ConfigError(TaskmqError):
     """A setting, URL, queue name or task definition is invalid."""
+
+
+class WrongDatabase(ConfigError):
+    """``connection=`` is not to the database of the store or the outbox; nothing was written."""
 
 
 class UnknownTask(TaskmqError):

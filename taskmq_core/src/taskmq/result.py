@@ -59,7 +59,7 @@ class Result(Generic[R]):
     @property
     def record(self) -> JobRecord | None:
         """The job's stored record; ``None`` for an unknown id."""
-        return self.app.transport.get([self.id])[0]
+        return self.app.job_store.get([self.id])[0]
 
     @property
     def state(self) -> JobState:
@@ -158,7 +158,7 @@ class Result(Generic[R]):
         With ``terminate``, a job in the processes pool has its child process killed; in other pools
         it is only asked to stop.
         """
-        return self.app.transport.revoke([self.id], terminate=terminate, by=author(by))[0]
+        return self.app.job_store.revoke([self.id], terminate=terminate, by=author(by))[0]
 
     def forget(self) -> bool:
         """Delete the finished job and its value from the store; false if there was none."""
@@ -239,7 +239,7 @@ class _Wait:
 
     def _listen(self) -> JobRecord:
         deadline = None if self._timeout is None else time.monotonic() + self._timeout
-        listener = self._result.app.transport.listen(jobs=[self._result.id])
+        listener = self._result.app.job_store.listen(jobs=[self._result.id])
         try:
             while True:
                 listener.clear()

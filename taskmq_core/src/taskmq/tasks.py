@@ -45,7 +45,7 @@ from .model.policy import TaskPolicy
 from .model.task_limits import Rules, rules_of
 from .model.type_adapters import TypeAdapters
 from .support.annotations import signature_of
-from .support.to_thread import in_thread
+from .support.to_thread import submit_in_thread
 
 if TYPE_CHECKING:
     from .app import App
@@ -195,8 +195,9 @@ class Task(Generic[P, R]):
         job with a past ``expires`` is stored and becomes EXPIRED. ``priority`` is -9 to 9. ``key``
         makes the call idempotent.
 
-        With a ``connection`` (psycopg, sqlite3, SQLAlchemy or Django) to the store's database, the
-        job is part of the open transaction: it runs after a commit and is discarded by a rollback.
+        With a ``connection`` (psycopg, sqlite3, SQLAlchemy or Django) to the database of the store
+        or of ``Config.outbox``, the job is part of the open transaction: it runs after a commit and
+        is discarded by a rollback.
 
         If the task has a parameter named like one of these options, use
         ``task.call(...).options(...).submit()``, which also type-checks the arguments. ``submit``
@@ -245,8 +246,18 @@ class Task(Generic[P, R]):
         }
 
     async def asubmit(self, *args: Any, **kwargs: Any) -> Result[R]:
-        """`submit` for asyncio callers, through a thread; takes the same arguments."""
-        return await in_thread(self.submit, *args, **kwargs)
+        """`submit` for asyncio callers, through a thread; takes the same arguments.
+
+        ``connection`` can also be an async one: psycopg, asyncpg, aiosqlite, or SQLAlchemy's
+        ``AsyncSession`` or ``AsyncConnection``.
+        """
+        return await submit_in_thread(self.submit, *args, **kwargs)
+
+    async def asubmit_many(
+        self, calls: Iterable[Call[R] | Sequence[Any]], **options: Any
+    ) -> list[Result[R]]:
+        """`submit_many` for asyncio callers, like `asubmit`."""
+        return await submit_in_thread(self.submit_many, calls, **options)
 
     def submit_many(
         self,

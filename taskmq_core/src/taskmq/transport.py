@@ -156,6 +156,7 @@ __all__ = [
     "Revoke",
     "Settled",
     "Settlement",
+    "TransactionalDocuments",
     "TransactionalProducer",
     "Transport",
     "WorkerRegistry",
@@ -254,6 +255,14 @@ class TransactionalProducer(Protocol):
         A commit makes the jobs durable and wakes listeners; a rollback discards them. Also raises
         `ConfigError` if the connection is to another database or is in autocommit mode.
         """
+
+
+@runtime_checkable
+class TransactionalDocuments(Protocol):
+    """Optional for a `TransactionalProducer`: keeps a workflow's plan in the same transaction."""
+
+    def create_within(self, changes: Sequence[DocumentChange], connection: object) -> None:
+        """Create documents that do not exist yet, inside the caller's open transaction."""
 
 
 @runtime_checkable

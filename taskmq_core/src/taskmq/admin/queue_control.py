@@ -19,6 +19,11 @@ class QueueOperations:
         """The store to operate on."""
         raise NotImplementedError
 
+    @property
+    def job_store(self) -> Transport:
+        """The store, with the jobs that are on their way to it."""
+        return self.transport
+
     def pause(self, queue: str, *, reason: str = "") -> bool:
         """Stop workers from reserving jobs from a queue. Return false if it is already paused.
 
@@ -61,7 +66,7 @@ class QueueOperations:
         1204
         """
         wanted = JobFilter(task=task, queue=queue, key=key, workflow=workflow)
-        return revoke_where(self.transport, wanted, terminate=terminate, by=author(by))
+        return revoke_where(self.job_store, wanted, terminate=terminate, by=author(by))
 
     def revoked(
         self,

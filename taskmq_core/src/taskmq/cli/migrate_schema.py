@@ -13,8 +13,19 @@ __all__ = ["migrate_schema"]
 
 def migrate_schema(arguments: argparse.Namespace) -> int:
     """Make or update the schema; with ``--check`` only say what would be done."""
-    printer = Printer()
-    migrate = getattr(open_store(arguments).transport, "migrate_schema", None)
+    app, printer = open_store(arguments), Printer()
+    code = _migrate_store(app.transport, arguments, printer)
+    if app.outbox is None or not app.outbox.table.create(check_only=arguments.check):
+        return code
+    if arguments.check:
+        printer.line(f"The outbox {app.outbox.url} is not up to date: run taskmq migrate-schema.")
+        return Exit.FAILED
+    printer.line(f"Created the outbox table in {app.outbox.url}.")
+    return code
+
+
+def _migrate_store(store: object, arguments: argparse.Namespace, printer: Printer) -> int:
+    migrate = getattr(store, "migrate_schema", None)
     if migrate is None:
         printer.line("Nothing to do: this store keeps its own schema up to date.")
         return Exit.OK

@@ -171,5 +171,9 @@ GROUPS = {
         "manage jobs spooled on this host during a store outage",
         "maintenance.add_spool_commands",
     ),
+    "outbox": (
+        "manage committed jobs that wait in the application's database",
+        "maintenance.add_outbox_commands",
+    ),
 }
 """Command groups: the help text of each, and the function that adds its subcommands."""

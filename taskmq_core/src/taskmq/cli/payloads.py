@@ -25,7 +25,7 @@ def collect(arguments: argparse.Namespace) -> int:
         raise ConfigError(
             "no payload store is configured: set payload_store, or TASKMQ_PAYLOAD_STORE"
         )
-    store = app.transport
+    store = app.job_store
     if not store.capabilities.shared:
         raise ConfigError(
             f"{app.store_name} is local to this process: it would know none of the jobs"

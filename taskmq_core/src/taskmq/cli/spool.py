@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import argparse
+from typing import TYPE_CHECKING
 
 from taskmq import ConfigError
 from taskmq.errors import TransportUnavailable
-from taskmq.spool import Spool
 
 from .admin import confirm
 from .app_loading import open_store
@@ -14,23 +14,34 @@ from .exits import Exit
 from .output import Printer
 from .values import counted
 
-__all__ = ["discard_spooled", "flush_spool", "list_spooled"]
+if TYPE_CHECKING:
+    from taskmq.outbox.backlog import OutboxBacklog
+    from taskmq.spool import Forwarded, Spool, SpoolFile
+
+__all__ = ["discard_spooled", "flush_spool", "list_spooled", "report_forwarded", "show_backlog"]
 
 
 def list_spooled(arguments: argparse.Namespace) -> int:
     """How many jobs wait, and those that the store refused."""
     spool = _spool(arguments)
-    waiting, refused = spool.file.waiting(), spool.file.refused()
+    return show_backlog(arguments, "path", str(spool.file.path), spool.file)
+
+
+def show_backlog(
+    arguments: argparse.Namespace, label: str, location: str, backlog: SpoolFile | OutboxBacklog
+) -> int:
+    """The ``list`` command of the spool and the outbox. ``label`` is the location's JSON key."""
+    waiting, refused = backlog.waiting(), backlog.refused()
     printer = Printer()
     if arguments.json:
         jobs = [{**vars(each)} for each in refused]
-        printer.json({"path": str(spool.file.path), "waiting": waiting, "refused": jobs})
+        printer.json({label: location, "waiting": waiting, "refused": jobs})
         return Exit.OK
-    printer.line(f"{spool.file.path}: {counted(waiting, 'job')} to be stored")
+    printer.line(f"{location}: {counted(waiting, 'job')} to be stored")
     if refused:
         printer.line()
         printer.table(
-            ("REFUSED JOB", "TASK", "QUEUE", "SPOOLED AT", "REASON"),
+            ("REFUSED JOB", "TASK", "QUEUE", "SUBMITTED AT", "REASON"),
             [
                 (job.job_id, job.task, job.queue, printer.instant(job.spooled_at), job.reason)
                 for job in refused
@@ -47,6 +58,11 @@ def flush_spool(arguments: argparse.Namespace) -> int:
     done = spool.flush()
     if done is None:
         raise TransportUnavailable(f"{spool.file.path}: another process is forwarding it")
+    return report_forwarded(arguments, done)
+
+
+def report_forwarded(arguments: argparse.Namespace, done: Forwarded) -> int:
+    """Print the outcome of a ``flush`` command, and return its exit code."""
     printer = Printer()
     if arguments.json:
         printer.json(vars(done))

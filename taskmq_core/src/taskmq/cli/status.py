@@ -17,6 +17,7 @@ from taskmq.support.urls import without_passwords
 
 from .app_loading import open_store
 from .exits import Exit
+from .outbox import OutboxReading
 from .output import Printer
 from .values import shorten
 
@@ -48,6 +49,7 @@ class Snapshot:
 
     def __init__(self, app: App) -> None:
         store = app.transport
+        self.outbox = None if app.outbox is None else OutboxReading(app.outbox)
         self.now = app.clock.now()
         self.url = without_passwords(app.config.transport)
         self.capabilities = store.capabilities
@@ -73,6 +75,7 @@ class Snapshot:
             ],
             "paused": [msgspec.structs.asdict(each) for each in self.paused],
             "paused_workflows": [msgspec.structs.asdict(each) for each in self.paused_workflows],
+            "outbox": None if self.outbox is None else self.outbox.document(),
         }
 
     def show(self, printer: Printer, *, by_priority: bool) -> None:
@@ -80,6 +83,8 @@ class Snapshot:
         self._show_store(printer)
         self._show_workers(printer)
         self._show_queues(printer)
+        if self.outbox is not None:
+            self.outbox.show(printer, self.now)
         if self.paused:
             self._show_paused(printer)
         if self.paused_workflows:

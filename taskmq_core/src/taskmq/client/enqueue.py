@@ -4,23 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from taskmq.config import Config
 from taskmq.envelope import Sealed
-from taskmq.errors import ConfigError
+from taskmq.errors import ConfigError, WrongDatabase
 from taskmq.events import Emitter, JobSubmitted
+from taskmq.model.documents import DocumentChange
 from taskmq.model.payload_references import OFFLOADED
-from taskmq.transport import Enqueued, TransactionalProducer, Transport
+from taskmq.transport import Enqueued, TransactionalDocuments, TransactionalProducer, Transport
 
 from .backpressure import enqueue_or_wait
 from .capability_checks import check_jobs
 
 if TYPE_CHECKING:
+    from taskmq.outbox import Outbox
     from taskmq.payloads import Offload
     from taskmq.spool import Spool
 
-__all__ = ["Destination", "store_jobs", "submitted_event"]
+__all__ = ["Destination", "WithDocuments", "store_jobs", "submitted_event"]
 
 
 class Destination(Protocol):
@@ -32,11 +34,20 @@ class Destination(Protocol):
     spool: Spool | None
 
     @property
+    def outbox(self) -> Outbox | None: ...
+    @property
     def transport(self) -> Transport: ...
     @property
     def store_name(self) -> str: ...
     @property
     def is_eager(self) -> bool: ...
+
+
+class WithDocuments(NamedTuple):
+    """A ``connection=`` whose transaction also creates documents: a workflow's plan."""
+
+    connection: object
+    documents: Sequence[DocumentChange]
 
 
 def store_jobs(
@@ -48,7 +59,7 @@ def store_jobs(
     if to.is_eager:
         stored = transport.enqueue(sealed)  # Never block: no worker would drain a full queue.
     elif connection is not None:
-        stored = _enqueue_within(transport, to.store_name, sealed, connection)
+        stored = _enqueue_within(to, sealed, now, connection)
     else:
         timeout = config.publish_timeout
         store = partial(enqueue_or_wait, transport, sealed, config.queues, publish_timeout=timeout)
@@ -75,14 +86,44 @@ def submitted_event(job: Sealed, stored: Enqueued, at: float) -> JobSubmitted:
 
 
 def _enqueue_within(
-    store: Transport, store_name: str, sealed: Sequence[Sealed], connection: object
+    to: Destination, sealed: Sequence[Sealed], now: float, connection: object
 ) -> list[Enqueued]:
+    """Write to the outbox, or to the store if the connection is to its database."""
+    documents: Sequence[DocumentChange] = ()
+    if isinstance(connection, WithDocuments):
+        connection, documents = connection
+    if to.outbox is None:
+        return _store_within(to, sealed, documents, connection)
+    try:
+        return to.outbox.put(sealed, documents, now, connection)
+    except WrongDatabase as error:
+        if not to.transport.capabilities.transactional:
+            raise
+        try:
+            return _store_within(to, sealed, documents, connection)
+        except WrongDatabase:
+            raise error from None
+
+
+def _store_within(
+    to: Destination,
+    sealed: Sequence[Sealed],
+    documents: Sequence[DocumentChange],
+    connection: object,
+) -> list[Enqueued]:
+    store = to.transport
     if not store.capabilities.transactional or not isinstance(store, TransactionalProducer):
         raise ConfigError(
-            f"connection= needs a store in a database (sqlite://, postgresql://): "
-            f"{store_name} cannot store jobs within your transaction"
+            f"connection= needs a store in a database (sqlite://, postgresql://) or an outbox: "
+            f"{to.store_name} cannot store jobs within your transaction. Set "
+            "Config(outbox=...) or TASKMQ_OUTBOX to the URL of your application's database"
         )
-    return store.enqueue_within(sealed, connection)
+    stored = store.enqueue_within(sealed, connection)
+    if documents and isinstance(store, TransactionalDocuments):
+        store.create_within(documents, connection)
+    elif documents:
+        store.write(documents)
+    return stored
 
 
 def _discard_unused(offload: Offload, sealed: Sequence[Sealed], stored: Sequence[Enqueued]) -> None:

@@ -1,22 +1,24 @@
-"""Set up an app's payload store and spool. Their packages are imported only if configured."""
+"""Set up an app's payload store, spool and outbox. Each package is imported only if configured."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from taskmq.config import Config
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError
 from taskmq.plugins import Plugins
 from taskmq.support.deadlines import within
-from taskmq.transport import Producer
+from taskmq.support.urls import normalized
+from taskmq.transport import Producer, Transport
 
 if TYPE_CHECKING:
+    from taskmq.outbox import Outbox
     from taskmq.payloads import Offload, PayloadStore
     from taskmq.spool import Spool
 
-__all__ = ["make_offload", "make_spool"]
+__all__ = ["make_offload", "make_outbox", "make_spool", "with_outbox"]
 
 
 def make_offload(config: Config, plugins: Plugins, given: PayloadStore | None) -> Offload | None:
@@ -42,3 +44,24 @@ def make_spool(config: Config, producer: Callable[[], Producer]) -> Spool | None
             producer().enqueue(sealed)
 
     return Spool(config.spool, send)
+
+
+def make_outbox(config: Config, store: Callable[[], Transport], channel: str = "") -> Outbox | None:
+    """The outbox that is relayed to ``store()``; ``None`` without one, in eager mode, and if the
+    store is in the same database."""
+    if config.outbox is None or config.eager:
+        return None
+    if normalized(config.outbox) == normalized(config.transport) and not channel:
+        return None
+    from taskmq.outbox import Outbox
+
+    return Outbox(config, store, channel)
+
+
+def with_outbox(store: Transport, outbox: Outbox | None) -> Transport:
+    """The store, or a view of it that also has the jobs in ``outbox``."""
+    if outbox is None:
+        return store
+    from taskmq.outbox import StoreWithOutbox
+
+    return cast("Transport", StoreWithOutbox(store, outbox))

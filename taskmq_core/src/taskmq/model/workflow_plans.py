@@ -12,7 +12,19 @@ from taskmq.transport import Transport
 from .documents import DocumentChange
 from .ids import new_id
 
-__all__ = ["KIND", "NODES", "Head", "Plan", "PlannedNode", "drop", "heads", "load", "prune", "save"]
+__all__ = [
+    "KIND",
+    "NODES",
+    "Head",
+    "Plan",
+    "PlannedNode",
+    "documents_of",
+    "drop",
+    "heads",
+    "load",
+    "prune",
+    "save",
+]
 
 KIND, NODES = "workflow", "workflow.nodes"
 """The document kinds of a workflow's summary and of its graph."""
@@ -66,6 +78,11 @@ _encode = msgspec.json.Encoder().encode
 
 def save(store: Transport, plan: Plan) -> None:
     """Store a new plan. Raises `TransportError`."""
+    store.write(documents_of(plan))
+
+
+def documents_of(plan: Plan) -> list[DocumentChange]:
+    """The writes that store a new plan."""
     head = Head(
         id=plan.id,
         name=plan.name,
@@ -74,12 +91,10 @@ def save(store: Transport, plan: Plan) -> None:
         size=plan.size,
     )
     parts = ((KIND, _encode(head)), (NODES, _encode(_pack(plan.nodes))))
-    store.write(
-        [
-            DocumentChange(kind=kind, name=plan.id, data=data, revision=new_id(), expected=None)
-            for kind, data in parts
-        ]
-    )
+    return [
+        DocumentChange(kind=kind, name=plan.id, data=data, revision=new_id(), expected=None)
+        for kind, data in parts
+    ]
 
 
 def load(store: Transport, workflow: str) -> Plan | None:

@@ -1,6 +1,16 @@
 """Keep jobs on this host while the store is unavailable (``Config.spool``)."""
 
 from .file import Batch, Refused, SpoolFile
-from .spool import Forwarded, Spool
+from .forwarder import Backlog, BatchRefused, Forwarded, Forwarder
+from .spool import Spool
 
-__all__ = ["Batch", "Forwarded", "Refused", "Spool", "SpoolFile"]
+__all__ = [
+    "Backlog",
+    "Batch",
+    "BatchRefused",
+    "Forwarded",
+    "Forwarder",
+    "Refused",
+    "Spool",
+    "SpoolFile",
+]

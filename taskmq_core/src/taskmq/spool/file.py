@@ -10,7 +10,7 @@ import os
 import sqlite3
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -24,7 +24,9 @@ from taskmq.errors import (
     TransportError,
     TransportUnavailable,
 )
+from taskmq.model.documents import DocumentChange
 from taskmq.model.limits import Capacity
+from taskmq.support.file_lock import try_lock
 
 __all__ = ["Batch", "Refused", "SpoolFile"]
 
@@ -50,6 +52,8 @@ class Batch:
 
     number: int
     jobs: tuple[Sealed, ...]
+    documents: tuple[DocumentChange, ...] = ()
+    """A workflow's plan, in the outbox. It is written before the jobs."""
 
     @property
     def queues(self) -> frozenset[str]:
@@ -160,23 +164,10 @@ class SpoolFile:
     def exists(self) -> bool:
         return self.path.exists()
 
-    @contextmanager
-    def forwarding(self) -> Iterator[bool]:
+    def forwarding(self) -> AbstractContextManager[bool]:
         """Try to take the forwarding lock; yield whether it was taken. One process forwards at a
         time, to preserve order."""
-        with ExitStack() as stack:
-            try:  # SQLite's lock works on every system, and ends with its process
-                lock = sqlite3.connect(f"{self.path}.lock", timeout=0, isolation_level=None)
-                stack.callback(lock.close)
-                lock.execute("PRAGMA journal_mode = MEMORY")
-                lock.execute("BEGIN IMMEDIATE")
-            except sqlite3.Error as error:
-                if "locked" not in str(error):
-                    raise TransportUnavailable(f"spool {self.path}: {error}") from error
-                is_ours = False
-            else:
-                is_ours = True
-            yield is_ours
+        return try_lock(f"{self.path}.lock", f"spool {self.path}")
 
     def _change(self, statement: str, *values: str) -> int:
         if not self.exists:

@@ -6,20 +6,13 @@ import logging
 import os
 import threading
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 
 from taskmq.envelope import Sealed
-from taskmq.errors import (
-    IdempotencyConflict,
-    QueueFull,
-    StoreFull,
-    TransportError,
-    TransportUnavailable,
-    UnknownDependency,
-)
+from taskmq.errors import StoreFull, TransportError, TransportUnavailable, UnknownDependency
 from taskmq.transport import Enqueued
 
-from .file import Batch, SpoolFile
+from .file import SpoolFile
+from .forwarder import Forwarded, Forwarder
 
 __all__ = ["Forwarded", "Spool"]
 
@@ -27,20 +20,7 @@ logger = logging.getLogger("taskmq.spool")
 
 RETRY_INTERVAL = 1.0
 """Seconds between two attempts to forward."""
-CHUNK = 500
-"""About how many jobs are forwarded at once."""
 JOIN_TIMEOUT = 5.0
-JOB_ERRORS = (IdempotencyConflict, UnknownDependency)
-"""Errors caused by the jobs, not by an outage."""
-
-
-@dataclass(frozen=True)
-class Forwarded:
-    """What became of the jobs in a spool. ``waiting`` are still there."""
-
-    stored: int = 0
-    refused: int = 0
-    waiting: int = 0
 
 
 class Spool:
@@ -53,7 +33,9 @@ class Spool:
 
     def __init__(self, path: str, send: Callable[[Sequence[Sealed]], object]) -> None:
         self.file = SpoolFile(path)
-        self._send = send
+        self._forwarder = Forwarder(
+            "spool", self.file, lambda batches: send([job for one in batches for job in one.jobs])
+        )
         self._begin()
 
     def _begin(self) -> None:
@@ -160,54 +142,10 @@ class Spool:
             closing.wait(RETRY_INTERVAL)
 
     def _forward_all(self) -> Forwarded:
-        stored = refused = last = 0
-        full: set[str] = set()  # queues whose jobs have to wait; those behind them as well
-        while batches := self.file.batches(last, CHUNK):
-            last = batches[-1].number
-            if not full and self._store(batches):
-                stored += sum(len(batch.jobs) for batch in batches)
-                continue
-            for batch in batches:
-                outcome = self._forward(batch, full)
-                stored += outcome.stored
-                refused += outcome.refused
-        waiting = self.file.waiting()
-        if stored or refused:
-            logger.info("spool: %d jobs stored, %d refused, %d waiting", stored, refused, waiting)
-        return Forwarded(stored, refused, waiting)
-
-    def _store(self, batches: Sequence[Batch]) -> bool:
-        """Store them all at once; false if one of them is in the way."""
-        try:
-            self._send([job for batch in batches for job in batch.jobs])
-        except (QueueFull, *JOB_ERRORS):
-            return False
-        self.file.remove(batches)
-        return True
-
-    def _forward(self, batch: Batch, full: set[str]) -> Forwarded:
-        if batch.queues & full:
-            full |= batch.queues
-            return Forwarded()
-        try:
-            self._send(batch.jobs)
-        except QueueFull as error:
-            full |= {error.queue, *batch.queues}
-            return Forwarded()
-        except JOB_ERRORS as error:
-            return self._refuse(batch, error)
-        self.file.remove([batch])
-        return Forwarded(stored=len(batch.jobs))
-
-    def _refuse(self, batch: Batch, error: TransportError) -> Forwarded:
-        own = {job.envelope.id for job in batch.jobs}
-        others = [each.job for job in batch.jobs for each in job.envelope.after]
-        if isinstance(error, UnknownDependency) and self.file.holds_any(
-            [job_id for job_id in others if job_id not in own]
-        ):
-            return Forwarded()  # retry after its spooled dependency is forwarded
-        self.file.refuse(batch, str(error))
-        logger.error(
-            "spool: %d jobs were refused and remain in the spool: %s", len(batch.jobs), error
-        )
-        return Forwarded(refused=len(batch.jobs))
+        done = self._forwarder.forward_all()
+        if done.stored or done.refused:
+            logger.info(
+                "spool: %d jobs stored, %d refused, %d waiting",
+                *(done.stored, done.refused, done.waiting),
+            )
+        return done

@@ -21,6 +21,7 @@ from dataclasses import asdict
 from typing import Any, Literal
 
 from taskmq.app import App
+from taskmq.client.optional_stores import make_outbox
 from taskmq.config import Config
 from taskmq.errors import ConfigError
 from taskmq.execution.eager import EagerRunner, SkippingClock
@@ -204,7 +205,7 @@ def isolated(app: App, *, clock: FakeClock | None = None) -> Iterator[FakeClock]
     clock = clock or FakeClock()
     before, app.clock = app.clock, clock
     try:
-        with _transport_of(app, MemoryTransport(clock)):
+        with _transport_of(app, MemoryTransport(clock)), _private_outbox(app):
             yield clock
     finally:
         app.clock = before
@@ -225,6 +226,20 @@ def eager(app: App) -> Iterator[App]:
             yield app
     finally:
         app.clock, app._eager = clock, runner
+
+
+@contextmanager
+def _private_outbox(app: App) -> Iterator[None]:
+    """Keep the test's jobs apart from the others in the outbox table, so neither is relayed to the
+    wrong store."""
+    before = app.outbox
+    app.outbox = private = make_outbox(app.config, lambda: app.transport, app.new_id())
+    try:
+        yield
+    finally:
+        app.outbox = before
+        if private is not None:
+            private.close()
 
 
 @contextmanager

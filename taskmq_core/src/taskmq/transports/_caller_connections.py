@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from taskmq.errors import ConfigError
+from taskmq.support.async_bridge import BridgedConnection
+from taskmq.support.async_drivers import is_async_connection
 
 __all__ = ["driver_connection"]
 
@@ -14,6 +16,13 @@ def driver_connection(connection: Any) -> Any:
 
     Raises `ConfigError` for what is no connection, or one that commits by itself.
     """
+    if isinstance(connection, BridgedConnection):
+        return connection
+    if is_async_connection(connection):
+        raise ConfigError(
+            f"connection= is async ({type(connection).__qualname__}), and submit() cannot await "
+            "it: write await task.asubmit(..., connection=...)"
+        )
     if hasattr(connection, "get_bind") and callable(getattr(connection, "connection", None)):
         connection = connection.connection()  # SQLAlchemy's Session: begins its transaction
     if hasattr(connection, "exec_driver_sql"):
@@ -33,7 +42,13 @@ def _of_sqlalchemy(connection: Any) -> Any:
         raise ConfigError("connection= must be a SQLAlchemy Connection or Session, not an Engine")
     if not connection.in_transaction():
         connection.begin()  # as its own first statement would
-    return connection.connection.driver_connection
+    driver = connection.connection.driver_connection
+    if is_async_connection(driver):
+        raise ConfigError(
+            "connection= is the sync side of an async SQLAlchemy connection: write "
+            "await task.asubmit(..., connection=...) with the AsyncSession or AsyncConnection"
+        )
+    return driver
 
 
 def _of_django(connection: Any) -> Any:

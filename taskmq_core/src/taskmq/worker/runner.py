@@ -24,7 +24,6 @@ from taskmq.transport import Delivery, Settlement
 
 from .health import Health
 from .inbox import Inbox
-from .loop import Loop
 from .report import WorkerReport
 from .session import Session
 from .stall_detection import STUCK_AFTER
@@ -87,7 +86,7 @@ class Worker:
         Raises `ConfigError` if the pool cannot run a task, and `TransportError` if the store
         cannot be opened. In both cases no job was reserved.
         """
-        return self._run(lambda loop: loop.run())
+        return self._run(lambda session: session.loop.run())
 
     def run_until_idle(self, timeout: float | None = None) -> WorkerReport:
         """Run until no job is ready or running. For tests and batch runs.
@@ -98,7 +97,7 @@ class Worker:
         Raises ``TimeoutError`` after ``timeout`` real seconds, and the errors of `run`.
         """
         deadline = None if timeout is None else time.monotonic() + timeout
-        return self._run(lambda loop: loop.run(until_idle=True, deadline=deadline))
+        return self._run(lambda session: session.run_until_idle(deadline))
 
     def stop(self, within: float | None = None) -> None:
         """Request a graceful shutdown and return immediately.
@@ -268,7 +267,7 @@ class Worker:
 
     # -- one run -----------------------------------------------------------------------------
 
-    def _run(self, work: Callable[[Loop], None]) -> WorkerReport:
+    def _run(self, work: Callable[[Session], None]) -> WorkerReport:
         if not self._run_lock.acquire(blocking=False):
             raise RuntimeError(f"worker {self.name} is already running; create another Worker")
         try:
@@ -281,7 +280,7 @@ class Worker:
                 self._metrics.pop().close()
             self._run_lock.release()
 
-    def _run_once(self, work: Callable[[Loop], None]) -> WorkerReport:
+    def _run_once(self, work: Callable[[Session], None]) -> WorkerReport:
         self.app.load()
         session = Session(
             self.app,
@@ -305,7 +304,7 @@ class Worker:
         try:
             session.start()
             self._announce(session)
-            work(session.loop)
+            work(session)
             abandoned = session.end()
         except BaseException:
             self._session = None

@@ -6,6 +6,7 @@ import logging
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
+from typing import TYPE_CHECKING
 
 from taskmq.app import App
 from taskmq.clock import SystemClock
@@ -40,6 +41,9 @@ from .solo_watchdog import Watchdog
 from .timing import REAL, Timing
 from .wakeups import WakeupWatcher
 from .withdrawal import Recall
+
+if TYPE_CHECKING:
+    from taskmq.outbox import Relay
 
 __all__ = ["Session"]
 
@@ -160,6 +164,7 @@ class Session:
         self._periodic.every(self._dedup.hold / 4, partial(self._dedup.renew, self._running))
         if app.spool is not None:
             self._periodic.every(SPOOL_INTERVAL, app.spool.look)
+        self._relay = _relay_of(app)
         if config.autoscale is not None:
             self._periodic.every(INTERVAL, partial(self._scale, Autoscale(*config.autoscale)))
 
@@ -212,8 +217,21 @@ class Session:
         self._local_workers.arrive()
         self.enter()
         self._periodic.start()
+        if self._relay is not None:
+            self._relay.start()
         if self.pool.inline:
             self.watchdog.start()
+
+    def run_until_idle(self, deadline: float | None) -> None:
+        """Run the loop until nothing is left to do now, in the store or in the outbox."""
+        if self._relay is not None:
+            self._relay.drain()
+        self.loop.run(until_idle=True, deadline=deadline)
+        while self._relay is not None and not self._inbox.stop and self._relay.drain():
+            if deadline is not None and time.monotonic() >= deadline:
+                raise TimeoutError("the worker is not idle: its outbox is still being relayed")
+            self._inbox.notice()
+            self.loop.run(until_idle=True, deadline=deadline)
 
     def enter(self) -> None:
         """Register, and start the pool: all of a start that needs no thread of the worker's own.
@@ -278,6 +296,8 @@ class Session:
         self._stop_threads(ABANDON_TIMEOUT)
 
     def _stop_threads(self, timeout: float) -> None:
+        if self._relay is not None:
+            self._relay.stop()
         self.pool.stop(timeout)
         self.watchdog.stop()
         self._periodic.stop()
@@ -307,6 +327,14 @@ class Session:
 
     def _load(self) -> tuple[int, int]:
         return len(self._running), self.fetcher.tally.processed
+
+
+def _relay_of(app: App) -> Relay | None:
+    if app.outbox is None or app.is_eager:
+        return None
+    from taskmq.outbox import Relay  # imported only if configured
+
+    return Relay(app.outbox, app.clock)
 
 
 def _controls_slots(pool: Pool) -> bool:

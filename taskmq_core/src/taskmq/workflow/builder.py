@@ -8,11 +8,13 @@ from typing import TYPE_CHECKING, Any, Literal
 from msgspec.structs import replace
 
 from taskmq.call import Call
+from taskmq.client.enqueue import WithDocuments
 from taskmq.envelope import RunIf
 from taskmq.errors import ConfigError
 from taskmq.model import workflow_plans
 from taskmq.model.ids import new_id
 from taskmq.model.workflow_plans import Plan, PlannedNode
+from taskmq.support.to_thread import submit_in_thread
 from taskmq.support.validation import name_of, one_of
 from taskmq.tasks import Task
 
@@ -147,16 +149,16 @@ class Workflow:
 
     # -- submitting --------------------------------------------------------------------------
 
-    def submit(self, app: App | None = None) -> WorkflowRun:
+    def submit(self, app: App | None = None, *, connection: object | None = None) -> WorkflowRun:
         """Store all of its jobs, all or none, in one round trip. ``app`` is that of its tasks by
-        default. Raises as `Task.submit` does."""
-        return _store(self, app or self._app())
+        default. ``connection`` and the errors are as in `Task.submit`."""
+        return _store(self, app or self._app(), connection)
 
-    async def asubmit(self, app: App | None = None) -> WorkflowRun:
-        """`submit` for asyncio callers, through a thread."""
-        import asyncio
-
-        return await asyncio.to_thread(self.submit, app)
+    async def asubmit(
+        self, app: App | None = None, *, connection: object | None = None
+    ) -> WorkflowRun:
+        """`submit` for asyncio callers; see `Task.asubmit`."""
+        return await submit_in_thread(self.submit, app, connection=connection)
 
     def expand(
         self, workflow: str, make_id: Callable[[], str] = new_id
@@ -278,7 +280,7 @@ class Workflow:
         return self.nodes[0].call.task.app
 
 
-def _store(workflow: Workflow, app: App) -> WorkflowRun:
+def _store(workflow: Workflow, app: App, connection: object | None) -> WorkflowRun:
     """Store the plan and then the jobs. In this order, a crash leaves only a harmless plan."""
     id = app.new_id()
     calls, result = workflow.expand(id, app.new_id)
@@ -299,6 +301,10 @@ def _store(workflow: Workflow, app: App) -> WorkflowRun:
             for node, call in zip(workflow.nodes, calls, strict=True)
         ),
     )
+    if connection is not None and not app.is_eager:
+        documents = workflow_plans.documents_of(plan)
+        app.submit_many(calls, connection=WithDocuments(connection, documents))
+        return WorkflowRun(app, plan)
     workflow_plans.save(app.transport, plan)
     try:
         app.submit_many(calls)

@@ -11,7 +11,7 @@ from taskmq.context import current_app
 from taskmq.errors import ConfigError
 from taskmq.execution.builtin_tasks import COLLECT
 from taskmq.result import Result
-from taskmq.support.to_thread import in_thread
+from taskmq.support.to_thread import submit_in_thread
 
 from .builder import Workflow
 from .group_result import GroupResult
@@ -40,13 +40,15 @@ class Composition:
 
     steps: tuple[Step, ...]
 
-    def submit(self, app: App | None = None) -> Result[Any] | GroupResult:
+    def submit(
+        self, app: App | None = None, *, connection: object | None = None
+    ) -> Result[Any] | GroupResult:
         """Store all jobs as one workflow. Returns the handle of the last step: a `GroupResult` if
         that is a group or if there are no steps. Raises as `Workflow.submit` does."""
         flow, value = self._build()
         if not flow.nodes:
             return GroupResult([], None)
-        run = flow.submit(app)
+        run = flow.submit(app, connection=connection)
         handles = {
             node: Result(run.app, planned.id, node.call.task)
             for node, planned in zip(flow.nodes, run.plan.nodes, strict=True)
@@ -55,9 +57,11 @@ class Composition:
             return handles[value]
         return GroupResult([handles[node] for node in value or ()], run)
 
-    async def asubmit(self, app: App | None = None) -> Result[Any] | GroupResult:
+    async def asubmit(
+        self, app: App | None = None, *, connection: object | None = None
+    ) -> Result[Any] | GroupResult:
         """`submit` for asyncio callers, through a thread."""
-        return await in_thread(self.submit, app)
+        return await submit_in_thread(self.submit, app, connection=connection)
 
     def expand(self, workflow: str) -> tuple[list[Call[Any]], str]:
         """For `TaskContext.replace`; see `Workflow.expand`."""
@@ -93,8 +97,8 @@ class Chord(Chain):
 class Group(Composition):
     """Steps that run in parallel. Made by `group`."""
 
-    def submit(self, app: App | None = None) -> GroupResult:
-        return cast("GroupResult", super().submit(app))
+    def submit(self, app: App | None = None, *, connection: object | None = None) -> GroupResult:
+        return cast("GroupResult", super().submit(app, connection=connection))
 
     def _add_to(self, flow: Workflow, before: _Output) -> _Output:
         members: list[Node] = []

@@ -74,5 +74,5 @@ class GroupResult:
     def _states(self) -> list[JobState]:
         if self.run is None or not self.results:
             return []
-        records = self.run.app.transport.get([each.id for each in self.results])
+        records = self.run.app.job_store.get([each.id for each in self.results])
         return [record.state if record else JobState.UNKNOWN for record in records]

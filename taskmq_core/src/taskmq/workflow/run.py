@@ -64,12 +64,12 @@ class WorkflowRun:
 
     def jobs(self) -> list[JobRecord]:
         """Every job of it that is stored, added ones included, in store order."""
-        return list(jobs_of(self.app.transport, self.id))
+        return list(jobs_of(self.app.job_store, self.id))
 
     def status(self) -> WorkflowStatus:
         """Each node's state, attempts and times, the progress and the critical path. Reads every
         job once, in pages of 1,000."""
-        return status_of(self.app.transport, self.plan, self.app.clock.now())
+        return status_of(self.app.job_store, self.plan, self.app.clock.now())
 
     def states(self) -> dict[str, JobState]:
         """The state of each node, by its name; UNKNOWN for one that is past its retention."""
@@ -78,7 +78,7 @@ class WorkflowRun:
 
     def is_finished(self) -> bool:
         """Whether no job of it runs, or will."""
-        return not any(jobs_of(self.app.transport, self.id, UNFINISHED))
+        return not any(jobs_of(self.app.job_store, self.id, UNFINISHED))
 
     def pause(self, *, reason: str = "", by: str | None = None) -> bool:
         """Stop starting the workflow's jobs until `resume`. Return false if it is already paused or

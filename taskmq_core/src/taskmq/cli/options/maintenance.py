@@ -1,4 +1,4 @@
-"""Options of ``taskmq purge``, ``migrate-schema``, ``payloads`` and ``spool``."""
+"""Options of ``taskmq purge``, ``migrate-schema``, ``payloads``, ``spool`` and ``outbox``."""
 
 from __future__ import annotations
 
@@ -12,7 +12,12 @@ from .common import (
     seconds,
 )
 
-__all__ = ["add_maintenance_commands", "add_payload_commands", "add_spool_commands"]
+__all__ = [
+    "add_maintenance_commands",
+    "add_outbox_commands",
+    "add_payload_commands",
+    "add_spool_commands",
+]
 
 
 def add_maintenance_commands(commands: Any, add: AddCommand) -> None:
@@ -71,21 +76,34 @@ def add_payload_commands(actions: Any, add: AddCommand) -> None:
 
 
 def add_spool_commands(actions: Any, add: AddCommand) -> None:
+    handlers = ("spool.list_spooled", "spool.flush_spool", "spool.discard_spooled")
+    _add_backlog_commands(actions, add, "spool", handlers)
+
+
+def add_outbox_commands(actions: Any, add: AddCommand) -> None:
+    handlers = ("outbox.list_outbox", "outbox.flush_outbox", "outbox.discard_outbox")
+    _add_backlog_commands(actions, add, "outbox", handlers)
+
+
+def _add_backlog_commands(
+    actions: Any, add: AddCommand, name: str, handlers: tuple[str, str, str]
+) -> None:
+    on_list, on_flush, on_discard = handlers
     listing = add(
         actions,
         "list",
-        "spool.list_spooled",
-        "count spooled jobs and list those the store refused",
-        "taskmq spool list --app tasks:app",
+        on_list,
+        f"count the jobs in the {name} and list those the store refused",
+        f"taskmq {name} list --app tasks:app",
     )
     add_json(listing)
     flush = add(
         actions,
         "flush",
-        "spool.flush_spool",
-        "send spooled jobs to the store now; exit code 1 if any remain",
-        "taskmq spool flush --app tasks:app",
-        "taskmq spool flush --app tasks:app --refused",
+        on_flush,
+        f"send the jobs in the {name} to the store now; exit code 1 if any remain",
+        f"taskmq {name} flush --app tasks:app",
+        f"taskmq {name} flush --app tasks:app --refused",
     )
     flush.add_argument(
         "--refused", action="store_true", help="also retry jobs that the store refused"
@@ -94,9 +112,9 @@ def add_spool_commands(actions: Any, add: AddCommand) -> None:
     discard = add(
         actions,
         "discard",
-        "spool.discard_spooled",
-        "delete jobs from the spool",
-        "taskmq spool discard --app tasks:app 01J8ZQ5V7K3N2M4P6R8T0W1X2Y",
+        on_discard,
+        f"delete jobs from the {name}",
+        f"taskmq {name} discard --app tasks:app 01J8ZQ5V7K3N2M4P6R8T0W1X2Y",
     )
     discard.add_argument("ids", nargs="+", metavar="ID", help="ids of the jobs")
     add_yes(discard)

@@ -33,6 +33,7 @@ from taskmq.transport import (
     Reservation,
     Settled,
     Settlement,
+    TransactionalDocuments,
     TransactionalProducer,
     Transport,
     reopen_specs,
@@ -107,6 +108,12 @@ class AmqpTransport:
                 f"{without_password(self._options.state)} cannot enqueue on a connection of yours"
             )
         return self.state.enqueue_within(sealed, connection)
+
+    def create_within(self, changes: Sequence[DocumentChange], connection: object) -> None:
+        if isinstance(self.state, TransactionalDocuments):
+            self.state.create_within(changes, connection)
+        else:
+            self.state.write(changes)
 
     def _prepare(self, queues: Iterable[str]) -> bool:
         if self._options.without_broker == "store" and self._publisher.has_failed:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Sequence
 from typing import Any
 
@@ -9,7 +10,8 @@ import psycopg
 from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
-from taskmq.errors import ConfigError
+from taskmq.errors import ConfigError, SchemaMismatch, WrongDatabase
+from taskmq.support.async_bridge import BridgedConnection
 from taskmq.transports._caller_connections import driver_connection
 
 from .database import Database, Rows
@@ -17,47 +19,100 @@ from .errors import translate
 
 __all__ = ["CallersConnection"]
 
-DRIVERS = ("psycopg", "psycopg2")
+LIBRARIES = ("psycopg", "psycopg2", "asyncpg")
 ALONE = "the connection is in autocommit mode with no open transaction: begin one first"
+IDENTITY = "SELECT current_database()::text, extract(epoch FROM pg_postmaster_start_time())::text"
+"""Tells databases apart, whichever host name, user or pooler leads to them."""
+
+
+class _OtherDatabase(WrongDatabase, SchemaMismatch):
+    """Also a `SchemaMismatch`, which is what callers catch for a database without the schema."""
 
 
 class CallersConnection:
-    """Runs statements on what the caller passed. Raises `ConfigError` if that cannot be."""
+    """Runs statements on what the caller passed. Raises `ConfigError` if that cannot be.
 
-    def __init__(self, database: Database, connection: object) -> None:
+    ``role`` says in errors whose database this is: ``store`` or ``outbox``.
+    """
+
+    def __init__(self, database: Database, connection: object, role: str = "store") -> None:
         self._database = database
-        self._driver: Any = driver_connection(connection)
-        module = type(self._driver).__module__.partition(".")[0]
-        if module not in DRIVERS or isinstance(self._driver, psycopg.AsyncConnection):
-            raise ConfigError(
-                "connection= must connect to the store's database through psycopg (not its asyncio "
-                f"connections) or psycopg2, got one of {module}"
+        self._connection: Any = driver_connection(connection)
+        if isinstance(self._connection, BridgedConnection):
+            driver, library = self._connection.driver, self._connection.library
+        else:
+            driver, library = self._connection, _library_of(self._connection)
+        if library not in LIBRARIES:
+            raise WrongDatabase(
+                f"connection= must connect to the {role}'s database ({database.options.where}) "
+                f"through psycopg, psycopg2 or asyncpg, got a connection of {library}"
             )
-        if _commits_by_itself(self._driver):
+        if _commits_by_itself(driver):
             raise ConfigError(f"connection=: {ALONE}")
+        self._check_database(driver, role)
 
     def execute(self, statement: str, values: Sequence[object]) -> Rows:
         """The rows of a statement. It never waits for, nor ends, the caller's transaction."""
-        named = self._database.named(statement)
         try:
-            if isinstance(self._driver, psycopg.Connection):
-                with self._driver.cursor(row_factory=tuple_row) as cursor:
-                    return cursor.execute(named, values, prepare=False).fetchall()
-            other = self._driver.cursor()
-            try:
-                other.execute(named, tuple(values))
-                return [_plain(row) for row in other.fetchall()]
-            finally:
-                other.close()
+            return self._execute(self._database.named(statement), values)
         except psycopg.Error as error:
             raise translate(error, self._database.options) from error
+        except Exception as error:
+            code = getattr(error, "sqlstate", None) or getattr(error, "pgcode", None)
+            if code is None:
+                raise
+            raise translate(_as_psycopg(code, error), self._database.options) from error
+
+    def _execute(self, statement: str, values: Sequence[object]) -> Rows:
+        connection = self._connection
+        if isinstance(connection, BridgedConnection):
+            return connection.execute(statement, values).fetchall()
+        if isinstance(connection, psycopg.Connection):
+            with connection.cursor(row_factory=tuple_row) as cursor:
+                return cursor.execute(statement, values, prepare=False).fetchall()
+        with contextlib.closing(connection.cursor()) as other:
+            other.execute(statement, tuple(values))
+            return [_plain(row) for row in other.fetchall()]
+
+    def _check_database(self, driver: object, role: str) -> None:
+        """Jobs written to another database would never run. Each connection is checked once."""
+        database = self._database
+        if driver in database.checked_callers:
+            return
+        (theirs,) = self.execute(IDENTITY, ())
+        if theirs != database.identity:
+            (database.identity,) = database.call(IDENTITY)  # it changes with a server restart
+        if theirs != database.identity:
+            server = "" if theirs[1] == database.identity[1] else " of another server"
+            raise _OtherDatabase(
+                f"connection= must connect to the {role}'s database ({database.options.where}), "
+                f"got one to the database {theirs[0]!r}{server}. Pass another connection, or put "
+                f"this database in the {role}'s URL and run taskmq migrate-schema"
+            )
+        with contextlib.suppress(TypeError):  # asyncpg's pool proxies have no weak references
+            database.checked_callers.add(driver)
+
+
+def _library_of(driver: object) -> str:
+    """The top package of the connection's class, or of a base class that is a known driver."""
+    packages = [base.__module__.partition(".")[0] for base in type(driver).__mro__]
+    return next((name for name in packages if name in LIBRARIES), packages[0])
 
 
 def _commits_by_itself(driver: Any) -> bool:
-    if isinstance(driver, psycopg.Connection):
+    if isinstance(driver, psycopg.Connection | psycopg.AsyncConnection):
         return driver.autocommit and driver.info.transaction_status == TransactionStatus.IDLE
+    if hasattr(driver, "is_in_transaction"):  # asyncpg
+        return not driver.is_in_transaction()
     status = getattr(driver, "get_transaction_status", None)  # psycopg2
     return bool(getattr(driver, "autocommit", False)) and (status is None or status() == 0)
+
+
+def _as_psycopg(code: str, error: Exception) -> psycopg.Error:
+    try:
+        return psycopg.errors.lookup(code)(str(error))
+    except KeyError:
+        return psycopg.DatabaseError(str(error))
 
 
 def _plain(row: Any) -> tuple[Any, ...]:

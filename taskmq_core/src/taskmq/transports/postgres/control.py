@@ -13,6 +13,7 @@ from .database import Database
 from .wire import array, texts
 
 __all__ = [
+    "CREATE",
     "acquire",
     "deregister",
     "documents",
@@ -65,6 +66,11 @@ DOCUMENTS = """
 SELECT kind, name, data, revision FROM taskmq.documents
 WHERE kind = %s AND (%s::text[] IS NULL OR name = ANY (%s::text[])) ORDER BY name
 """
+CREATE = """
+INSERT INTO taskmq.documents (kind, name, data, revision)
+VALUES (%s::text, %s::text, %s::bytea, %s::text) ON CONFLICT DO NOTHING RETURNING 1
+"""
+"""For a caller's transaction: ``write_documents`` would block other writers until it ends."""
 WRITE = "SELECT taskmq.write_documents(%s::text[], %s::text[], %s::bytea[], %s::text[], %s::text[])"
 
 _encode = msgspec.json.Encoder().encode

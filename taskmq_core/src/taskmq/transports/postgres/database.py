@@ -59,6 +59,10 @@ class Database:
         self.options = options
         self.round_trips = 0
         """How many statements were sent so far."""
+        self.identity: tuple[object, ...] = ()
+        """The database's name and its server's start time, once `caller` has read them."""
+        self.checked_callers: weakref.WeakSet[object] = weakref.WeakSet()
+        """Callers' connections that are known to lead to this database."""
         self._closed = False
         self._named: dict[str, str] = {}
         self._begin()

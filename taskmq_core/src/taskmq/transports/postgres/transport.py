@@ -36,7 +36,6 @@ from taskmq.transport import (
 )
 
 from . import control, query
-from .caller import CallersConnection
 from .database import Database
 from .enqueue import enqueue
 from .exchange import Exchanger
@@ -47,6 +46,8 @@ from .wire import encode, replacement, texts
 
 if TYPE_CHECKING:
     from taskmq.model.scans import JobScan, ScanPage
+
+    from .caller import CallersConnection
 
 __all__ = ["PostgresTransport", "from_url"]
 
@@ -136,9 +137,18 @@ class PostgresTransport:
     def enqueue_within(self, sealed: Sequence[Sealed], connection: object) -> list[Enqueued]:
         if not sealed:
             return []
+        return enqueue(self.database, sealed, self._now, self._caller(connection).execute)
+
+    def create_within(self, changes: Sequence[DocumentChange], connection: object) -> None:
+        caller = self._caller(connection)
+        for change in changes:
+            caller.execute(control.CREATE, (change.kind, change.name, change.data, change.revision))
+
+    def _caller(self, connection: object) -> CallersConnection:
+        from .caller import CallersConnection  # imported lazily: most programs never need it
+
         self.database.prepare()  # not in the caller's transaction
-        caller = CallersConnection(self.database, connection)
-        return enqueue(self.database, sealed, self._now, caller.execute)
+        return CallersConnection(self.database, connection)
 
     # -- workers -----------------------------------------------------------------------------
 

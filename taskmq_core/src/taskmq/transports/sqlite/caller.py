@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from taskmq.errors import ConfigError
+from taskmq.errors import ConfigError, WrongDatabase
+from taskmq.support.async_bridge import BridgedConnection
 from taskmq.transports._caller_connections import driver_connection
 
 from .errors import translate
@@ -16,40 +17,47 @@ __all__ = ["callers_connection"]
 
 
 @contextmanager
-def callers_connection(connection: object, path: Path) -> Iterator[sqlite3.Connection]:
+def callers_connection(
+    connection: object, path: Path, role: str = "store"
+) -> Iterator[sqlite3.Connection]:
     """The connection, in a transaction and ready for our statements; then as it was before.
 
     Raises `ConfigError` if it is none, or to another file, and a `taskmq.errors.TransportError`
-    for what SQLite raises. The transaction stays open: it is the caller's.
+    for what SQLite raises. The transaction stays open: it is the caller's. ``role`` says in errors
+    whose file this is: ``store`` or ``outbox``.
     """
-    driver = driver_connection(connection)
-    if not isinstance(driver, sqlite3.Connection):
-        raise ConfigError(
-            f"connection= must connect to the store's file {path}, got a connection of "
-            f"{type(driver).__module__}"
-        )
+    caller = driver = driver_connection(connection)
+    wanted = f"connection= must connect to the {role}'s file {path}"
+    if isinstance(caller, BridgedConnection):
+        if caller.library != "aiosqlite":
+            raise WrongDatabase(f"{wanted}, got a connection of {caller.library}")
+        driver = caller.driver
+    elif not isinstance(caller, sqlite3.Connection):
+        raise WrongDatabase(f"{wanted}, got a connection of {type(caller).__module__}")
     made_rows, made_texts = driver.row_factory, driver.text_factory
     driver.row_factory, driver.text_factory = None, str
     try:
-        _check_file(driver, path)
+        _check_file(caller, path, wanted)
         if not driver.in_transaction:
-            if driver.isolation_level is None:
+            if driver.isolation_level is None or getattr(driver, "autocommit", None) is True:
                 raise ConfigError(
                     "connection=: it is in autocommit mode with no open transaction: "
                     "BEGIN one first"
                 )
-            driver.execute("BEGIN IMMEDIATE")  # as its own first change would
-        yield driver
+            caller.execute("BEGIN IMMEDIATE")  # as its own first change would
+        yield caller
     except sqlite3.Error as error:
+        if "same thread" in str(error):
+            raise ConfigError(
+                "connection= is a sqlite3 connection of another thread: call submit() in that "
+                "thread, or pass an aiosqlite connection to asubmit()"
+            ) from None
         raise translate(error, path) from error
     finally:
         driver.row_factory, driver.text_factory = made_rows, made_texts
 
 
-def _check_file(driver: sqlite3.Connection, path: Path) -> None:
-    names = {file for _, name, file in driver.execute("PRAGMA database_list") if name == "main"}
-    if not any(file and Path(file).samefile(path) for file in names):
-        raise ConfigError(
-            f"connection= must connect to the store's file {path}, got one to "
-            f"{', '.join(filter(None, names)) or 'a database in memory'}"
-        )
+def _check_file(caller: sqlite3.Connection, path: Path, wanted: str) -> None:
+    (file,) = [file for _, name, file in caller.execute("PRAGMA database_list") if name == "main"]
+    if not (file and path.exists() and path.samefile(file)):
+        raise WrongDatabase(f"{wanted}, got one to {file or 'a database in memory'}")

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from sqlite3 import Connection
 from typing import TYPE_CHECKING, Any
@@ -38,7 +39,6 @@ from taskmq.transport import (
 )
 
 from . import control, documents, maintenance, query, registry
-from .caller import callers_connection
 from .database import Database
 from .enqueue import enqueue, lone_row
 from .listener import Hub
@@ -113,9 +113,19 @@ class SqliteTransport:
         return self._database.write(enqueue, sealed, now)
 
     def enqueue_within(self, sealed: Sequence[Sealed], connection: object) -> list[Enqueued]:
-        with callers_connection(connection, self._database.path) as caller:
-            tables = prefixed(caller) if self._database.is_shared else caller
+        with self._tables_of(connection) as tables:
             return enqueue(tables, sealed, self._clock.now()) if sealed else []
+
+    def create_within(self, changes: Sequence[DocumentChange], connection: object) -> None:
+        with self._tables_of(connection) as tables:
+            documents.write(tables, changes)
+
+    @contextmanager
+    def _tables_of(self, connection: object) -> Iterator[Connection]:
+        from .caller import callers_connection  # imported lazily: most programs never need it
+
+        with callers_connection(connection, self._database.path) as caller:
+            yield prefixed(caller) if self._database.is_shared else caller
 
     # -- workers -----------------------------------------------------------------------------
 

@@ -1,0 +1,84 @@
+"""``taskmq outbox list``, ``flush`` and ``discard``, and the outbox section of ``status``."""
+
+from __future__ import annotations
+
+import argparse
+from typing import TYPE_CHECKING, Any
+
+from taskmq import ConfigError
+from taskmq.admin.diagnosis import format_duration
+from taskmq.errors import TransportError
+
+from .admin import confirm
+from .app_loading import open_store
+from .exits import Exit
+from .output import Printer
+from .spool import report_forwarded, show_backlog
+from .values import counted
+
+if TYPE_CHECKING:
+    from taskmq.outbox import Outbox, OutboxStatus
+
+__all__ = ["OutboxReading", "discard_outbox", "flush_outbox", "list_outbox"]
+
+
+def list_outbox(arguments: argparse.Namespace) -> int:
+    """Count the waiting jobs, and list those that the store refused."""
+    outbox = _outbox(arguments)
+    return show_backlog(arguments, "url", outbox.url, outbox.backlog)
+
+
+def flush_outbox(arguments: argparse.Namespace) -> int:
+    """Relay all committed jobs. Exit code 1 if any remain."""
+    outbox = _outbox(arguments)
+    if arguments.refused:
+        outbox.backlog.reconsider()
+    return report_forwarded(arguments, outbox.flush())
+
+
+def discard_outbox(arguments: argparse.Namespace) -> int:
+    """Delete jobs from the outbox."""
+    outbox = _outbox(arguments)
+    count = counted(len(arguments.ids), "job")
+    confirm(arguments, f"Delete {count} from {outbox.url}?", "this deletes jobs that never ran")
+    Printer().line(f"{counted(outbox.backlog.discard(arguments.ids), 'job')} deleted")
+    return Exit.OK
+
+
+class OutboxReading:
+    """The backlog of an outbox, or the reason why it cannot be read."""
+
+    def __init__(self, outbox: Outbox) -> None:
+        self._url = outbox.url
+        self._status: OutboxStatus | TransportError
+        try:
+            self._status = outbox.backlog.status()
+        except TransportError as error:
+            self._status = error
+
+    def document(self) -> dict[str, Any]:
+        if isinstance(self._status, TransportError):
+            return {"url": self._url, "error": str(self._status)}
+        return {"url": self._url, **vars(self._status)}
+
+    def show(self, printer: Printer, now: float) -> None:
+        status = self._status
+        printer.line()
+        printer.heading(f"Outbox  {self._url}")
+        if isinstance(status, TransportError):
+            printer.line(f"  {printer.style('red', 'unavailable')}  {status}")
+            return
+        line = f"  {counted(status.waiting, 'job')} to relay"
+        if status.oldest_at is not None:
+            line += f", the oldest for {format_duration(max(0.0, now - status.oldest_at))}"
+        printer.line(line)
+        if status.refused:
+            refused = printer.style("red", f"{counted(status.refused, 'job')} refused")
+            printer.line(f"  {refused}; to see why: taskmq outbox list")
+
+
+def _outbox(arguments: argparse.Namespace) -> Outbox:
+    outbox = open_store(arguments).outbox
+    if outbox is None:
+        raise ConfigError("no outbox is in use: set outbox, or TASKMQ_OUTBOX")
+    return outbox

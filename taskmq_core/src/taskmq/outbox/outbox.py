@@ -1,0 +1,120 @@
+"""`Outbox`: write jobs in the caller's transaction, and send committed ones to the store."""
+
+from __future__ import annotations
+
+import importlib
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from taskmq.config import Config
+from taskmq.envelope import Sealed
+from taskmq.errors import ConfigError, MessageError, TransportError
+from taskmq.model.documents import DocumentChange
+from taskmq.spool import Batch, BatchRefused, Forwarded, Forwarder
+from taskmq.support.deadlines import within
+from taskmq.support.urls import normalized, without_passwords
+from taskmq.transport import Enqueued, Transport
+
+from .backlog import OutboxBacklog, batch_of
+
+if TYPE_CHECKING:
+    from taskmq.transports._outbox_table import OutboxTable
+
+__all__ = ["Outbox"]
+
+TABLES = {
+    "postgres": "taskmq.transports.postgres.outbox",
+    "postgresql": "taskmq.transports.postgres.outbox",
+    "sqlite": "taskmq.transports.sqlite.outbox",
+}
+"""The module that implements the table, by URL scheme."""
+REPEAT_WINDOW = 3600.0
+"""Seconds for which the store recognizes a job that is relayed again, at least."""
+
+
+class Outbox:
+    """The table ``config.outbox`` in the application's database. Methods raise `TransportError`.
+
+    Outboxes with different ``channel`` names share the table but not their jobs.
+    """
+
+    def __init__(self, config: Config, store: Callable[[], Transport], channel: str = "") -> None:
+        url = normalized(str(config.outbox))
+        module = importlib.import_module(TABLES[url.partition("://")[0]])
+        self.url = without_passwords(url)
+        self.table: OutboxTable = module.open_outbox(url, channel)
+        self.backlog = OutboxBacklog(self.table)
+        self.retention = max(config.result_ttl, config.key_ttl)
+        """Seconds for which the id of a duplicate leads to the job that owns its key."""
+        self._timeout = config.publish_timeout
+        self._store = store
+        self._forwarder = Forwarder("outbox", self.backlog, self._send)
+
+    def put(
+        self,
+        jobs: Sequence[Sealed],
+        documents: Sequence[DocumentChange],
+        now: float,
+        connection: object,
+    ) -> list[Enqueued]:
+        """Write jobs, and documents that the store gets before them, in the caller's transaction.
+
+        Also raises `ConfigError` for a connection that cannot be used.
+        """
+        if jobs:
+            self.backlog.put([_repeatable(job) for job in jobs], documents, now, connection)
+        return [Enqueued(job.envelope.id, True) for job in jobs]
+
+    def flush(self, should_stop: Callable[[], bool] = lambda: False) -> Forwarded:
+        """Relay the committed jobs now, in order. Several processes can do this at once."""
+        return self._forwarder.forward_all(should_stop)
+
+    def relay_for_revoke(self, job_ids: Collection[str]) -> None:
+        """Relay the batches of these jobs out of turn, so that the store can revoke them. These
+        jobs do not count towards a queue's capacity."""
+        for number in sorted({row.batch for row in self.table.with_ids(list(job_ids))}):
+            if rows := self.table.of_batch(number):
+                batch = batch_of(rows)
+                jobs = [
+                    Sealed(job.envelope, job.data) if job.envelope.id in job_ids else job
+                    for job in batch.jobs
+                ]
+                self._send([replace(batch, jobs=tuple(jobs))])
+                self.backlog.remove([batch])
+
+    def close(self) -> None:
+        self.table.close()
+
+    def _send(self, batches: Sequence[Batch]) -> None:
+        store = self._store()
+        jobs = [job for batch in batches for job in batch.jobs]
+        documents = [each for batch in batches for each in batch.documents]
+        try:
+            with within(self._timeout):
+                if documents:
+                    store.write(documents)
+                stored = store.enqueue(jobs)
+        except (ConfigError, MessageError, TransportError) as error:
+            if isinstance(error, TransportError) and type(error) is not TransportError:
+                raise  # the forwarder tells these apart
+            store.get([jobs[0].envelope.id])  # raises if the store is at fault, not the jobs
+            raise BatchRefused(str(error)) from error
+        for job, known in zip(jobs, stored, strict=True):
+            if known.job_id != job.envelope.id:
+                self.table.mark_duplicate(job.envelope.id, known.job_id)
+
+
+def _repeatable(job: Sealed) -> Sealed:
+    """The job, with an idempotency key if its record is deleted soon after it has run.
+
+    A relay that dies before it deletes a row sends the job again. The store ignores an id only
+    while it has the record, but a key outlives the record.
+    """
+    envelope = job.envelope
+    if envelope.key is not None or envelope.result_ttl >= REPEAT_WINDOW:
+        return job
+    keyed = msgspec.structs.replace(envelope, key=f"outbox:{envelope.id}", key_ttl=REPEAT_WINDOW)
+    return Sealed(keyed, msgspec.json.encode(keyed), job.capacity)

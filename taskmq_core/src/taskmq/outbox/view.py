@@ -1,0 +1,84 @@
+"""A view of the store that includes the jobs in the outbox, for result handles."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from taskmq.errors import TransportUnavailable
+from taskmq.records import JobFilter, JobRecord
+from taskmq.transport import Listener, Transport
+
+from .backlog import record_of
+from .outbox import Outbox
+
+__all__ = ["StoreWithOutbox"]
+
+MAX_WAIT = 0.5
+"""Seconds between two reads. The store sends no wake-up for a refused job or a duplicate."""
+
+
+class StoreWithOutbox:
+    """A `taskmq.transport.Transport` whose `get`, `revoke` and workflow queries see the outbox."""
+
+    def __init__(self, store: Transport, outbox: Outbox) -> None:
+        self._store = store
+        self._outbox = outbox
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._store, name)
+
+    def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
+        try:
+            found = dict(zip(job_ids, self._store.get(job_ids), strict=True))
+        except TransportUnavailable:
+            found = dict.fromkeys(job_ids)  # the outbox may have them all
+        missing = [job_id for job_id, record in found.items() if record is None]
+        rows = self._outbox.table.with_ids(missing)
+        found |= {row.id: record_of(row) for row in rows if row.stored_as is None}
+        # A job that is in neither may have been relayed between the two reads.
+        others = [job_id for job_id in missing if found[job_id] is None]
+        if others:
+            owners = {row.id: row.stored_as for row in rows}
+            records = self._store.get([owners.get(job_id) or job_id for job_id in others])
+            found |= zip(others, records, strict=True)
+        return [found[job_id] for job_id in job_ids]
+
+    def find(self, filter: JobFilter) -> list[JobRecord]:
+        """For a workflow in the outbox, the first page has all matching jobs."""
+        if filter.workflow is None or filter.after is not None:
+            return self._store.find(filter)
+        rows = self._outbox.table.of_workflow(filter.workflow)
+        if not rows or self._store.find(JobFilter(workflow=filter.workflow, limit=1)):
+            return self._store.find(filter)
+        records = map(record_of, rows)
+        return [job for job in records if not filter.states or job.state in filter.states]
+
+    def revoke(
+        self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
+    ) -> list[bool]:
+        self._outbox.relay_for_revoke(set(job_ids))
+        owners = {row.id: row.stored_as for row in self._outbox.table.with_ids(job_ids)}
+        stored = [owners.get(job_id) or job_id for job_id in job_ids]
+        return self._store.revoke(stored, terminate=terminate, by=by)
+
+    def listen(
+        self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
+    ) -> _PollingListener:
+        return _PollingListener(self._store.listen(queues, jobs, kinds))
+
+
+class _PollingListener:
+    """A listener that wakes at least every `MAX_WAIT` seconds."""
+
+    def __init__(self, listener: Listener) -> None:
+        self._listener = listener
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._listener, name)
+
+    def wait(self, timeout: float | None) -> bool:
+        if timeout is not None and timeout <= MAX_WAIT:
+            return self._listener.wait(timeout)
+        self._listener.wait(MAX_WAIT)
+        return True

@@ -1,0 +1,123 @@
+"""Move batches of jobs from a backlog, the spool file or the outbox, to the store."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
+from typing import Protocol
+
+from taskmq.errors import IdempotencyConflict, QueueFull, TransportError, UnknownDependency
+
+from .file import Batch
+
+__all__ = ["Backlog", "BatchRefused", "Forwarded", "Forwarder"]
+
+CHUNK = 500
+"""About how many jobs are forwarded at once."""
+
+
+class BatchRefused(TransportError):
+    """The store works, but does not accept these jobs."""
+
+
+JOB_ERRORS = (BatchRefused, IdempotencyConflict, UnknownDependency)
+"""Errors caused by the jobs, not by an outage."""
+
+
+@dataclass(frozen=True)
+class Forwarded:
+    """What became of the jobs in a backlog. ``waiting`` are still there."""
+
+    stored: int = 0
+    refused: int = 0
+    waiting: int = 0
+
+
+class Backlog(Protocol):
+    """Numbered batches that wait to be stored. `SpoolFile` documents the methods."""
+
+    def batches(self, after: int, jobs: int) -> list[Batch]: ...
+    def remove(self, batches: Iterable[Batch]) -> None: ...
+    def refuse(self, batch: Batch, reason: str) -> None: ...
+    def holds_any(self, job_ids: Sequence[str]) -> bool: ...
+    def waiting(self) -> int: ...
+
+
+class Forwarder:
+    """Stores batches in order, and removes each only after the store has it.
+
+    ``send`` stores batches atomically, and raises as `taskmq.transport.Producer.enqueue` does.
+    ``name`` is the backlog's name in log messages.
+    """
+
+    def __init__(
+        self, name: str, backlog: Backlog, send: Callable[[Sequence[Batch]], object]
+    ) -> None:
+        self._name = name
+        self._backlog = backlog
+        self._send = send
+        self._logger = logging.getLogger(f"taskmq.{name}")
+
+    def forward_all(self, should_stop: Callable[[], bool] = lambda: False) -> Forwarded:
+        """Forward until only jobs for full queues remain. Raises `TransportError` in an outage."""
+        stored = refused = after = 0
+        full: set[str] = set()  # queues whose jobs have to wait; those behind them as well
+        # Reading restarts at the first batch until one has to stay: in the outbox, a batch with a
+        # lower number appears when its transaction commits.
+        while not should_stop() and (batches := self._backlog.batches(after, CHUNK)):
+            if not any(batch.queues & full for batch in batches) and self._store(batches):
+                stored += sum(len(batch.jobs) for batch in batches)
+                continue
+            for batch in batches:
+                outcome = self._forward(batch, full)
+                stored += outcome.stored
+                refused += outcome.refused
+                if outcome.waiting:
+                    after = batch.number
+        return Forwarded(stored, refused, self._backlog.waiting())
+
+    def _store(self, batches: Sequence[Batch]) -> bool:
+        """Store them all at once; false if one of them is in the way."""
+        try:
+            self._send(batches)
+        except (QueueFull, *JOB_ERRORS):
+            return False
+        self._backlog.remove(batches)
+        return True
+
+    def _forward(self, batch: Batch, full: set[str]) -> Forwarded:
+        if batch.queues & full:
+            full |= batch.queues
+            return Forwarded(waiting=len(batch.jobs))
+        try:
+            self._send([batch])
+        except QueueFull as error:
+            if _never_fits(batch, error):
+                return self._refuse(batch, error)
+            full |= {error.queue, *batch.queues}
+            return Forwarded(waiting=len(batch.jobs))
+        except JOB_ERRORS as error:
+            return self._refuse(batch, error)
+        self._backlog.remove([batch])
+        return Forwarded(stored=len(batch.jobs))
+
+    def _refuse(self, batch: Batch, error: TransportError) -> Forwarded:
+        own = {job.envelope.id for job in batch.jobs}
+        others = [each.job for job in batch.jobs for each in job.envelope.after]
+        if isinstance(error, UnknownDependency) and self._backlog.holds_any(
+            [job_id for job_id in others if job_id not in own]
+        ):
+            return Forwarded(waiting=len(batch.jobs))  # until its dependency is forwarded
+        self._backlog.refuse(batch, str(error))
+        self._logger.error(
+            "%s: %d jobs were refused and remain in the %s: %s",
+            *(self._name, len(batch.jobs), self._name, error),
+        )
+        return Forwarded(refused=len(batch.jobs))
+
+
+def _never_fits(batch: Batch, full: QueueFull) -> bool:
+    """Whether the batch alone exceeds the queue's capacity."""
+    envelopes = [job.envelope for job in batch.jobs]
+    return sum(each.queue == full.queue and not each.after for each in envelopes) > full.capacity

@@ -1,0 +1,140 @@
+"""The outbox table in the application's PostgreSQL database.
+
+It is in the store's schema and uses the store's connections, named leases and notifications.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from taskmq.errors import SchemaMismatch
+from taskmq.model.ids import new_id
+from taskmq.transports._outbox_table import WAITING, CommitListener, NewRow, OutboxTable
+
+from . import control
+from .caller import CallersConnection
+from .database import Database
+from .listener import Hub
+from .options import parse
+from .schema import migrate_schema
+from .wire import array, texts
+
+__all__ = ["PostgresOutbox", "open_outbox"]
+
+RELAY_LEASE = 2.0
+"""Seconds until another worker takes over from a killed relay. A relay that outlasts its lease is
+harmless: every relay sends in order, and the store ignores ids that it has."""
+EXISTS = """
+SELECT 1 FROM pg_tables WHERE schemaname = 'taskmq' AND tablename = 'outbox'
+"""
+CREATE = f"""
+DO $$ BEGIN
+PERFORM pg_advisory_xact_lock(hashtext('taskmq'), 3);
+IF NOT EXISTS ({EXISTS}) THEN
+    CREATE TABLE taskmq.outbox (
+        place bigserial PRIMARY KEY,
+        channel text NOT NULL,
+        batch bigint NOT NULL,
+        id text COLLATE "C" NOT NULL,
+        workflow text COLLATE "C",
+        envelope bytea NOT NULL,
+        extras bytea,
+        created_at double precision NOT NULL,
+        refused text,
+        stored_as text
+    ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000);
+    CREATE INDEX ON taskmq.outbox (channel, batch) WHERE {WAITING};
+    CREATE INDEX ON taskmq.outbox (id);
+END IF;
+END $$
+"""
+INSERT = """
+WITH batch AS MATERIALIZED (SELECT nextval('taskmq.outbox_place_seq') AS number),
+added AS (
+    INSERT INTO taskmq.outbox (channel, batch, created_at, id, workflow, envelope, extras)
+    SELECT %s::text, batch.number, %s::float8, job.id, job.workflow, job.envelope, job.extras
+    FROM batch, unnest(%s::text[], %s::text[], %s::bytea[], %s::bytea[])
+        WITH ORDINALITY AS job (id, workflow, envelope, extras, position)
+    ORDER BY job.position
+)
+SELECT pg_notify('taskmq' || '.kinds', '["outbox"]')::text
+"""
+
+
+class PostgresOutbox(OutboxTable):
+    def __init__(self, url: str, channel: str) -> None:
+        super().__init__("taskmq.outbox", channel)
+        self._database = Database(parse(url))
+        self._hub = Hub(self._database)
+        self._relay_id = new_id()
+        self._renew_at = 0.0
+        self._is_prepared = False
+
+    def insert(self, rows: Sequence[NewRow], now: float, connection: object) -> None:
+        self._prepare()  # not in the caller's transaction
+        caller = CallersConnection(self._database, connection, "outbox")
+        ids, workflows, envelopes, extras = zip(*rows, strict=True)
+        columns = (texts(ids), texts(workflows), array(envelopes), array(extras))
+        caller.execute(INSERT, (self._channel, now, *columns))
+
+    @contextmanager
+    def relay_lock(self) -> Iterator[bool]:
+        self._renew_at = 0.0
+        is_ours = self.renew_relay_lock()
+        try:
+            yield is_ours
+        finally:
+            if is_ours:
+                control.surrender(self._database, *self._lease, None)
+
+    def renew_relay_lock(self) -> bool:
+        now = time.monotonic()
+        if now < self._renew_at:
+            return True
+        self._renew_at = now + RELAY_LEASE / 4
+        return control.acquire(self._database, *self._lease, RELAY_LEASE, None)
+
+    @property
+    def _lease(self) -> tuple[str, str]:
+        """The name of the relay's lease, and this process as its owner."""
+        return f"outbox:{self._channel}", f"{self._relay_id}:{os.getpid()}"
+
+    def listen(self) -> CommitListener:
+        return self._hub.listen((), (), ["outbox"])
+
+    def create(self, *, check_only: bool = False) -> bool:
+        _, _, files = migrate_schema(self._database.options, check_only=check_only)
+        if files and check_only:
+            return True
+        is_missing = not self._database.call(EXISTS)
+        if is_missing and not check_only:
+            self._database.call(CREATE)
+        return is_missing
+
+    def close(self) -> None:
+        self._hub.close()
+        self._database.close()
+
+    def _execute(self, statement: str, values: Sequence[object]) -> list[tuple[Any, ...]]:
+        self._prepare()
+        return self._database.call(statement.replace("?", "%s"), values)
+
+    def _prepare(self) -> None:
+        if self._is_prepared:
+            return
+        options = self._database.options
+        if not self._database.call(EXISTS):
+            if not options.create:
+                raise SchemaMismatch(
+                    f"{options.where} has no table {options.schema}.outbox, and ?create=off "
+                    "forbids creating it; run: taskmq migrate-schema"
+                )
+            self._database.call(CREATE)
+        self._is_prepared = True
+
+
+open_outbox = PostgresOutbox
