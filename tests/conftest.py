@@ -12,8 +12,10 @@ everything has to be installed.
 
 import contextlib
 import functools
+import gc
 import os
 import signal
+import warnings
 from collections import Counter
 from collections.abc import Callable, Generator
 from pathlib import Path
@@ -113,6 +115,15 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
             for name in COVERAGE_OF_PROCESSES:
                 patch.delenv(name, raising=False)
         return (yield)
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _short_garbage_collections() -> None:
+    """Exempt what earlier modules left from collection: scanning it paused tests for seconds."""
+    with warnings.catch_warnings():
+        warnings.simplefilter("ignore", ResourceWarning)
+        gc.collect()
+    gc.freeze()
 
 
 @pytest.fixture(autouse=True)

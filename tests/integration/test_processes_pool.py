@@ -504,7 +504,7 @@ def test_a_hard_limit_kills_the_child_and_only_its_job(bench: MakeBench) -> None
     b.start()
     b.run(sleep)
     hung = b.run(Hang)
-    (again,) = [s for s in b.settled(1) if isinstance(s, RetryLater)]
+    (again,) = [s for s in b.settled(2) if isinstance(s, RetryLater)]
     assert again.delivery == hung
     assert again.failure.type == "taskmq.errors.HardTimeLimit"
     last = msgspec.structs.replace(hung, attempt=2)
