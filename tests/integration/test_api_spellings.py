@@ -11,6 +11,8 @@ import pytest
 
 from taskmq import App, Config, ConfigError, Retry
 from taskmq.clock import SystemClock
+from taskmq.schedule import every
+from taskmq.scheduler import Scheduler, Schedules
 from taskmq.testing import TransportWrapper, freeze_time, transport_conformance, worker_for
 from taskmq.transports.amqp.options import parse as parse_amqp
 from taskmq.transports.memory import MemoryTransport
@@ -101,6 +103,19 @@ def test_serializer_of_a_task(name):
 def test_serializers_that_a_task_cannot_choose(name, advice):
     with pytest.raises(ConfigError, match=advice):
         App().task(serializer=name)(double)
+
+
+def test_a_schedule_may_name_its_task_without_the_module():
+    app = App(Config())
+    for name in ("shop.tidy", "shop.report", "bank.report"):
+        app.task(name=name)(lambda: None)
+    app.schedule(every("tidy", seconds=300), every("report", seconds=300))
+    with freeze_time() as clock, worker_for(app) as worker:
+        Scheduler(app).run_once()
+        clock.advance(300)
+        Scheduler(app).run_once()
+        assert [job.task for job in worker.jobs()] == ["shop.tidy"]
+    assert "bank.report, shop.report" in Schedules(app).get("report").entry.disabled
 
 
 def test_plugins_in_a_list():

@@ -48,6 +48,14 @@ class Registry(Generic[T]):
         except KeyError:
             raise UnknownTask(f"no task {name!r}{nearest(name, self._tasks)}") from None
 
+    def resolve(self, name: str) -> T:
+        """The task with that name, or the only one whose name ends in it after a dot. For names in
+        code, never for those in messages. Raises `UnknownTask`."""
+        matches = [] if name in self._known else [n for n in self._tasks if n.endswith(f".{name}")]
+        if len(matches) > 1:
+            raise UnknownTask(f"several tasks are called {name!r}: {', '.join(sorted(matches))}")
+        return self[matches[0] if matches else name]
+
     def __contains__(self, name: object) -> bool:
         return name in self._tasks
 

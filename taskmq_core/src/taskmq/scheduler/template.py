@@ -78,7 +78,7 @@ def template_of(app: App, schedule: Schedule) -> Template:
 
 
 def _call_of(app: App, schedule: Schedule) -> Call[Any]:
-    task = app.tasks[schedule.task]
+    task = app.tasks.resolve(schedule.task)
     try:
         return task.call(*schedule.args, **schedule.kwargs).options(**schedule.options)
     except TypeError as error:
@@ -118,7 +118,7 @@ def _job(
     **fields: Any,
 ) -> ScheduledJob:
     """Middleware needs a call, so it sees only the runs of tasks that this process has."""
-    if not app.middleware.wraps_submits or schedule.task not in app.tasks:
+    if not app.middleware.wraps_submits or template.envelope.task not in app.tasks:
         return ScheduledJob(_sealed(app, template, now, **fields))
     options = {name: value for name, value in fields.items() if value is not None}
     if "eta" in options:

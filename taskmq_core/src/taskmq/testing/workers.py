@@ -23,10 +23,9 @@ from typing import Any, Literal
 from taskmq.app import App
 from taskmq.client.optional_stores import make_outbox
 from taskmq.config import Config
-from taskmq.errors import ConfigError
+from taskmq.errors import ConfigError, UnknownTask
 from taskmq.execution.eager import EagerRunner, SkippingClock
 from taskmq.records import JobFilter, JobRecord
-from taskmq.support.validation import nearest
 from taskmq.tasks import Task
 from taskmq.transport import Reservation, Transport
 from taskmq.transports.memory import MemoryTransport
@@ -263,14 +262,10 @@ def _full_name(app: App, task: str | Task[..., Any]) -> str:
     """The name of a task that is given as itself, by its name or by the last part of it."""
     if isinstance(task, Task):
         return task.name
-    names = app.tasks.names()
-    found = [name for name in names if name == task or name.endswith(f".{task}")]
-    if len(found) == 1:
-        return found[0]
-    if task in found:
-        return task
-    what = f"several tasks are called {task!r}: {', '.join(found)}"
-    raise ConfigError(what if found else f"no task {task!r}{nearest(task, names)}")
+    try:
+        return app.tasks.resolve(task).name
+    except UnknownTask as error:
+        raise ConfigError(str(error)) from None
 
 
 def _sum(reports: Iterable[WorkerReport]) -> WorkerReport:
