@@ -52,6 +52,8 @@ from .tasks import CoroutineTask, FunctionTask, Task
 from .transport import Capabilities, Delivery, Transport
 
 if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
     from .outbox import Outbox
     from .payloads import Offload, PayloadStore
     from .schedule import Schedule
@@ -91,6 +93,10 @@ class App(QueueOperations):
     soft_limit_error: Callable[[str], Exception] = SoftTimeLimit
     """Builds the exception raised in a task that exceeds its ``timeout``. Subclasses can replace
     it."""
+
+    host_loop: AbstractEventLoop | None = None
+    """The event loop of the web application that is running in this process, if any. Eager mode and
+    the asyncio pool run ``async def`` tasks on it, so that they can share its connections."""
 
     child_index: int | None = None
     """In a child of the processes pool: its slot, counted from 0."""

@@ -140,6 +140,11 @@ class CodecRegistry:
         self._types[kind] = (name, encode)
         self._decoders[name] = decode
 
+    @property
+    def registered_types(self) -> tuple[type, ...]:
+        """The types given to `register_type`."""
+        return tuple(self._types)
+
     def add_adapter(self, adapter: TypeAdapter) -> None:
         """Allow the types of ``adapter`` where an annotation names them. Call it before the first
         job. A type given to `register_type` keeps its own functions."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from .records import Dropped
@@ -28,8 +29,9 @@ MOST_HELD = 256
 class WorkerHook:
     """Observes a worker. Override the methods that you need; the defaults do nothing.
 
-    All methods except the child hooks run in the thread that calls `Worker.run`. A slow hook delays
-    the worker, but not running jobs or lease renewal. A hook's exception is logged and ignored.
+    All methods except the child hooks and `lifespan` run in the thread that calls `Worker.run`. A
+    slow hook delays the worker, but not running jobs or lease renewal. A hook's exception is logged
+    and ignored, except in `validate` and `lifespan`.
 
     >>> class Banner(WorkerHook):
     ...     def on_ready(self, worker: Worker) -> None:
@@ -39,6 +41,22 @@ class WorkerHook:
     most_taken: int = MOST_HELD
     """The maximum number of deliveries that the hook holds (see `take`). Reserving pauses at this
     limit."""
+
+    def validate(self, app: App) -> None:
+        """Called first, with all tasks loaded. Raise `ConfigError` to refuse to start."""
+
+    def lifespan(self, app: App) -> AbstractAsyncContextManager[object] | None:
+        """Return an async context manager that stays open while a process runs jobs, or ``None``.
+
+        It is entered after `on_child_start`: on the loop of the asyncio pool, or else on a loop in
+        a background thread. If entering fails, the worker raises `ConfigError` and runs no job.
+        """
+        return None
+
+    def child_objects(self) -> Sequence[object]:
+        """Module-level objects whose modules add this hook to the app. A child that is started by
+        ``forkserver`` or ``spawn`` imports these modules as well as the app's."""
+        return ()
 
     def on_start(self, worker: Worker) -> None:
         """The configuration is valid; the worker has not registered or started its pool yet."""

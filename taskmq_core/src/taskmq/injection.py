@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from .middleware import Middleware
     from .tasks import Task
 
-__all__ = ["INJECTED", "Injection", "injection_of", "without_parameters"]
+__all__ = ["INJECTED", "Injection", "injection_of", "marked_parameters", "without_parameters"]
 
 
 class _Injected:
@@ -100,12 +100,16 @@ class Injection:
         return merged
 
 
+def marked_parameters(task: Task[..., Any]) -> list[str]:
+    """The parameters whose default is `INJECTED`."""
+    parameters = task.declared_signature.parameters
+    return [name for name, parameter in parameters.items() if parameter.default is INJECTED]
+
+
 def injection_of(task: Task[..., Any], middleware: Collection[Middleware]) -> Injection | None:
     """Find the task's injected parameters. Raises `ConfigError`."""
     parameters = task.declared_signature.parameters
-    suppliers: dict[str, Middleware | None] = {
-        name: None for name, parameter in parameters.items() if parameter.default is INJECTED
-    }
+    suppliers: dict[str, Middleware | None] = dict.fromkeys(marked_parameters(task))
     for each in middleware:
         for name in each.injects(task):
             found, supplier = parameters.get(name), type(each).__name__

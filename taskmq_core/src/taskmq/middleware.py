@@ -154,6 +154,11 @@ class MiddlewareChain:
         self.wraps_submits |= _overrides(middleware, SUBMIT_METHODS)
         self.wraps_runs |= _overrides(middleware, RUN_METHODS)
 
+    def prepend(self, middleware: Middleware) -> None:
+        """Like `add`, but make it the outermost."""
+        self.add(middleware)
+        self._members = (middleware, *self._members[:-1])
+
     def remove(self, middleware: Middleware) -> None:
         """Remove a middleware, if it is in the chain."""
         self._members = tuple(each for each in self._members if each is not middleware)

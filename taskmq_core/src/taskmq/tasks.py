@@ -70,8 +70,16 @@ POLICY = tuple(TaskPolicy.__dataclass_fields__)
 NONE_GIVEN = (None,) * 7
 SUBMIT_OPTIONS = ("queue", "eta", "expires", "timeout", "priority", "key", "headers", "connection")
 HOOKS = ("before_start", "on_success", "on_failure", "on_retry", "on_lost", "after_return")
-FROM_SIGNATURE = ("signature", "converter", "type_check", "flow", "_arity", "_option_parameters")
-"""The cached properties that depend on which parameters are injected."""
+FROM_SIGNATURE = (
+    "signature",
+    "converter",
+    "type_check",
+    "result_type",
+    "flow",
+    "_arity",
+    "_option_parameters",
+)
+"""The cached properties that depend on injected parameters or on the app's type adapters."""
 
 
 class Task(Generic[P, R]):
@@ -320,8 +328,8 @@ class Task(Generic[P, R]):
         injection = injection_of(self, list(app.middleware))
         if injection is not None or self.injection is not None:
             self.injection = injection
-            for name in FROM_SIGNATURE:
-                vars(self).pop(name, None)
+        for name in FROM_SIGNATURE:
+            vars(self).pop(name, None)
         _ = self.flow  # which raises if it does not fit the signature
 
     def unbind(self) -> None:

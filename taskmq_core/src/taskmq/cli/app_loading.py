@@ -40,7 +40,7 @@ def open_app(arguments: argparse.Namespace, *, any_front_end: bool = False) -> A
     spec = _spec(arguments)
     if not spec:
         raise ConfigError(f"no app given: {HOW}, e.g. --app tasks:app for `app` in tasks.py")
-    app = load_app(spec, any_front_end=any_front_end)
+    app = getattr(arguments, "loaded_app", None) or load_app(spec, any_front_end=any_front_end)
     app.load_plugins(*plugins_of(arguments))
     with explain_import(spec):
         app.load()
@@ -50,7 +50,7 @@ def open_app(arguments: argparse.Namespace, *, any_front_end: bool = False) -> A
 def run_front_end(command: str, arguments: argparse.Namespace) -> int | None:
     """Run ``worker`` or ``beat`` for an app that starts its own (``__taskmq_run__``), such as a
     Celery app, and return the exit code. ``None`` for any other app."""
-    spec = "" if arguments.transport else _spec(arguments)
+    spec = "" if arguments.transport or getattr(arguments, "loaded_app", None) else _spec(arguments)
     found = find_object(spec) if spec else None
     if not hasattr(type(found), "__taskmq_run__"):
         return None

@@ -8,7 +8,7 @@ import sys
 import traceback
 from collections.abc import Sequence
 
-from taskmq import Config
+from taskmq import App, Config
 
 from .exits import Exit, exit_for, one_line
 from .parser import build_parser
@@ -16,12 +16,16 @@ from .parser import build_parser
 __all__ = ["main"]
 
 
-def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command; its exit code. Never raises on account of what the user did."""
+def main(argv: Sequence[str] | None = None, *, app: App | None = None) -> int:
+    """Run one command; its exit code. Never raises on account of what the user did.
+
+    With ``app``, ``--app`` only names the program and is not imported.
+    """
     arguments: argparse.Namespace | None = None
     try:
         words = sys.argv[1:] if argv is None else argv
         arguments = build_parser(words).parse_args(words)
+        arguments.loaded_app = app
         Config.from_env()  # a setting that is misspelt there is told before anything is done
         code = int(arguments.command(arguments))
         sys.stdout.flush()

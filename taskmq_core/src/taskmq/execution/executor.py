@@ -117,8 +117,8 @@ class Executor:
     """Runs deliveries of one app on behalf of one worker. Safe to use from several threads.
 
     `execute` is `admit` and then `run`. Where an event loop runs already, the task of an attempt
-    that is ``async def`` is awaited there, with `run_async`; by `run`, in an event loop of its
-    own, which ends with it. Nothing else differs.
+    that is ``async def`` is awaited there, with `run_async`; by `run`, on `App.host_loop` or in
+    an event loop of its own. Nothing else differs.
 
     ``extend`` renews one lease on request of a task. ``running`` maps job ids to the contexts of
     what runs now, so that the worker can tell a task that it was cancelled. ``interrupt`` wraps
@@ -278,7 +278,7 @@ class Executor:
                 with self._interrupt(envelope.timeout):
                     result = task.body(*args, **kwargs)
             if task.is_async:
-                result = _run_coroutine(result)
+                result = _run_coroutine(result, self._app)
             settlement = self._outcomes.on_result(result, delivery, envelope, task, context)
             if self._offload is not None:
                 settlement = self._offload_result(settlement, envelope)
@@ -576,13 +576,10 @@ async def _interruptible(
         interrupter.let_go()
 
 
-def _run_coroutine(coroutine: Coroutine[Any, Any, Any]) -> Any:
-    import asyncio  # imported lazily to save memory
+def _run_coroutine(coroutine: Coroutine[Any, Any, Any], app: App) -> Any:
+    from taskmq.support.event_loops import run_coroutine  # imported lazily to save memory
 
-    try:
-        return asyncio.run(coroutine)
-    finally:
-        coroutine.close()  # never started where a loop runs already, as in an eager app's test
+    return run_coroutine(coroutine, app.host_loop)
 
 
 def _call_before_start(task: Task[..., Any], context: TaskContext) -> None:

@@ -48,7 +48,7 @@ def make_pool(kind: str, concurrency: int, setting: Setting | None = None) -> Po
         from .aio import AsyncioPool  # with asyncio, which the others do not need
 
         factory = _event_loop_factory(setting.config.event_loop)
-        return AsyncioPool(concurrency, setting.executor, factory)
+        return AsyncioPool(concurrency, setting.executor, factory, setting.app.host_loop)
     try:
         return POOLS[kind](concurrency)
     except KeyError:

@@ -55,6 +55,8 @@ class AsyncioPool(InProcess):
 
     ``executor`` runs the jobs: this pool needs more of it than that it can execute one. A daemon
     thread, as in the threads pool, so that a task that blocks it cannot keep a process alive.
+
+    With ``host_loop``, the pool uses that running loop instead, and leaves it running.
     """
 
     runs_coroutines = True
@@ -65,11 +67,14 @@ class AsyncioPool(InProcess):
         concurrency: int,
         executor: Executor,
         new_event_loop: LoopFactory = asyncio.new_event_loop,
+        host_loop: asyncio.AbstractEventLoop | None = None,
     ) -> None:
         self.slots = concurrency
         self._executor = executor
         self._new_event_loop = new_event_loop
+        self._host_loop = host_loop
         self._loop: asyncio.AbstractEventLoop | None = None
+        self._drained = threading.Event()
         self._pending: deque[Delivery] = deque()
         # The following belong to the thread of the loop.
         self._taken = 0  # slots
@@ -81,9 +86,17 @@ class AsyncioPool(InProcess):
         self._thread: threading.Thread | None = None
         self._done: Done
 
+    @property
+    def loop(self) -> asyncio.AbstractEventLoop | None:
+        """The loop that runs the jobs, from `start` on."""
+        return self._loop
+
     def start(self, execute: Execute, done: Done) -> None:
         """``execute`` is not used: see the class."""
         self._done = done
+        if self._host_loop is not None:
+            self._loop = self._host_loop
+            return
         self._loop = loop = self._new_event_loop()
         self._thread = threading.Thread(
             target=self._run_thread, args=(loop,), name="taskmq-asyncio", daemon=True
@@ -120,9 +133,11 @@ class AsyncioPool(InProcess):
         return list(given_back)  # what comes later is left to its lease
 
     def stop(self, timeout: float) -> bool:
-        if self._loop is None or self._thread is None:
+        if self._loop is None:
             return True
-        self._soon(partial(self._stop, self._loop))
+        self._soon(self._stop)
+        if self._thread is None:
+            return self._drained.wait(timeout)
         self._thread.join(timeout)
         return not self._thread.is_alive()
 
@@ -142,10 +157,15 @@ class AsyncioPool(InProcess):
         if self._loop is not None:
             soon(self._loop, call)
 
-    def _stop(self, loop: asyncio.AbstractEventLoop) -> None:
+    def _stop(self) -> None:
         self._stopping = True
-        if not self._taken:
-            loop.stop()
+        if self._taken:
+            return
+        if self._host_loop is None:
+            asyncio.get_running_loop().stop()
+        else:
+            self._threads.stop()
+            self._drained.set()
 
     def _next(self) -> Delivery | None:
         try:
@@ -259,8 +279,8 @@ class AsyncioPool(InProcess):
         self._taken -= 1
         if self._pending:
             self._fill()
-        if self._stopping and not self._taken:
-            asyncio.get_running_loop().stop()
+        if self._stopping:
+            self._stop()
 
     def _abort(
         self,

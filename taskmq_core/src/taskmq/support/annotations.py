@@ -6,7 +6,7 @@ import inspect
 import sys
 import types
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 __all__ = ["Unresolved", "field_hints", "hints_of", "signature_of"]
@@ -28,8 +28,13 @@ def signature_of(function: Callable[..., Any]) -> inspect.Signature:
     return inspect.signature(function)
 
 
-def hints_of(function: Callable[..., Any]) -> dict[str, Any]:
-    """The type of each annotated parameter and of ``return``, or an `Unresolved` in its place."""
+def hints_of(
+    function: Callable[..., Any], *, include_extras: bool = False, names: Mapping[str, Any] = {}
+) -> dict[str, Any]:
+    """The type of each annotated parameter and of ``return``, or an `Unresolved` in its place.
+
+    ``include_extras`` keeps ``Annotated``. ``names`` are added to those of the function's module.
+    """
     try:
         signature = signature_of(function)
     except ValueError:  # a built-in function
@@ -39,10 +44,10 @@ def hints_of(function: Callable[..., Any]) -> dict[str, Any]:
     target = inspect.unwrap(function)
     target = getattr(target, "func", target)  # of a functools.partial
     module = sys.modules.get(getattr(target, "__module__", ""))
-    names = getattr(target, "__globals__", None) or getattr(module, "__dict__", {})
+    scope = getattr(target, "__globals__", None) or getattr(module, "__dict__", {})
     own = {each.__name__: each for each in getattr(target, "__type_params__", ())}
     return {
-        name: _resolved(annotation, names, own)
+        name: _resolved(annotation, scope, {**names, **own}, include_extras)
         for name, annotation in written.items()
         if annotation is not signature.empty
     }
@@ -56,9 +61,9 @@ def field_hints(kind: type) -> list[Any]:
         return [Unresolved(kind.__name__, str(error))]
 
 
-def _resolved(annotation: Any, names: dict[str, Any], own: dict[str, Any]) -> Any:
+def _resolved(annotation: Any, names: dict[str, Any], own: dict[str, Any], extras: bool) -> Any:
     holder = types.SimpleNamespace(__annotations__={"value": annotation})
     try:
-        return typing.get_type_hints(holder, names, own)["value"]
+        return typing.get_type_hints(holder, names, own, include_extras=extras)["value"]
     except Exception as error:  # whatever evaluating it raises
         return Unresolved(str(getattr(annotation, "__forward_arg__", annotation)), str(error))

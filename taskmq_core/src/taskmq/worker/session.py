@@ -19,6 +19,7 @@ from taskmq.model.limits import Rate
 from taskmq.pools import Done, Pool, RunningJob, Setting, make_pool
 from taskmq.pools.forking import reset_signals_in_forks
 from taskmq.pools.green import GreenPool
+from taskmq.pools.lifespans import Lifespans
 from taskmq.records import Dropped
 from taskmq.transport import Delivery, Release, Settlement
 
@@ -93,7 +94,10 @@ class Session:
             raise ConfigError(
                 f"autoscale requires the processes pool: {config.pool!r} has a fixed size"
             )
+        for hook in hooks:
+            hook.validate(app)
         check_pool_supports_tasks(app, self.pool, config)
+        self._lifespans = Lifespans(app, () if self.pool.has_children else hooks)
         app.check_needs()
         self._transport = transport = app.transport
         self._inbox = inbox
@@ -238,6 +242,7 @@ class Session:
         A simulation leaves it at that, and does itself what the threads would do."""
         put: Done = self._inbox.put
         self.pool.start(self._execute, self._dedup.closing(put) if self.pool.has_children else put)
+        self._lifespans.start(getattr(self.pool, "loop", None), lambda: self._inbox.stop_now)
         self.heartbeat.register()
 
     def end(self) -> int:
@@ -296,6 +301,7 @@ class Session:
         self._stop_threads(ABANDON_TIMEOUT)
 
     def _stop_threads(self, timeout: float) -> None:
+        self._lifespans.stop(self._setting.config.shutdown_timeout)  # while the pool's loop runs
         if self._relay is not None:
             self._relay.stop()
         self.pool.stop(timeout)

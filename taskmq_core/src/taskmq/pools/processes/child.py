@@ -24,12 +24,14 @@ from collections.abc import Sequence
 from types import FrameType
 from typing import NoReturn
 
+from taskmq.errors import ConfigError
 from taskmq.events import Event, JobStarted
 from taskmq.execution.dedup import Dedup
 from taskmq.execution.executor import Executor
 from taskmq.model import progress
 from taskmq.pools.base import run_one
 from taskmq.pools.forking import reset_signals_in_forks
+from taskmq.pools.lifespans import Lifespans
 from taskmq.transport import Delivery
 
 from .child_settings import ChildSettings
@@ -39,6 +41,7 @@ from .limits import SoftLimit, resident_bytes
 from .wire import (
     LENGTH,
     RELAYED,
+    Broken,
     Ended,
     EventBatch,
     Exiting,
@@ -80,8 +83,16 @@ class Child:
             self._socket.setblocking(True)
             self._listen()
             self._initialize()
-            self._report(Ready())
-            self._work()
+            lifespans = Lifespans(self._settings.app, self._settings.hooks)
+            try:
+                lifespans.start()
+            except ConfigError as error:
+                self._socket.sendall(encode([Broken(str(error))]))
+            else:
+                self._report(Ready())
+                self._work()
+                self._flush()  # The last job's outcome must not wait for the shutdown.
+            lifespans.stop(self._settings.config.shutdown_timeout)
             self._call("on_child_stop")
             self._report(Exiting(self._exit_reason or "retired"))
             self._flush()
@@ -114,6 +125,7 @@ class Child:
 
     def _initialize(self) -> None:
         settings, app = self._settings, self._settings.app
+        app.host_loop = None  # The parent's loop does not survive a fork.
         app.emitter.redirect(self if settings.events else None)
         if not settings.shared:
             self._sending = threading.Lock()

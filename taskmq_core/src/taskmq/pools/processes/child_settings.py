@@ -72,6 +72,11 @@ def hello_for(settings: ChildSettings) -> Hello:
         log_level=logging.getLogger("taskmq").getEffectiveLevel(),
         events=settings.events,
         shared=settings.shared,
+        imports=[
+            spec_of(each).partition(":")[0]
+            for hook in settings.app.hooks
+            for each in hook.child_objects()
+        ],
     )
 
 
@@ -82,6 +87,8 @@ def load_settings(hello: Hello) -> ChildSettings:
     app = getattr(importlib.import_module(module), attribute)
     if hello.factory_argument is not None:
         app = app(hello.factory_argument)
+    for name in hello.imports:
+        importlib.import_module(name)
     app.load_plugins(*hello.config.plugins)
     if "otel" in (hello.config.events, app.config.events):  # --events may have changed it
         app.write_events(hello.config.events)

@@ -83,6 +83,8 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the store can be opened by a child."""
     factory_argument: bytes | None = None
     """If set, ``spec`` names a function that builds the app from this."""
+    imports: list[str] = []
+    """Further modules that set the app up."""
 
 
 # -- from a child: verdicts ------------------------------------------------------------------------

@@ -1,0 +1,73 @@
+"""Keep the lifespans of worker hooks open while a process runs jobs."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from concurrent.futures import wait
+from typing import TYPE_CHECKING
+
+from taskmq.errors import ConfigError
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
+    from taskmq.app import App
+    from taskmq.hooks import WorkerHook
+    from taskmq.support.event_loops import ContextOnLoop, LoopThread
+
+__all__ = ["Lifespans"]
+
+logger = logging.getLogger("taskmq.worker")
+
+POLL_INTERVAL = 0.1
+"""Seconds between two checks whether a slow startup should be given up."""
+
+
+class Lifespans:
+    """Enters each `WorkerHook.lifespan` in order, and exits them in reverse."""
+
+    def __init__(self, app: App, hooks: Sequence[WorkerHook]) -> None:
+        self._app = app
+        self._hooks = hooks
+        self._open: list[ContextOnLoop[object]] = []
+        self._thread: LoopThread | None = None
+
+    def start(
+        self, loop: AbstractEventLoop | None = None, give_up: Callable[[], bool] = lambda: False
+    ) -> None:
+        """Enter them on ``loop``, or on a loop in a new thread. Raises `ConfigError`."""
+        for hook in self._hooks:
+            if (manager := hook.lifespan(self._app)) is None:
+                continue
+            from taskmq.support.event_loops import ContextOnLoop, LoopThread  # loads asyncio
+
+            if loop is None:
+                self._thread = LoopThread()
+                loop = self._thread.loop
+            held = ContextOnLoop(loop, manager)
+            self._open.append(held)
+            while wait([held.entered], POLL_INTERVAL).not_done:
+                if give_up():
+                    raise ConfigError("the worker was stopped during the application's startup")
+            if (error := held.entered.exception()) is not None:
+                raise ConfigError(f"the application's startup failed: {_text(error)}") from error
+
+    def stop(self, timeout: float) -> None:
+        """Exit them, waiting up to ``timeout`` seconds for each. Failures are logged."""
+        while self._open:
+            exited = self._open.pop().leave()
+            if wait([exited], timeout).not_done:
+                logger.warning("the application's shutdown did not finish in %g s", timeout)
+            elif (error := exited.exception()) is not None:
+                logger.error("the application's shutdown failed", exc_info=error)
+        if self._thread is not None:
+            self._thread.close()
+            self._thread = None
+
+
+def _text(error: BaseException) -> str:
+    """The error, or those inside it if a task group has wrapped them."""
+    if grouped := getattr(error, "exceptions", None):
+        return "; ".join(map(_text, grouped))
+    return f"{type(error).__name__}: {error}"

@@ -1,0 +1,119 @@
+"""Use an asyncio event loop from sync code. Import it lazily: asyncio costs four MiB."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import AbstractAsyncContextManager
+from contextvars import Context, copy_context
+from typing import Any, Generic, TypeVar
+
+__all__ = ["ContextOnLoop", "LoopThread", "can_wait_for", "run_coroutine"]
+
+T = TypeVar("T")
+
+
+class LoopThread:
+    """An event loop that runs in a daemon thread until `close`."""
+
+    def __init__(self) -> None:
+        self.loop = asyncio.new_event_loop()
+        threading.Thread(target=self._run, name="taskmq-event-loop", daemon=True).start()
+
+    def _run(self) -> None:
+        try:
+            self.loop.run_forever()
+        finally:
+            self.loop.close()
+
+    def close(self) -> None:
+        self.loop.call_soon_threadsafe(self.loop.stop)
+
+
+class ContextOnLoop(Generic[T]):
+    """Holds an async context manager open on another thread's loop.
+
+    One asyncio task enters and exits it, as task groups and cancel scopes require. That task
+    starts with the caller's context variables.
+    """
+
+    def __init__(
+        self, loop: asyncio.AbstractEventLoop, manager: AbstractAsyncContextManager[T]
+    ) -> None:
+        self.entered: Future[T] = Future()
+        self.exited: Future[None] = Future()
+        self.variables = Context()
+        """The context variables after entering."""
+        self._loop = loop
+        self._leave: Future[BaseException | None] = Future()
+        self._task: asyncio.Task[None]
+        loop.call_soon_threadsafe(self._start, manager)
+
+    def leave(self, error: BaseException | None = None) -> Future[None]:
+        """Exit the manager with ``error``, or cancel it if it is still being entered."""
+        self._loop.call_soon_threadsafe(self._signal, error)
+        return self.exited
+
+    def _start(self, manager: AbstractAsyncContextManager[T]) -> None:
+        self._task = self._loop.create_task(self._hold(manager))
+        self._task.add_done_callback(self._finished)
+
+    def _signal(self, error: BaseException | None) -> None:
+        if not self.entered.done():
+            self._task.cancel()
+        if not self._leave.done():
+            self._leave.set_result(error)
+
+    def _finished(self, task: asyncio.Task[None]) -> None:
+        if not self.exited.done():
+            self.exited.set_result(None)
+
+    async def _hold(self, manager: AbstractAsyncContextManager[T]) -> None:
+        error = None
+        try:
+            async with manager as value:
+                self.variables = copy_context()
+                self.entered.set_result(value)
+                if (error := await asyncio.wrap_future(self._leave)) is not None:
+                    raise error
+        except BaseException as raised:  # It belongs to the waiting thread, not to the loop.
+            if not self.entered.done():
+                self.entered.set_exception(raised)
+            elif raised is not error:
+                self.exited.set_exception(raised)
+
+
+def _running_loop() -> asyncio.AbstractEventLoop | None:
+    """The loop of this thread, if a task of it is running. Greenlets share their thread's loop."""
+    try:
+        loop = asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+    return loop if asyncio.current_task(loop) is not None else None
+
+
+def can_wait_for(loop: asyncio.AbstractEventLoop) -> bool:
+    """Whether this thread can block on ``loop`` without a deadlock."""
+    return loop.is_running() and loop is not _running_loop()
+
+
+def run_coroutine(coroutine: Coroutine[Any, Any, T], loop: asyncio.AbstractEventLoop | None) -> T:
+    """Run a coroutine to its end: on ``loop`` if this thread can wait for it, else on a new one."""
+    if loop is not None and can_wait_for(loop):
+        return asyncio.run_coroutine_threadsafe(_captured(coroutine), loop).result()()
+    if _running_loop() is None:
+        return asyncio.run(coroutine)
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(copy_context().run, asyncio.run, coroutine).result()
+
+
+async def _captured(coroutine: Coroutine[Any, Any, T]) -> Callable[[], T]:
+    """Keep the coroutine's exception away from the loop, which ``SystemExit`` would stop."""
+    outcome: Future[T] = Future()
+    try:
+        outcome.set_result(await coroutine)
+    except BaseException as error:
+        outcome.set_exception(error)
+    return outcome.result
