@@ -1,0 +1,1 @@
+"""What the FastAPI and Litestar integrations share. It imports neither framework."""

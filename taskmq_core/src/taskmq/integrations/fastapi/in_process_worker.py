@@ -1,0 +1,62 @@
+"""A worker and a scheduler inside the web server's process, for development."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import threading
+from collections.abc import AsyncIterator
+from concurrent.futures import Future
+from contextlib import asynccontextmanager
+
+from taskmq import App
+from taskmq.hooks import WorkerHook
+from taskmq.scheduler import Scheduler
+from taskmq.worker import Worker
+
+__all__ = ["in_process_worker"]
+
+logger = logging.getLogger("taskmq.worker")
+
+SCHEDULER_STOP_TIMEOUT = 2.0
+
+
+class _WorkerThread(WorkerHook):
+    """Runs the worker. ``ready`` holds the error if it fails to start."""
+
+    def __init__(self, app: App) -> None:
+        config = app.config.replace(pool="asyncio", autoscale=None)
+        self.worker = Worker(app, config=config, hook=self)
+        self.ready: Future[None] = Future()
+        self.ready.set_running_or_notify_cancel()
+        self.thread = threading.Thread(target=self._run, name="taskmq-worker", daemon=True)
+        self._scheduler = Scheduler(app)
+
+    def on_ready(self, worker: Worker) -> None:
+        self.ready.set_result(None)
+        self._scheduler.start()
+
+    def _run(self) -> None:
+        try:
+            self.worker.run()
+        except Exception as error:
+            if self.ready.done():
+                logger.exception("the in-process worker has stopped")
+            else:
+                self.ready.set_exception(error)
+        finally:
+            self._scheduler.stop()
+            self._scheduler.join(SCHEDULER_STOP_TIMEOUT)
+
+
+@asynccontextmanager
+async def in_process_worker(app: App) -> AsyncIterator[None]:
+    """Run jobs while inside. On exit, running jobs get ``shutdown_timeout`` seconds."""
+    running = _WorkerThread(app)
+    running.thread.start()
+    try:
+        await asyncio.wrap_future(running.ready)
+        yield
+    finally:
+        running.worker.stop()
+        await asyncio.to_thread(running.thread.join)
