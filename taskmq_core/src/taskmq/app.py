@@ -404,6 +404,11 @@ class App(QueueOperations):
             task.bind(self)
         return Call(task, args, kwargs)
 
+    def implicit_connection(self) -> object | None:
+        """The connection whose transaction a submit joins without ``connection=``. For subclasses
+        that know their framework's transactions."""
+        return None
+
     def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
         """Store one job; see `Task.submit`."""
         if self.routing.active or self.middleware.wraps_submits:

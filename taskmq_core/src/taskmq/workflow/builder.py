@@ -301,6 +301,8 @@ def _store(workflow: Workflow, app: App, connection: object | None) -> WorkflowR
             for node, call in zip(workflow.nodes, calls, strict=True)
         ),
     )
+    if connection is None:
+        connection = app.implicit_connection()
     if connection is not None and not app.is_eager:
         documents = workflow_plans.documents_of(plan)
         app.submit_many(calls, connection=WithDocuments(connection, documents))
