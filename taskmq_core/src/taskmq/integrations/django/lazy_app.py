@@ -1,0 +1,181 @@
+"""`DjangoApp`: an app that reads its configuration from Django's settings on first use."""
+
+from __future__ import annotations
+
+import os
+import sys
+import threading
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import django
+from django.apps import apps
+from django.conf import settings
+from django.core.checks import run_checks
+from django.core.signals import setting_changed
+from django.utils.module_loading import autodiscover_modules
+
+from taskmq import App, Config
+from taskmq.call import Call
+from taskmq.client.capability_checks import check_jobs
+from taskmq.client.decorators import TaskBase
+from taskmq.client.enqueue import store_jobs
+from taskmq.client.routing import Router, Routing
+from taskmq.result import Result
+from taskmq.schedule import Schedule
+
+from .transactions import after_commit, can_store_jobs, open_transactions
+
+__all__ = ["DjangoApp"]
+
+R = TypeVar("R")
+
+CONFIGURED = (
+    *("config", "clock", "codecs", "new_id", "offload", "routing", "schedules", "spool"),
+    *("_eager", "_envelope_builder", "_wants_foreign"),
+)
+"""The attributes of an app that depend on the settings."""
+
+
+class DjangoApp(App):
+    """The app of a Django project. It takes every app-less ``@task``.
+
+    ``config``, ``include``, ``router`` and ``schedules`` are functions, called on first use: the
+    project's package can create the app before Django's settings are loaded. The config and the
+    router follow ``override_settings``. Cron schedules use the config's time zone by default.
+
+    `load` sets Django up and, with ``discover``, imports ``tasks`` from each installed app.
+
+    With ``atomic``, a job that is submitted inside ``transaction.atomic()`` is stored only if the
+    block commits. It is written in that transaction if the store or the outbox is in the same
+    database, and otherwise right after the commit.
+
+    >>> app = DjangoApp(lambda: Config(transport=settings.TASKMQ_URL))
+    """
+
+    def __init__(
+        self,
+        config: Callable[[], Config],
+        *,
+        include: Callable[[], Iterable[str]] = tuple,
+        router: Callable[[], Router | None] = dict,
+        schedules: Callable[[], Iterable[Schedule]] = tuple,
+        base: TaskBase | None = None,
+        discover: bool = True,
+        atomic: bool = False,
+    ) -> None:
+        super().__init__(Config(), adopt=True, setup=self._set_up, base=base)
+        self._read_config = config
+        self._read_include = include
+        self._read_router = router
+        self._read_schedules = schedules
+        self._discovers = discover
+        self.is_atomic = atomic
+        self._routes: Router | None = None
+        self._reading = threading.RLock()
+        for name in CONFIGURED:
+            delattr(self, name)
+
+    if not TYPE_CHECKING:  # Type checkers should still report unknown attributes.
+
+        def __getattr__(self, name: str) -> Any:
+            if name in CONFIGURED:
+                with self._reading:
+                    if "config" not in vars(self):
+                        self._read_settings()
+            return object.__getattribute__(self, name)
+
+    def _read_settings(self) -> None:
+        config, schedules = self._read_config(), self._read_schedules()
+        self._read_routes()
+        self.schedules = []
+        self.schedule(*schedules, default_tz=config.timezone)
+        self._configure(config)
+        setting_changed.connect(self._on_setting_changed)
+
+    def _read_routes(self) -> None:
+        routes = self._read_router() or None
+        if "routing" not in vars(self) or routes != self._routes:
+            self._routes, self.routing = routes, Routing(routes)
+
+    def _on_setting_changed(self, **_: object) -> None:
+        self._read_routes()
+        config = self._read_config()
+        if config != self.config:
+            self.close()
+            vars(self).pop("store_name", None)
+            self._configure(config)
+
+    def _set_up(self) -> None:
+        if not apps.ready and (settings.configured or "DJANGO_SETTINGS_MODULE" in os.environ):
+            django.setup()
+            if not os.environ.get("CELERY_SKIP_CHECKS"):
+                run_checks()  # They import the URLconf, and so the tasks that views define.
+        if self._discovers and apps.ready:
+            autodiscover_modules("tasks")
+        included = list(self._read_include())
+        self.include(*included)
+        for backend in self._task_backends():
+            backend.discover(
+                [*(f"{each.name}.tasks" for each in apps.get_app_configs()), *included]
+            )
+
+    def _task_backends(self) -> list[Any]:
+        """The ``django.tasks`` backends that store their jobs through this app."""
+        framework = sys.modules.get("django.tasks")
+        if framework is None or not apps.ready:
+            return []
+        backends = framework.task_backends.all()
+        return [each for each in backends if getattr(each, "taskmq_app", None) is self]
+
+    def queues(self) -> tuple[str, ...]:
+        """Return the app's queues, and the ``QUEUES`` of its ``django.tasks`` backends."""
+        own = super().queues()
+        declared = [queue for each in self._task_backends() for queue in sorted(each.queues)]
+        return tuple(dict.fromkeys((*own, *declared)))
+
+    def implicit_connection(self) -> object | None:
+        """The connection of the only open ``atomic()`` block, if jobs can be written through it."""
+        transactions = open_transactions() if self.is_atomic else []
+        is_usable = len(transactions) == 1 and can_store_jobs(transactions[0], self)
+        return transactions[0] if is_usable else None
+
+    def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
+        if self.is_atomic and connection is None and open_transactions():
+            return self.submit_many([call])[0]
+        return super().submit(call, connection=connection)
+
+    def submit_many(
+        self, calls: Sequence[Call[R]], *, connection: object | None = None
+    ) -> list[Result[R]]:
+        if self.is_atomic and connection is None and (transactions := open_transactions()):
+            connection = self.implicit_connection()
+            if connection is None:
+                return self._submit_after_commit(calls, transactions)
+        return super().submit_many(calls, connection=connection)
+
+    def _submit_after_commit(
+        self, calls: Sequence[Call[R]], transactions: Sequence[Any]
+    ) -> list[Result[R]]:
+        """Encode the jobs now, so that a bad call fails the transaction and later changes to its
+        arguments have no effect."""
+        calls = self.before_submit(calls)
+        try:
+            sealed = self.seal_many(calls, self.clock.now())
+            check_jobs(sealed, self.store_name, self.transport.capabilities)
+        except BaseException as error:
+            self.middleware.on_submit_error(calls, error)
+            raise
+        pairs = zip(sealed, calls, strict=True)
+        results = [Result(self, job.envelope.id, call.task) for job, call in pairs]
+        self.middleware.after_submit(calls, [result.id for result in results])
+
+        def store() -> None:
+            stored = store_jobs(self, sealed, self.clock.now(), None)
+            for result, job in zip(results, stored, strict=True):
+                result.id, result.created = job.job_id, job.created  # A key may match an older job.
+            if self._eager is not None:
+                self._eager.run(self.transport)
+
+        after_commit(transactions, store)
+        return results

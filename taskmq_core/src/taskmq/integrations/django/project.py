@@ -1,0 +1,68 @@
+"""The project's app, as the ``TASKMQ`` setting describes it."""
+
+from __future__ import annotations
+
+import functools
+import pkgutil
+from collections.abc import Mapping
+
+from django.conf import settings
+
+from taskmq import ConfigError
+from taskmq.integrations.app_settings import AppSettings, read_settings
+
+from .lazy_app import DjangoApp
+
+__all__ = ["app_path", "get_app", "project_settings"]
+
+WHERE = "settings.TASKMQ"
+ENTRY_POINT = "taskmq.integrations.django.entry_point:app"
+
+
+def get_app() -> DjangoApp:
+    """Return the app that ``TASKMQ["APP"]`` names, or else the one that ``TASKMQ`` configures.
+
+    Raises `ConfigError`.
+    """
+    path = app_path()
+    if path == ENTRY_POINT:
+        return _configured_app()
+    try:
+        found = pkgutil.resolve_name(path)
+    except (ImportError, AttributeError, ValueError) as error:
+        raise ConfigError(f"{WHERE}: cannot import APP {path!r}: {error}") from error
+    if not isinstance(found, DjangoApp):
+        raise ConfigError(f"{WHERE}: APP must name a DjangoApp, but {path!r} is {found!r}")
+    return found
+
+
+def app_path() -> str:
+    """The ``module:attribute`` at which the command line finds the app. Raises `ConfigError`."""
+    given = getattr(settings, "TASKMQ", {})
+    if not isinstance(given, Mapping) or not {"APP", "app"} & set(given):
+        return ENTRY_POINT
+    if len(given) > 1:
+        raise ConfigError(f"{WHERE}: remove the keys other than APP; that app has its own config")
+    (path,) = given.values()
+    if not isinstance(path, str) or ":" not in path:
+        raise ConfigError(f"{WHERE}: APP must be a path such as 'shop.jobs:app', got {path!r}")
+    return path
+
+
+def project_settings() -> AppSettings:
+    """Validate the ``TASKMQ`` setting. Raises `ConfigError`."""
+    return read_settings(getattr(settings, "TASKMQ", {}), WHERE)
+
+
+@functools.cache
+def _configured_app() -> DjangoApp:
+    app = DjangoApp(
+        lambda: project_settings().config,
+        include=lambda: project_settings().include,
+        router=lambda: project_settings().router,
+        schedules=lambda: project_settings().schedules,
+        atomic=True,
+    )
+    # A new child process cannot import the project's modules before Django is set up.
+    app.child_factory = lambda: (ENTRY_POINT, None)
+    return app

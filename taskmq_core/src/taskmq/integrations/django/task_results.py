@@ -1,0 +1,219 @@
+"""Build Django's ``TaskResult`` from a job."""
+
+from __future__ import annotations
+
+import dataclasses
+import sys
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from datetime import datetime, timezone
+from typing import Any
+
+import msgspec
+from django.conf import settings
+from django.tasks import TaskResult, TaskResultStatus
+from django.tasks.base import TaskError
+
+from taskmq import App
+from taskmq.context import TaskContext
+from taskmq.envelope import load
+from taskmq.errors import JobExpired, JobRevoked, ResultError, TransportError, WorkerLost
+from taskmq.model.failures import describe
+from taskmq.records import Failure, JobRecord
+from taskmq.states import TERMINAL, Event, JobState
+
+__all__ = [
+    "HEADER",
+    "Request",
+    "changed",
+    "mark_failed",
+    "mark_successful",
+    "new_result",
+    "running_result",
+    "stored_result",
+]
+
+HEADER = "django_tasks"
+STATE_ERRORS = {JobState.EXPIRED: JobExpired, JobState.REVOKED: JobRevoked}
+
+
+class Request(msgspec.Struct, frozen=True, kw_only=True):
+    """What was enqueued. A job that a schedule or ``taskmq call`` created has only arguments."""
+
+    args: list[Any] = []
+    kwargs: dict[str, Any] = {}
+    backend: str | None = None
+    priority: int | None = None
+    run_after: float | None = None
+
+    def header(self) -> dict[str, Any]:
+        """The fields that travel in the job's header."""
+        return {"backend": self.backend, "priority": self.priority, "run_after": self.run_after}
+
+    def with_value(self, value: Any) -> dict[str, Any]:
+        """The job's result. It repeats the request, which the store deletes after a success."""
+        return {"return_value": value, **msgspec.structs.asdict(self)}
+
+
+class StoredError(TaskError):  # type: ignore[misc]  # Django has no type annotations
+    """An error whose class name comes from the store, and is therefore never imported."""
+
+    __slots__ = ()
+
+    @property
+    def exception_class(self) -> type[BaseException]:
+        """The class if its module is imported, or else an exception class of the same name."""
+        module, _, name = self.exception_class_path.rpartition(".")
+        parts = [name]
+        while module and module not in sys.modules:  # The class may be nested in another.
+            module, _, outer = module.rpartition(".")
+            parts.insert(0, outer)
+        found: object = sys.modules.get(module)
+        for part in parts:
+            found = getattr(found, "__dict__", {}).get(part)
+        if isinstance(found, type) and issubclass(found, BaseException):
+            return found
+        return type(
+            name, (Exception,), {"__module__": self.exception_class_path.rpartition(".")[0]}
+        )
+
+
+def changed(task: Any, **changes: Any) -> Any:
+    """Copy a task without validation: an old job's queue may no longer be in the settings."""
+    copy = object.__new__(type(task))
+    _set(copy, **{each.name: getattr(task, each.name) for each in dataclasses.fields(task)})
+    _set(copy, **changes)
+    return copy
+
+
+def new_result(task: Any, request: Request, job_id: str, enqueued_at: float) -> Any:
+    """The result of a job that has not started."""
+    return TaskResult(
+        task=task,
+        id=job_id,
+        status=TaskResultStatus.READY,
+        enqueued_at=_datetime(enqueued_at),
+        started_at=None,
+        finished_at=None,
+        last_attempted_at=None,
+        args=request.args,
+        kwargs=request.kwargs,
+        backend=task.backend,
+        errors=[],
+        worker_ids=[],
+    )
+
+
+def running_result(
+    definition: Any, context: TaskContext, args: Sequence[Any], kwargs: Mapping[str, Any]
+) -> tuple[Request, Any]:
+    """The request and the result of the job that is running in ``context``."""
+    request = _request(context.headers, args, kwargs)
+    task = _as_enqueued(definition, request, context.queue)
+    result = new_result(task, request, context.id, context.envelope.enqueued_at)
+    record = None
+    if context.deliveries > 1:
+        with suppress(TransportError):  # The job can run without its history.
+            record = context.app.result(context.id).record
+    _set_attempts(result, context.deliveries, context.worker, context.started_at, record)
+    _set(result, status=TaskResultStatus.RUNNING)
+    return request, result
+
+
+def stored_result(app: App, definition: Any, record: JobRecord) -> Any:
+    """The result for a job's record."""
+    value = None
+    if record.state is JobState.SUCCEEDED:
+        stored = {} if record.result is None else app.codecs.decode(record.result)
+        request, value = msgspec.convert(stored, Request), stored.get("return_value")
+    elif record.envelope:
+        envelope = load(record.envelope)
+        request = _request(envelope.headers, *app.arguments_of(envelope))
+    else:
+        request = Request()
+    task = _as_enqueued(definition, request, record.queue)
+    result = new_result(task, request, record.id, record.enqueued_at)
+    if record.deliveries:
+        _set_attempts(result, record.deliveries, record.worker or "", record.started_at, record)
+    if record.state is JobState.SUCCEEDED:
+        mark_successful(result, value, record.finished_at)
+    elif record.state in TERMINAL:
+        mark_failed(result, _final_failure(record), record.finished_at)
+    elif record.state is JobState.RUNNING:
+        _set(result, status=TaskResultStatus.RUNNING)
+    return result
+
+
+def mark_successful(result: Any, value: Any, at: float | None) -> None:
+    """Finish a result with the task's return value."""
+    _set(result, status=TaskResultStatus.SUCCESSFUL, finished_at=_datetime(at), _return_value=value)
+
+
+def mark_failed(result: Any, failure: Failure, at: float | None) -> None:
+    """Finish a result with its last error."""
+    result.errors.append(_error(failure))
+    _set(result, status=TaskResultStatus.FAILED, finished_at=_datetime(at))
+
+
+def _request(headers: Mapping[str, Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Request:
+    request = msgspec.convert(headers.get(HEADER, {}), Request)
+    return msgspec.structs.replace(request, args=list(args), kwargs=dict(kwargs))
+
+
+def _as_enqueued(definition: Any, request: Request, queue: str) -> Any:
+    return changed(
+        definition,
+        backend=request.backend if request.backend in settings.TASKS else definition.backend,
+        priority=definition.priority if request.priority is None else request.priority,
+        queue_name=queue,
+        run_after=_datetime(request.run_after),
+    )
+
+
+def _set_attempts(
+    result: Any, count: int, worker: str, started_at: float | None, record: JobRecord | None
+) -> None:
+    """Django counts attempts by worker ids. Ids that the history no longer has are empty."""
+    history = record.history if record else ()
+    lost = (Event.RETRY, Event.NACK, Event.RECLAIM)
+    earlier = [entry for entry in history if entry.event in lost][: count - 1]
+    workers = [*(entry.worker for entry in earlier), worker]
+    # The history has only the end of an attempt, which is the nearest time to its start.
+    first = earlier[0].at if earlier else started_at
+    _set(
+        result,
+        worker_ids=[""] * (count - len(workers)) + workers,
+        started_at=_datetime(first),
+        last_attempted_at=_datetime(started_at),
+    )
+    for entry in history:
+        if entry.event == Event.RETRY:
+            kind, _, message = entry.detail.partition(": ")
+            result.errors.append(_error(Failure(type=kind, message=message)))
+    if result.errors and record and record.failure and record.state not in TERMINAL:
+        result.errors[-1] = _error(record.failure)  # The latest error has its traceback.
+
+
+def _final_failure(record: JobRecord) -> Failure:
+    if record.dead_reason == "worker_lost":
+        return describe(WorkerLost(f"job {record.id} lost its worker {record.reclaims} times"))
+    if record.state is JobState.FAILED and record.failure is not None:
+        return record.failure
+    kind = STATE_ERRORS.get(record.state, ResultError)
+    return describe(kind(f"job {record.id} did not run: {record.dead_reason or record.state}"))
+
+
+def _error(failure: Failure) -> Any:
+    traceback = failure.traceback or f"{failure.type}: {failure.message}\n"
+    return StoredError(exception_class_path=failure.type, traceback=traceback)
+
+
+def _datetime(at: float | None) -> datetime | None:
+    if at is None:
+        return None
+    return datetime.fromtimestamp(at, timezone.utc if settings.USE_TZ else None)
+
+
+def _set(frozen: object, **values: Any) -> None:
+    for name, value in values.items():
+        object.__setattr__(frozen, name, value)

@@ -1,0 +1,89 @@
+"""Find the caller's open ``atomic()`` blocks, and decide whether jobs can be written in them."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any
+from urllib.parse import parse_qsl, unquote, urlsplit
+
+from django.db import connections
+
+from taskmq import App
+from taskmq.support.urls import normalized
+
+__all__ = ["after_commit", "can_store_jobs", "connects_to", "open_transactions"]
+
+LOOPBACK = ("localhost", "127.0.0.1", "::1")
+
+
+def open_transactions() -> list[Any]:
+    """This thread's connections that are inside ``atomic()``.
+
+    The blocks that ``django.test.TestCase`` opens around a test never commit, and do not count.
+    """
+    return [
+        connection
+        for connection in connections.all(initialized_only=True)
+        if any(not getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
+    ]
+
+
+def after_commit(transactions: Sequence[Any], callback: Callable[[], object]) -> None:
+    """Call ``callback`` once all of ``transactions`` have committed; at once if there are none."""
+    pending = len(transactions)
+    if not pending:
+        callback()
+
+    def committed() -> None:
+        nonlocal pending
+        pending -= 1
+        if not pending:
+            callback()
+
+    for connection in transactions:
+        connection.on_commit(committed)
+
+
+def can_store_jobs(connection: Any, app: App) -> bool:
+    """Whether the app's outbox or store is in the connection's database."""
+    if app.is_eager:
+        return False
+    outbox, store = app.config.outbox, app.config.transport
+    if outbox is not None and connects_to(connection, outbox):
+        return True
+    # A test may have replaced the store that the URL names.
+    return connects_to(connection, store) and app.transport.capabilities.transactional
+
+
+def connects_to(connection: Any, url: str) -> bool:
+    """Whether a Django connection's settings and ``url`` name the same database."""
+    scheme, _, rest = normalized(url).partition("://")
+    database = connection.settings_dict
+    if scheme == connection.vendor == "sqlite":
+        path = unquote(rest.partition("?")[0][1:])
+        return Path(path).resolve() == Path(database["NAME"]).resolve()
+    if scheme in ("postgres", "postgresql") and connection.vendor == "postgresql":
+        own = _address(database["HOST"], database["PORT"], database["NAME"])
+        return own == _address_in(url)
+    return False
+
+
+def _address_in(url: str) -> tuple[str, str, str] | None:
+    parts = urlsplit(url)
+    if "," in parts.netloc.rpartition("@")[2]:  # several hosts
+        return None
+    query = dict(parse_qsl(parts.query))
+    return _address(
+        query.get("host") or unquote(parts.hostname or ""),
+        query.get("port") or parts.port,
+        query.get("dbname") or unquote(parts.path[1:]),
+    )
+
+
+def _address(host: str | None, port: object, name: str) -> tuple[str, str, str]:
+    """Host, port and database name, with libpq's defaults."""
+    host = (host or os.environ.get("PGHOST", "")).lower()
+    port = port or os.environ.get("PGPORT", "5432")
+    return "localhost" if host in LOOPBACK else host, str(port), name

@@ -1,0 +1,7 @@
+"""The pytest plugin for the ``cases_*`` modules, which run in a process of their own."""
+
+import django
+from django.core.management import call_command
+
+django.setup()
+call_command("migrate", run_syncdb=True, verbosity=0)

@@ -1,0 +1,145 @@
+"""Submitting inside atomic(). EXPECTED_MODE says how the settings should store the jobs."""
+
+from contextlib import contextmanager, suppress
+
+import pytest
+from django.conf import settings
+from django.db import transaction
+from django.test import Client, TestCase, override_settings
+from shop.models import Order
+from shop.tasks import echo, ship
+
+from taskmq import Config
+from taskmq.errors import EncodeError
+from taskmq.integrations.django import DjangoApp, app
+from taskmq.records import JobFilter
+from taskmq.testing import eager, isolated, worker_for
+from taskmq.workflow import Workflow
+
+
+@contextmanager
+def rolled_back(using="default"):
+    with transaction.atomic(using):
+        yield
+        transaction.set_rollback(True, using)
+
+
+def states(*jobs):
+    with worker_for(app) as worker:
+        worker.run_until_idle()
+    return [job.state for job in jobs]
+
+
+def test_a_job_is_invisible_until_the_commit_and_sees_the_committed_row():
+    with transaction.atomic():
+        job = ship.delay(Order.objects.create().pk)
+        assert job.state == "UNKNOWN"
+    assert states(job) == ["SUCCEEDED"]
+    assert job.get() == 1
+
+
+def test_a_rollback_discards_single_jobs_and_batches():
+    with rolled_back():
+        jobs = [echo.delay(1), *echo.submit_many([(2,), (3,)]), echo.call(4).submit()]
+    assert states(*jobs) == ["UNKNOWN"] * 4
+
+
+def test_a_savepoint_discards_only_its_own_jobs():
+    with transaction.atomic():
+        before = echo.delay(1)
+        with rolled_back():
+            inner = echo.delay(2)
+        after = echo.delay(3)
+    assert states(before, inner, after) == ["SUCCEEDED", "UNKNOWN", "SUCCEEDED"]
+
+
+def test_a_job_in_the_transaction_survives_a_failure_right_after_the_commit():
+    with suppress(ZeroDivisionError), transaction.atomic():
+        transaction.on_commit(lambda: 1 / 0)
+        job = echo.delay(1)
+    is_atomic = settings.EXPECTED_MODE == "transaction"
+    assert states(job) == ["SUCCEEDED" if is_atomic else "UNKNOWN"]
+
+
+@pytest.mark.parametrize(("outer", "inner"), [("default", "other"), ("other", "default")])
+def test_with_two_databases_both_must_commit(outer, inner):
+    with rolled_back(outer), transaction.atomic(inner):
+        first = echo.delay(1)
+    with transaction.atomic(outer), rolled_back(inner):
+        second = echo.delay(2)
+    with transaction.atomic(outer), transaction.atomic(inner):
+        third = echo.delay(3)
+    assert states(first, second, third) == ["UNKNOWN", "UNKNOWN", "SUCCEEDED"]
+
+
+def test_arguments_are_encoded_at_the_submit():
+    items = [1]
+    with transaction.atomic():
+        job = echo.delay(items)
+        items.append(2)
+        with pytest.raises(EncodeError):
+            echo.delay(object())
+    states()
+    assert job.get() == [1]
+
+
+def test_a_repeated_key_leads_to_the_first_job():
+    first = echo.submit(1, key="once")
+    with transaction.atomic():
+        second = echo.submit(1, key="once")
+    states()
+    if app.config.outbox is None:  # A relay learns of the key only after the handle is returned.
+        assert (second.id, second.created) == (first.id, False)
+    assert len(app.transport.find(JobFilter(key="once"))) == 1
+
+
+def test_a_workflow_follows_the_transaction():
+    def submit(value):
+        Order.objects.create()  # SQLite now refuses other writers.
+        flow = Workflow("echoes")
+        flow.add(echo, flow.add(echo, value))
+        return flow.submit()
+
+    with rolled_back():
+        discarded = submit(1)
+    with transaction.atomic():
+        kept = submit(2)
+    states()
+    assert (discarded.jobs(), kept.get(5)) == ([], 2)
+
+
+def test_atomic_requests():
+    client = Client(raise_request_exception=False)
+    job = app.result(client.get("/order?key=paid").content.decode())
+    assert client.get("/order?key=declined&fail").status_code == 500
+    assert states(job) == ["SUCCEEDED"]
+    assert app.transport.find(JobFilter(key="declined")) == []
+
+
+@pytest.mark.parametrize("replaced", [eager, isolated])
+def test_a_replaced_store_waits_for_the_commit_too(replaced):
+    with replaced(app):
+        with rolled_back():
+            discarded = echo.delay(1)
+        with transaction.atomic():
+            kept = echo.delay(2)
+            assert kept.state == "UNKNOWN"
+        assert (discarded.state, kept.state == "UNKNOWN") == ("UNKNOWN", False)
+
+
+@override_settings(TASKMQ={"EAGER": True})
+class InTestCase(TestCase):
+    def test_the_transaction_of_the_test_does_not_hold_jobs_back(self):
+        assert ship.delay(Order.objects.create().pk).get() == 1
+
+    def test_a_block_inside_the_test_runs_its_jobs_with_the_commit_callbacks(self):
+        with self.captureOnCommitCallbacks(execute=True), transaction.atomic():
+            job = echo.delay(1)
+        assert job.get() == 1
+
+
+def test_an_own_django_app_still_submits_at_once():  # Last: it adopts the project's tasks.
+    own = DjangoApp(Config)
+    with rolled_back():
+        job = own.call("anything").submit()
+    assert job.state == "QUEUED"

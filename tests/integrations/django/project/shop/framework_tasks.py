@@ -1,0 +1,70 @@
+"""Tasks of django.tasks."""
+
+import asyncio
+import os
+
+from django.tasks import task
+
+from .models import Order
+
+ran = []
+
+
+@task
+def add(a, b):
+    return a + b
+
+
+@task
+def record(label):
+    ran.append(label)
+
+
+@task
+def extend(items):
+    items.append("added")
+    return {1: tuple(items)}
+
+
+@task
+def fail():
+    raise ValueError("no stock")
+
+
+@task
+def unencodable():
+    return object()
+
+
+@task(takes_context=True)
+def describe(context, label):
+    result = context.task_result
+    return [context.attempt, result.id, result.status, result.args, result.task.priority, label]
+
+
+@task(backend="retrying", takes_context=True)
+def flaky(context, succeeds_at):
+    if context.attempt < succeeds_at:
+        raise KeyError(context.attempt)
+    return len(context.task_result.errors)
+
+
+@task(takes_context=True)
+async def create_order(context):
+    await Order.objects.acreate(status=context.task_result.id)
+    return context.attempt
+
+
+@task(backend="retrying")
+async def hang():
+    await asyncio.Event().wait()
+
+
+@task(backend="retrying")
+def crash():
+    os._exit(1)
+
+
+@task(backend="immediate")
+def elsewhere():
+    return "moved"

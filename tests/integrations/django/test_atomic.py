@@ -1,0 +1,45 @@
+"""Jobs that are submitted inside atomic() follow the transaction, wherever the store is."""
+
+from urllib.parse import urlsplit
+
+import pytest
+
+
+def database_at(url):
+    parts = urlsplit(url)
+    return {
+        "ENGINE": "django.db.backends.postgresql",
+        "NAME": parts.path[1:],
+        "USER": parts.username,
+        "HOST": "localhost",
+        "PORT": parts.port,
+    }
+
+
+@pytest.mark.parametrize(("file", "mode"), [("jobs.db", "on_commit"), ("shop.db", "transaction")])
+def test_sqlite_store(project, file, mode):
+    project.configure(TASKMQ={"TRANSPORT": f"sqlite:///{file}"}, EXPECTED_MODE=mode)
+    project.pass_cases("cases_atomic.py")
+
+
+def test_postgres_store_in_the_same_database(project, postgres_url):
+    project.configure(
+        TASKMQ={"TRANSPORT": postgres_url},
+        DATABASE=database_at(postgres_url),
+        EXPECTED_MODE="transaction",
+    )
+    project.pass_cases("cases_atomic.py")
+
+
+def test_redis_store(project, redis_url):
+    project.configure(TASKMQ={"TRANSPORT": redis_url}, EXPECTED_MODE="on_commit")
+    project.pass_cases("cases_atomic.py")
+
+
+def test_redis_store_with_an_outbox(project, redis_url, postgres_url):
+    project.configure(
+        TASKMQ={"TRANSPORT": redis_url, "OUTBOX": postgres_url},
+        DATABASE=database_at(postgres_url),
+        EXPECTED_MODE="transaction",
+    )
+    project.pass_cases("cases_atomic.py")
