@@ -1,0 +1,174 @@
+"""The extension: an app that takes its settings from Flask and runs jobs in an app context."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import AbstractContextManager
+from typing import Any, TypeVar, cast
+from weakref import WeakKeyDictionary
+
+import click
+from flask import Flask, current_app, has_app_context
+from flask.cli import ScriptInfo, with_appcontext
+from werkzeug.local import LocalProxy
+
+from taskmq import App, Config, ConfigError, Middleware
+from taskmq.client.decorators import TaskBase
+from taskmq.client.routing import Routing
+from taskmq.codec import Codec
+from taskmq.integrations.app_settings import AppSettings, read_settings
+from taskmq.integrations.commands import run_command
+from taskmq.middleware import Run
+from taskmq.transport import Transport
+
+__all__ = ["TaskMQ"]
+
+T = TypeVar("T")
+
+ENTRY_POINT = "taskmq.integrations.flask.entry_point:app"
+NOT_INITIALIZED = "the TaskMQ extension has no Flask app yet: call init_app(app) first"
+
+
+class TaskMQ(App):
+    """A taskmq app that is a Flask extension. It takes every app-less ``@task``.
+
+    Each job runs in a new application context, whose teardown functions get the job's exception.
+
+    >>> jobs = TaskMQ()
+    >>> def create_app():
+    ...     app = Flask(__name__)
+    ...     app.config["TASKMQ_TRANSPORT"] = "sqlite:///jobs.db"
+    ...     jobs.init_app(app)
+    ...     return app
+    """
+
+    def __init__(
+        self,
+        app: Flask | None = None,
+        *,
+        base: TaskBase | None = None,
+        middleware: Iterable[Middleware] = (),
+    ) -> None:
+        self._flask: Flask | None = None
+        self._settings = AppSettings(Config(), (), None, ())
+        self._stores: WeakKeyDictionary[Flask, str] = WeakKeyDictionary()
+        self._codec_registrations: list[Callable[[], None]] = []
+        super().__init__(
+            Config(), adopt=True, base=base, middleware=[_AppContext(self), *middleware]
+        )
+        if app is not None:
+            self.init_app(app)
+
+    def init_app(self, app: Flask) -> None:
+        """Read the settings from ``app.config`` and add the ``flask taskmq`` command.
+
+        A later call, as in a test's app factory, replaces the settings. Raises `ConfigError`.
+        """
+        if app.extensions.get("taskmq", self) is not self:
+            raise ConfigError(f"the Flask app {app.name!r} has a TaskMQ extension already")
+        self._apply(read_settings(_taskmq_keys(app.config), "app.config['TASKMQ']"))
+        self._flask = app
+        self._stores[app] = self.config.transport
+        app.extensions["taskmq"] = self
+        app.cli.add_command(taskmq_command)
+
+    @property
+    def flask_app(self) -> Flask:
+        """The current Flask app if it has this extension, or else the one initialized last."""
+        if has_app_context() and current_app.extensions.get("taskmq") is self:
+            return cast("LocalProxy[Flask]", current_app)._get_current_object()
+        if self._flask is None:
+            raise ConfigError(NOT_INITIALIZED)
+        return self._flask
+
+    @property
+    def transport(self) -> Transport:
+        """The store of the latest `init_app`. Raises `ConfigError` in an app with another one."""
+        if self._stores[self.flask_app] != self.config.transport:
+            raise ConfigError(
+                f"a later init_app() replaced the store of the Flask app {self.flask_app.name!r}: "
+                "apps with different stores each need their own TaskMQ()"
+            )
+        return super().transport
+
+    def load(self) -> None:
+        if self._flask is None:
+            raise ConfigError(f"{NOT_INITIALIZED}, or use `flask taskmq` with an app factory")
+        self.include(*self._settings.include)
+        super().load()
+
+    def register_codec(
+        self,
+        kind: type[T],
+        *,
+        encode: Callable[[T], Any],
+        decode: Callable[[Any], T],
+        name: str | None = None,
+    ) -> None:
+        self._add_to_codecs(
+            lambda: self.codecs.register_type(kind, encode=encode, decode=decode, name=name)
+        )
+
+    def add_codec(self, codec: Codec) -> None:
+        self._add_to_codecs(lambda: self.codecs.register(codec))
+
+    def _add_to_codecs(self, register: Callable[[], None]) -> None:
+        """Keep the registration, because another ``serializer`` needs a new codec registry."""
+        register()
+        self._codec_registrations.append(register)
+
+    def _apply(self, settings: AppSettings) -> None:
+        previous, self._settings = self._settings, settings
+        self.close()
+        vars(self).pop("store_name", None)
+        is_new_format = settings.config.serializer != previous.config.serializer
+        if is_new_format:
+            del self.codecs
+        self._configure(settings.config)
+        for register in self._codec_registrations if is_new_format else ():
+            register()
+        has_task_routers = any(task.policy.router is not None for task in self.tasks)
+        self.routing = Routing(settings.router)
+        self.routing.active |= has_task_routers
+        replaced = {schedule.name for schedule in previous.schedules}
+        self.schedules = [each for each in self.schedules if each.name not in replaced]
+        self.schedule(*settings.schedules, default_tz=settings.config.timezone)
+
+
+class _AppContext(Middleware):
+    def __init__(self, extension: TaskMQ) -> None:
+        self._extension = extension
+
+    def around_run(self, run: Run) -> AbstractContextManager[Any]:
+        return self._extension.flask_app.app_context()
+
+
+def _taskmq_keys(config: Mapping[str, Any]) -> object:
+    """The ``TASKMQ`` dict, overridden by keys such as ``TASKMQ_TRANSPORT``."""
+    nested = config.get("TASKMQ", {})
+    if not isinstance(nested, Mapping):
+        return nested
+    flat = {
+        key.removeprefix("TASKMQ_"): value
+        for key, value in config.items()
+        if key.startswith("TASKMQ_")
+    }
+    return {key: value for key, value in nested.items() if str(key).upper() not in flat} | flat
+
+
+@click.command(
+    "taskmq",
+    add_help_option=False,
+    context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False},
+)
+@click.argument("words", nargs=-1, type=click.UNPROCESSED)
+@with_appcontext
+def taskmq_command(words: tuple[str, ...]) -> None:
+    """Run a taskmq command, such as worker or status."""
+    path = click.get_current_context().ensure_object(ScriptInfo).app_import_path
+    if path is not None:
+        os.environ["FLASK_APP"] = path  # A spawned child process calls the factory again.
+    current_app.extensions["taskmq"].child_factory = lambda: (ENTRY_POINT, None)
+    sys.exit(run_command(ENTRY_POINT, words))
