@@ -412,7 +412,7 @@ class App(QueueOperations):
     def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
         """Store one job; see `Task.submit`."""
         if self.routing.active or self.middleware.wraps_submits:
-            return self._submit_through_middleware([call], connection)[0]
+            return self.submit_many([call], connection=connection)[0]
         now = self.clock.now()
         sealed = (self._envelope_builder.seal(call, now),)
         (stored,) = store_jobs(self, sealed, now, connection)
@@ -427,10 +427,16 @@ class App(QueueOperations):
 
         With ``connection``, they are part of the transaction that is open on it.
         """
-        if self.routing.active or self.middleware.wraps_submits:
-            return self._submit_through_middleware(calls, connection)
-        now = self.clock.now()
-        stored = store_jobs(self, self._envelope_builder.seal_many(calls, now), now, connection)
+        wrapped = self.middleware.wraps_submits
+        calls, now = self.before_submit(calls), self.clock.now()
+        try:
+            stored = store_jobs(self, self._envelope_builder.seal_many(calls, now), now, connection)
+        except BaseException as error:
+            if wrapped:
+                self.middleware.on_submit_error(calls, error)
+            raise
+        if wrapped:
+            self.middleware.after_submit(calls, [one.job_id for one in stored])
         if self._eager is not None:
             self._eager.run(self.transport)
         return [
@@ -443,22 +449,6 @@ class App(QueueOperations):
         if self.routing.active:
             calls = [self.routing.apply(call) for call in calls]
         return self.middleware.before_submit(calls) if self.middleware.wraps_submits else calls
-
-    def _submit_through_middleware(
-        self, calls: Sequence[Call[R]], connection: object | None
-    ) -> list[Result[R]]:
-        calls = self.before_submit(calls)
-        now = self.clock.now()
-        try:
-            stored = store_jobs(self, self._envelope_builder.seal_many(calls, now), now, connection)
-        except BaseException as error:
-            self.middleware.on_submit_error(calls, error)
-            raise
-        self.middleware.after_submit(calls, [one.job_id for one in stored])
-        if self._eager is not None:
-            self._eager.run(self.transport)
-        pairs = zip(stored, calls, strict=True)
-        return [Result(self, one.job_id, call.task, one.created) for one, call in pairs]
 
     async def asubmit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
         """`submit` for asyncio callers, through a thread. ``connection`` can be async."""

@@ -127,7 +127,7 @@ def test_a_blocked_submit_leaves_the_loop_free_and_can_be_cancelled(
     blocked = "SELECT 1 FROM pg_locks WHERE NOT granted AND relation = 'taskmq.outbox'::regclass"
 
     async def until_blocked():
-        while not connection.execute(blocked).fetchone():
+        while not connection.execute(blocked).fetchone():  # noqa: ASYNC110  # no event
             await asyncio.sleep(0.01)
 
     async def submit():

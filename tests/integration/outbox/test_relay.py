@@ -14,7 +14,13 @@ from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, QueueConfig
 from taskmq.cli.main import main
-from taskmq.errors import ConfigError, RemoteError, ResultTimeout, TransportUnavailable
+from taskmq.errors import (
+    ConfigError,
+    RemoteError,
+    ResultTimeout,
+    SchemaMismatch,
+    TransportUnavailable,
+)
 from taskmq.testing import isolated
 from taskmq.worker import Worker
 from taskmq.workflow import Workflow, WorkflowRun, chord
@@ -94,7 +100,7 @@ def test_a_refused_job_is_kept_and_blocks_nothing(shop, connection, monkeypatch,
     assert shop.drain() == [1, 3]
     with pytest.raises(RemoteError, match="remains in the outbox: key 'k' is in use"):
         refused.get(0)
-    shop.note.submit(4, connection=connection)
+    waiting = shop.note.submit(4, connection=connection)
     connection.commit()
 
     def command(*words):
@@ -105,6 +111,8 @@ def test_a_refused_job_is_kept_and_blocks_nothing(shop, connection, monkeypatch,
     status = json.loads(command("status", "--json")[1])["outbox"]
     assert (status["waiting"], status["refused"]) == (1, 1)
     assert "1 job to relay, the oldest for" in command("status")[1]
+    assert "remains in the outbox" in command("inspect", refused.id)[1]
+    assert "it is in the outbox" in command("inspect", waiting.id)[1]
     assert refused.id in command("outbox", "list")[1]
     assert command("outbox", "flush", "--refused") == (1, "1 job stored, 1 refused, 0 left\n")
     assert command("outbox", "discard", refused.id, "--yes") == (0, "1 job deleted\n")
@@ -146,9 +154,10 @@ def test_a_repeated_relay_runs_nothing_twice(
     def die(batches):
         raise KeyboardInterrupt
 
-    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):
+    with monkeypatch.context() as patch:
         patch.setattr(shop.app.outbox.table, "remove", die)
-        shop.app.outbox.flush()
+        with pytest.raises(KeyboardInterrupt):
+            shop.app.outbox.flush()
     assert make_shop(transport=redis_url, outbox=None).drain() == [1, 2, 3]
     assert shop.drain() == []
     assert vars(shop.app.outbox.backlog.status()) == {"waiting": 0, "refused": 0, "oldest_at": None}
@@ -233,7 +242,7 @@ def test_a_long_transaction_blocks_nothing_and_is_not_skipped(shop, connection, 
 @on_postgres
 def test_migrate_schema_creates_the_table(make_shop, database, connection, monkeypatch):
     shop = make_shop(outbox=f"{database}?create=off&schema=mine")
-    with pytest.raises(Exception, match="run: taskmq migrate-schema"):
+    with pytest.raises(SchemaMismatch, match="run: taskmq migrate-schema"):
         shop.note.submit(1, connection=connection)
     monkeypatch.setenv("TASKMQ_OUTBOX", shop.app.config.outbox)
     command = ["migrate-schema", "--transport", "memory://"]

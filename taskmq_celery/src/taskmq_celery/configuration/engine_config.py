@@ -80,6 +80,7 @@ def native_config(conf: Any) -> Config:
     """The engine's configuration for an app's settings. Raises `ConfigError`."""
     return Config(
         transport=_transport_url(conf),
+        outbox=os.environ.get("TASKMQ_OUTBOX") or None,
         default_queue=conf.task_default_queue,
         concurrency=slots(conf.worker_concurrency),
         store_results=is_wanted(conf.result_backend),

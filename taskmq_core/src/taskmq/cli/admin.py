@@ -5,10 +5,10 @@ from __future__ import annotations
 import argparse
 import sys
 
-from taskmq import UnknownJob
-from taskmq.admin.diagnosis import diagnose
+from taskmq import App, UnknownJob
+from taskmq.admin.diagnosis import Finding, diagnose
 from taskmq.admin.jobs import look_up, situation_of
-from taskmq.records import QueueStats
+from taskmq.records import JobRecord, QueueStats
 
 from .app_loading import open_store
 from .exits import CommandFailed, Exit
@@ -24,6 +24,8 @@ def inspect(arguments: argparse.Namespace) -> int:
     app = open_store(arguments)
     job = look_up(app.transport, arguments.job)
     findings = diagnose(job, situation_of(app.transport, job, app.clock.now()))
+    if job is None and app.outbox is not None:
+        job, findings = _in_outbox(app, arguments.job) or (job, findings)
     if job is None:
         raise UnknownJob(f"no job {arguments.job}: {findings[0].text}")
     printer = Printer(timezone=app.config.timezone)
@@ -38,6 +40,19 @@ def inspect(arguments: argparse.Namespace) -> int:
         printer.line(f"  {finding.text}")
     show_history(job, printer)
     return Exit.OK
+
+
+def _in_outbox(app: App, job_id: str) -> tuple[JobRecord, list[Finding]] | None:
+    (job,) = app.job_store.get([job_id])
+    if job is None:
+        return None
+    if job.id != job_id:
+        text = f"job {job_id} was a duplicate: its idempotency key belongs to this job"
+    elif job.failure is not None:
+        text = job.failure.message
+    else:
+        text = "it is in the outbox, until a worker with the outbox setting relays it"
+    return job, [Finding("in_outbox", text)]
 
 
 def purge(arguments: argparse.Namespace) -> int:

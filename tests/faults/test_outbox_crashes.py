@@ -1,0 +1,141 @@
+"""Every committed job runs, and no rolled-back one, while relays are killed and the broker
+restarts. The relays run no jobs, so a duplicate would come from the relay or the broker."""
+
+import os
+import random
+import signal
+import sqlite3
+import subprocess
+import sys
+from collections import Counter
+from contextlib import ExitStack, closing
+
+import psycopg
+import pytest
+from tests import services
+from tests.waiting import PATIENCE, wait_for
+
+from taskmq import App, Config
+
+TRANSACTIONS, ROUNDS = 5000, 20
+BROKER_RESTARTS = (4, 10, 15)
+WORKER = """
+import os, sys
+from taskmq import App
+from taskmq.hooks import WorkerHook
+from taskmq.worker import Worker
+
+app = App()
+
+@app.task(name="record")
+def record(number):
+    with open("ran", "a") as file:
+        file.write(f"{number}\\n")
+
+class Ready(WorkerHook):
+    def on_ready(self, worker):
+        print("ready", flush=True)
+
+def remove_or_die(batches, remove=app.outbox and app.outbox.table.remove):
+    if os.path.exists("die after sending"):
+        os.kill(os.getpid(), 9)
+    remove(batches)
+
+if app.outbox:
+    app.outbox.table.remove = remove_or_die
+Worker(app, queues=sys.argv[1:], hook=Ready()).run()
+"""
+
+
+class Workers:
+    def __init__(self, stack, folder, transport):
+        self._stack, self._folder, self._transport = stack, folder, transport
+
+    def start(self, queue, outbox=None):
+        settings = {
+            "TASKMQ_TRANSPORT": self._transport,
+            **({"TASKMQ_OUTBOX": outbox} if outbox else {}),
+        }
+        process = subprocess.Popen(
+            [sys.executable, "-c", WORKER, queue],
+            cwd=self._folder,
+            env={**os.environ, **settings},
+            stdout=subprocess.PIPE,
+        )
+        self._stack.enter_context(process)
+        self._stack.callback(process.kill)
+        assert process.stdout.readline() == b"ready\n"
+        return process
+
+
+def run_transactions(app, connection, numbers, events):
+    for number in numbers:
+        if number in events:
+            events[number]()
+        connection.execute(f"INSERT INTO orders VALUES ({number})")  # noqa: S608  # an int
+        app.call("record", number).submit(connection=connection)
+        if number % 2:
+            connection.rollback()
+        else:
+            connection.commit()
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize(
+    ("store", "database"),
+    [("redis", "postgresql"), ("rabbitmq", "postgresql"), ("redis", "sqlite")],
+)
+def test_committed_jobs_run_once(store, database, start_service, request, tmp_path):
+    if store == "redis":
+        broker = start_service(services.Redis, {"appendonly": "yes", "appendfsync": "always"})
+        transport = broker.url
+    else:
+        broker = start_service(services.RabbitMQ)
+        transport = f"{broker.url}?state=sqlite:///{tmp_path}/state.db"
+    if database == "postgresql":
+        outbox = request.getfixturevalue("postgres_url")
+        connection = psycopg.connect(outbox)
+    else:
+        outbox = f"sqlite:///{tmp_path}/shop.db"
+        connection = sqlite3.connect(tmp_path / "shop.db", timeout=PATIENCE)
+    ran, trap = tmp_path / "ran", tmp_path / "die after sending"
+    ran.touch()
+    chance, size = random.Random(26), TRANSACTIONS // ROUNDS
+
+    with (
+        closing(connection),
+        App(Config(transport=transport, outbox=outbox)) as app,
+        ExitStack() as stack,
+    ):
+        connection.execute("CREATE TABLE orders (id integer)")
+        connection.commit()
+        workers = Workers(stack, tmp_path, transport)
+        workers.start("default")
+        for turn in range(ROUNDS):
+            numbers = range(turn * size, (turn + 1) * size)
+            relay = workers.start("idle", outbox)
+            wait_for(lambda: not app.outbox.backlog.waiting(), "the new relay to take over")
+            # Every other relay dies at the worst moment: between storing jobs and deleting rows.
+            kill = trap.touch if turn % 2 else relay.kill
+            events = {chance.choice(numbers[size // 2 + 1 : -10]): kill}
+            if turn in BROKER_RESTARTS:
+                events |= {numbers[size // 4]: broker.kill, numbers[size // 2]: broker.start}
+            run_transactions(app, connection, numbers, events)
+            assert relay.wait(PATIENCE) == -signal.SIGKILL
+            trap.unlink(missing_ok=True)
+        workers.start("idle", outbox)
+        wait_for(lambda: not app.outbox.backlog.waiting(), "an empty outbox")
+        wait_for(
+            lambda: not any(q.ready or q.running for q in app.transport.stats()), "idle queues"
+        )
+        committed = {number for (number,) in connection.execute("SELECT id FROM orders")}
+        assert not app.outbox.backlog.refused()
+
+    runs = Counter(map(int, ran.read_text().split()))
+    duplicates = runs.total() - len(runs)
+    print(
+        f"{store}, {database}: {len(committed)} committed, {len(runs)} ran, {duplicates} duplicates"
+    )
+    assert committed == set(range(0, TRANSACTIONS, 2))
+    assert set(runs) == committed
+    assert duplicates == 0
