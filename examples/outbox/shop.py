@@ -31,8 +31,8 @@ def main() -> None:
         placed = confirm.submit(2, connection=connection)
         connection.commit()
 
-        print(placed.get(timeout=30))
-        print(f"the job of order 1 is {abandoned.state}")
+        print(placed.get(timeout=30))  # noqa: T201  # the output of the example
+        print(f"the job of order 1 is {abandoned.state}")  # noqa: T201  # the output of the example
 
 
 if __name__ == "__main__":

@@ -180,6 +180,16 @@ def test_a_workflow_is_part_of_the_transaction(make_shop, database, connection, 
     assert len(shop.app.transport.documents("workflow")) == 2
 
 
+@on_sqlite
+def test_revoking_one_task_of_a_workflow_in_the_outbox(shop, connection):
+    total = chord([shop.note.call(1), shop.note.call(2)], shop.total.partial()).submit(
+        connection=connection
+    )
+    connection.commit()
+    assert shop.app.revoke(workflow=total.record.workflow, task="total") == 1
+    assert (shop.drain(), total.state) == ([1, 2], "REVOKED")
+
+
 def test_revoking_a_job_in_the_outbox(shop, connection):
     revoked, _ = shop.note.submit_many([(1,), (2,)], connection=connection)
     connection.commit()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 from taskmq.errors import TransportUnavailable
@@ -46,26 +47,37 @@ class StoreWithOutbox:
 
     def find(self, filter: JobFilter) -> list[JobRecord]:
         """For a workflow in the outbox, the first page has all matching jobs."""
-        if filter.workflow is None or filter.after is not None:
-            return self._store.find(filter)
+        found = self._store.find(filter)
+        if found or filter.workflow is None or filter.after or filter.key:
+            return found
         rows = self._outbox.table.of_workflow(filter.workflow)
         if not rows or self._store.find(JobFilter(workflow=filter.workflow, limit=1)):
-            return self._store.find(filter)
-        records = map(record_of, rows)
-        return [job for job in records if not filter.states or job.state in filter.states]
+            return self._store.find(filter)  # it may have been relayed meanwhile
+        return [job for job in map(record_of, rows) if _matches(job, filter)]
 
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
     ) -> list[bool]:
-        self._outbox.relay_for_revoke(set(job_ids))
-        owners = {row.id: row.stored_as for row in self._outbox.table.with_ids(job_ids)}
-        stored = [owners.get(job_id) or job_id for job_id in job_ids]
-        return self._store.revoke(stored, terminate=terminate, by=by)
+        revoke = partial(self._store.revoke, terminate=terminate, by=by)
+        done = dict(zip(job_ids, revoke(job_ids), strict=True))
+        if others := [job_id for job_id in job_ids if not done[job_id]]:
+            self._outbox.relay_for_revoke(set(others))
+            owners = {row.id: row.stored_as for row in self._outbox.table.with_ids(others)}
+            done |= zip(others, revoke([owners.get(each) or each for each in others]), strict=True)
+        return [done[job_id] for job_id in job_ids]
 
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
     ) -> _PollingListener:
         return _PollingListener(self._store.listen(queues, jobs, kinds))
+
+
+def _matches(job: JobRecord, wanted: JobFilter) -> bool:
+    return (
+        (not wanted.states or job.state in wanted.states)
+        and wanted.task in (None, job.task)
+        and wanted.queue in (None, job.queue)
+    )
 
 
 class _PollingListener:
