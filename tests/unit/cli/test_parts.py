@@ -228,7 +228,7 @@ def test_help_everywhere_with_examples(
     assert ended.value.code == 0
     assert "--app" in out
     assert f"taskmq {' '.join(path)}".rstrip() in out
-    if path not in ((), ("dlq",), ("payloads",), ("schedule",), ("spool",), ("workflow",)):
+    if " ".join(path) not in ("", "dlq", "outbox", "payloads", "schedule", "spool", "workflow"):
         assert f"Examples:\n  taskmq {' '.join(path)}" in out
 
 
@@ -251,7 +251,8 @@ def test_every_command_is_there() -> None:
 def test_groups_that_a_command_line_does_not_name_are_empty() -> None:
     everything = {command.module for command in commands(build_parser())}
     none = {command.module for command in commands(build_parser(["status", "--json"]))}
-    assert everything - none == {"dead_letters", "payloads", "schedule", "spool", "workflow"}
+    groups = {"dead_letters", "outbox", "payloads", "schedule", "spool", "workflow"}
+    assert everything - none == groups
     named = {command.module for command in commands(build_parser(["--app", "a:b", "dlq", "list"]))}
     assert named - none == {"dead_letters"}
     worker = {command.module for command in commands(build_parser(["worker", "--once"]))}
