@@ -148,3 +148,33 @@ def test_child_processes_get_the_app_of_a_factory(tmp_path, method):
         result = producer.call("greet").submit()
         flask("worker", "--until-idle", "-c1", "--pool=processes", f"--start-method={method}")
         assert result.get(0) == "hi"
+
+
+WITH_DATABASE = """
+from types import SimpleNamespace
+from flask import Flask
+from sqlalchemy import create_engine
+from taskmq.integrations.flask import TaskMQ
+
+app = Flask(__name__)
+app.config["TASKMQ_TRANSPORT"] = "sqlite:///jobs.db"
+engine = create_engine("sqlite:///shop.db")
+app.extensions["sqlalchemy"] = SimpleNamespace(engines={None: engine})  # as Flask-SQLAlchemy does
+with engine.connect() as connection:
+    connection.info["inherited"] = True
+
+@TaskMQ(app).task
+def is_inherited():
+    with engine.connect() as connection:
+        return "inherited" in connection.info
+"""
+
+
+def test_a_forked_child_opens_its_own_database_connections(tmp_path):
+    (tmp_path / "app.py").write_text(WITH_DATABASE)
+    options = ["--until-idle", "-c1", "--pool=processes", "--start-method=fork"]
+    with taskmq.App(taskmq.Config(transport=f"sqlite:///{tmp_path}/jobs.db")) as producer:
+        result = producer.call("app.is_inherited").submit()
+        command = [sys.executable, "-m", "flask", "taskmq", "worker", *options]
+        subprocess.run(command, cwd=tmp_path, check=True)
+        assert result.get(0) is False

@@ -3,31 +3,29 @@
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
 from typing import Any, TypeVar, cast
 from weakref import WeakKeyDictionary
 
-import click
 from flask import Flask, current_app, has_app_context
-from flask.cli import ScriptInfo, with_appcontext
 from werkzeug.local import LocalProxy
 
 from taskmq import App, Config, ConfigError, Middleware
 from taskmq.client.decorators import TaskBase
 from taskmq.client.routing import Routing
 from taskmq.codec import Codec
+from taskmq.hooks import WorkerHook
 from taskmq.integrations.app_settings import AppSettings, read_settings
-from taskmq.integrations.commands import run_command
 from taskmq.middleware import Run
 from taskmq.transport import Transport
+
+from .command import taskmq_command
 
 __all__ = ["TaskMQ"]
 
 T = TypeVar("T")
 
-ENTRY_POINT = "taskmq.integrations.flask.entry_point:app"
 NOT_INITIALIZED = "the TaskMQ extension has no Flask app yet: call init_app(app) first"
 
 
@@ -58,6 +56,7 @@ class TaskMQ(App):
         super().__init__(
             Config(), adopt=True, base=base, middleware=[_AppContext(self), *middleware]
         )
+        self.add_hook(_InheritedEngines(self))
         if app is not None:
             self.init_app(app)
 
@@ -145,6 +144,22 @@ class _AppContext(Middleware):
         return self._extension.flask_app.app_context()
 
 
+class _InheritedEngines(WorkerHook):
+    """Keeps a forked child from using the pooled connections of its parent's Flask-SQLAlchemy."""
+
+    def __init__(self, extension: TaskMQ) -> None:
+        self._extension = extension
+        self._pid = os.getpid()
+
+    def on_child_start(self, app: App) -> None:
+        flask_app = self._extension.flask_app
+        database = flask_app.extensions.get("sqlalchemy")
+        if database is not None and os.getpid() != self._pid:
+            with flask_app.app_context():
+                for engine in database.engines.values():
+                    engine.dispose(close=False)  # Closing would end the parent's session too.
+
+
 def _taskmq_keys(config: Mapping[str, Any]) -> object:
     """The ``TASKMQ`` dict, overridden by keys such as ``TASKMQ_TRANSPORT``."""
     nested = config.get("TASKMQ", {})
@@ -156,19 +171,3 @@ def _taskmq_keys(config: Mapping[str, Any]) -> object:
         if key.startswith("TASKMQ_")
     }
     return {key: value for key, value in nested.items() if str(key).upper() not in flat} | flat
-
-
-@click.command(
-    "taskmq",
-    add_help_option=False,
-    context_settings={"ignore_unknown_options": True, "allow_interspersed_args": False},
-)
-@click.argument("words", nargs=-1, type=click.UNPROCESSED)
-@with_appcontext
-def taskmq_command(words: tuple[str, ...]) -> None:
-    """Run a taskmq command, such as worker or status."""
-    path = click.get_current_context().ensure_object(ScriptInfo).app_import_path
-    if path is not None:
-        os.environ["FLASK_APP"] = path  # A spawned child process calls the factory again.
-    current_app.extensions["taskmq"].child_factory = lambda: (ENTRY_POINT, None)
-    sys.exit(run_command(ENTRY_POINT, words))
