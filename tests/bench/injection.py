@@ -120,7 +120,7 @@ def _wait(worker, marks, count):
     return done
 
 
-def main(jobs="30000", rounds="5"):
+def main(jobs="20000", rounds="5"):
     results = [{name: measure(name, int(jobs)) for name in ENTRANTS} for _ in range(int(rounds))]
     for name in ENTRANTS:
         rate, cpu = (statistics.median(each[name][index] for each in results) for index in (0, 1))

@@ -17,6 +17,7 @@ from fastapi.security import OAuth2PasswordBearer
 from fastapi.testclient import TestClient
 
 from taskmq import INJECTED, App, Config, ConfigError, JobState, current_task
+from taskmq.cli.main import main
 from taskmq.integrations.fastapi import lifespan_state, setup_taskmq
 from taskmq.worker import Worker
 
@@ -238,6 +239,17 @@ def test_routes_and_jobs_share_one_lifespan_dependency(api, app):
     Worker(app).run_until_idle(timeout=30)
     assert [job.get() for job in jobs] == ["pool", "pool"]
     assert (events, api.router.dependencies) == (["open", "close"], [])
+
+
+def test_the_worker_command_warns_if_nothing_resolves_depends(api, app, capsys, monkeypatch):
+    monkeypatch.setattr("taskmq.logs.configure", lambda *args, **kwargs: None)
+    app.task(name="count")(lambda value=Depends(number): value)
+    command = ["worker", "--app", "shop", "--until-idle"]
+    assert main(command, app=app) == 0
+    assert "nothing resolves Depends() in task count" in capsys.readouterr().err
+    setup_taskmq(api, app)
+    assert main(command, app=app) == 0
+    assert "Depends" not in capsys.readouterr().err
 
 
 def test_max_concurrency_limits_jobs(api, app):

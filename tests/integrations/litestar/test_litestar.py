@@ -19,6 +19,7 @@ from litestar.datastructures import SecretString, State
 from litestar.di import NamedDependency, Provide
 from litestar.params import FromHeader, QueryParameter
 from litestar.testing import TestClient
+from tests import services
 
 from taskmq import App, Config, ConfigError, current_task
 from taskmq.integrations.litestar import QueuePlugin
@@ -280,3 +281,15 @@ def test_health_is_the_same_for_a_route_and_the_command(app):
     app.deny_transport("the store is down")
     assert asyncio.run(plugin.health()).error == "the store is down"
     assert CliRunner().invoke(cli, ["workers", "health"]).exit_code == 1
+
+
+def test_health_reports_a_redis_outage_and_the_recovery(start_service):
+    redis = start_service(services.Redis)
+    with App(Config(transport=redis.url)) as app:
+        plugin = QueuePlugin(app)
+        assert asyncio.run(plugin.health()).healthy
+        redis.kill()
+        during = asyncio.run(plugin.health())
+        assert (during.healthy, bool(during.error)) == (False, True)
+        redis.start()
+        assert asyncio.run(plugin.health()).healthy

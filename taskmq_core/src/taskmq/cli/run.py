@@ -119,6 +119,13 @@ def _warnings(app: App, served: Sequence[str]) -> list[str]:
             warnings.append(
                 f"{task} has queue {queue!r}, which this worker does not consume (-Q {more})"
             )
+    if "fastapi" in sys.modules:
+        warnings += [
+            f"nothing resolves Depends() in task {task.name}: point --app at the module that "
+            "calls setup_taskmq, or list that module in App(include=...)"
+            for task in app.tasks
+            if "Depends(" in str(task.signature)
+        ]
     if not app.transport.capabilities.shared:
         url = without_passwords(app.config.transport)
         warnings.append(f"{url} is local to this process: jobs of other processes do not arrive")
