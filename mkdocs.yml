@@ -56,6 +56,11 @@ nav:
       - howto/dashboard.md
       - howto/deploy.md
       - howto/django.md
+      - howto/fastapi.md
+      - howto/flask.md
+      - howto/litestar.md
+      - howto/pydantic.md
+      - howto/transactions.md
       - howto/flow-control.md
       - howto/large-payloads.md
       - howto/logging-and-events.md
@@ -113,3 +118,4 @@ nav:
       - adr/0015-one-self-contained-celery-distribution.md
       - adr/0016-stepwise-canvases.md
       - adr/0017-native-tasks-in-a-celery-app.md
+      - adr/0018-outbox.md

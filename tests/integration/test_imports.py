@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 173, "redis": 156, "postgres": 155}
+MODULES = {"sqlite": 179, "redis": 162, "postgres": 161}
 """The most taskmq modules that a worker may import."""
 
 

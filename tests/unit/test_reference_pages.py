@@ -117,7 +117,8 @@ def test_every_public_name() -> None:
 
 
 def test_the_exports_are_sorted_and_there() -> None:
-    assert taskmq.__all__ == sorted(taskmq.__all__)
+    constants_first = sorted(taskmq.__all__, key=lambda name: (not name.isupper(), name))
+    assert taskmq.__all__ == constants_first
     for name in taskmq.__all__:
         assert hasattr(taskmq, name)
 

@@ -31,7 +31,7 @@ def test_defaults_and_a_full_policy() -> None:
         ("priority", 10),
         ("priority", None),
         ("retry", 3),
-        ("retry", "default"),
+        ("retry", "patient"),
         ("timeout", 0),
         ("timeout", "30"),
         ("ack", "late"),

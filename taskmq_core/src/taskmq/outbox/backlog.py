@@ -19,7 +19,7 @@ from taskmq.spool import Batch, Refused
 from taskmq.states import JobState
 
 if TYPE_CHECKING:
-    from taskmq.transports._outbox_table import OutboxTable, Row
+    from taskmq.model.outbox_table import OutboxTable, Row
 
 __all__ = ["OutboxBacklog", "OutboxStatus", "batch_of", "record_of"]
 

@@ -21,7 +21,7 @@ from taskmq.transport import Enqueued, Transport
 from .backlog import OutboxBacklog, batch_of
 
 if TYPE_CHECKING:
-    from taskmq.transports._outbox_table import OutboxTable
+    from taskmq.model.outbox_table import OutboxTable
 
 __all__ = ["Outbox"]
 

@@ -15,7 +15,7 @@ from taskmq.spool import Forwarded
 from .outbox import Outbox
 
 if TYPE_CHECKING:
-    from taskmq.transports._outbox_table import CommitListener
+    from taskmq.model.outbox_table import CommitListener
 
 __all__ = ["Relay"]
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Sequence
-from concurrent.futures import wait
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from taskmq.errors import ConfigError
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
+    from concurrent.futures import Future
 
     from taskmq.app import App
     from taskmq.hooks import WorkerHook
@@ -47,7 +47,7 @@ class Lifespans:
                 loop = self._thread.loop
             held = ContextOnLoop(loop, manager)
             self._open.append(held)
-            while wait([held.entered], POLL_INTERVAL).not_done:
+            while not _finishes(held.entered, POLL_INTERVAL):
                 if give_up():
                     raise ConfigError("the worker was stopped during the application's startup")
             if (error := held.entered.exception()) is not None:
@@ -57,13 +57,19 @@ class Lifespans:
         """Exit them, waiting up to ``timeout`` seconds for each. Failures are logged."""
         while self._open:
             exited = self._open.pop().leave()
-            if wait([exited], timeout).not_done:
+            if not _finishes(exited, timeout):
                 logger.warning("the application's shutdown did not finish in %g s", timeout)
             elif (error := exited.exception()) is not None:
                 logger.error("the application's shutdown failed", exc_info=error)
         if self._thread is not None:
             self._thread.close()
             self._thread = None
+
+
+def _finishes(future: Future[Any], timeout: float) -> bool:
+    from concurrent.futures import wait  # imported lazily: most workers have no lifespan
+
+    return not wait([future], timeout).not_done
 
 
 def _text(error: BaseException) -> str:

@@ -16,7 +16,7 @@ from taskmq.support.to_thread import submit_in_thread
 from .builder import Workflow
 from .group_result import GroupResult
 from .mapping import collect_call
-from .node import Node
+from .node import Node, NodeResult
 
 if TYPE_CHECKING:
     from taskmq.app import App
@@ -161,7 +161,7 @@ def _add(flow: Workflow, step: Step, before: _Output) -> _Output:
     return _Output(node, (node,))
 
 
-def _one_node(flow: Workflow, output: _Output) -> Node:
+def _one_node(flow: Workflow, output: _Output) -> NodeResult:
     """The node whose result is the output; for a group, a new node that collects the results."""
     if isinstance(output.value, Node):
         return output.value

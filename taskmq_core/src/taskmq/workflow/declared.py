@@ -31,7 +31,7 @@ from taskmq.support.validation import nearest
 
 from .builder import OnFailure, Workflow
 from .mapping import map_call
-from .node import Node
+from .node import Node, NodeResult
 
 if TYPE_CHECKING:
     from taskmq.app import App
@@ -176,7 +176,7 @@ class _Reader:
 
     def _make(
         self, flow: Workflow, name: str, node: Mapping[str, Any], made: Mapping[str, Node]
-    ) -> Node:
+    ) -> NodeResult:
         def value(given: Any) -> Any:
             return made[given[REFERENCE]] if _is_reference(given) else given
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from taskmq.errors import SchemaMismatch
 from taskmq.model.ids import new_id
-from taskmq.transports._outbox_table import WAITING, CommitListener, NewRow, OutboxTable
+from taskmq.model.outbox_table import WAITING, CommitListener, NewRow, OutboxTable
 
 from . import control
 from .caller import CallersConnection
