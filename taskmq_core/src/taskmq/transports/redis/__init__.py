@@ -4,6 +4,7 @@
 """
 
 from .options import Options, parse
+from .server import allows_scripting
 from .transport import RedisTransport, from_url
 
-__all__ = ["Options", "RedisTransport", "from_url", "parse"]
+__all__ = ["Options", "RedisTransport", "allows_scripting", "from_url", "parse"]

@@ -11,7 +11,7 @@ from taskmq.errors import (
     TransportUnavailable,
 )
 
-__all__ = ["FAILURES", "translate"]
+__all__ = ["FAILURES", "denies_command", "translate"]
 
 FAILURES = (driver.RedisError, driver.RedisClusterException, OSError)
 """Everything that the driver raises."""
@@ -34,6 +34,17 @@ TEMPORARY = {
     "UNBLOCKED": "has changed its role",
 }
 """By the first word of the server's error; it may be tried again."""
+DENIALS = (
+    "noperm",
+    "unknown command",
+    "disabled",
+    "unsupported",
+    "not supported",
+    "not support ",
+    "not allowed",
+    "not available",
+    "forbidden",
+)
 
 
 def translate(error: Exception, where: str, namespace: str) -> TransportError:
@@ -84,6 +95,14 @@ CLASSES: dict[str, tuple[type[Exception], ...]] = {
     "MOVED": (driver.MovedError,),
     "ASK": (driver.AskError,),
 }
+
+
+def denies_command(error: Exception) -> bool:
+    """Whether an ACL, ``rename-command`` or a proxy has refused the command itself."""
+    if not isinstance(error, driver.ResponseError):
+        return False
+    text = str(error).lower()
+    return isinstance(error, driver.NoPermissionError) or any(each in text for each in DENIALS)
 
 
 def _class_of(word: str, error: Exception) -> bool:

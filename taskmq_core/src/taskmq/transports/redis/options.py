@@ -12,7 +12,7 @@ from taskmq.errors import ConfigError
 from taskmq.support.urls import rename_prefix, without_passwords
 from taskmq.support.validation import nearest
 
-__all__ = ["SCHEMES", "Address", "Options", "batch_limit", "parse"]
+__all__ = ["SCHEMES", "Address", "Options", "batch_limit", "lua_option", "parse"]
 
 SCHEMES = ("redis", "rediss", "unix", "redis+sentinel", "rediss+sentinel")
 PORT, SENTINEL_PORT = 6379, 26379
@@ -27,6 +27,7 @@ KNOWN = (
     "max_batch",
     "db",
     "cluster",
+    "lua",
     "connect_timeout",
     "timeout",
     "protocol",
@@ -34,6 +35,11 @@ KNOWN = (
     "sentinel_password",
     *TLS,
 )
+LUA_VALUES: dict[str, bool | None] = {
+    "auto": None,
+    **dict.fromkeys(("on", "1", "true"), True),
+    **dict.fromkeys(("off", "0", "false"), False),
+}
 
 Address = tuple[str, int]
 
@@ -73,6 +79,8 @@ class Options:
     """Further arguments for redis-py's connections."""
     sentinel_driver: dict[str, Any] = field(default_factory=dict, repr=False)
     min_other_sentinels: int = 0
+    lua: bool | None = None
+    """Whether to use Lua scripts or ``WATCH``/``MULTI``; ``None``: detect it on first use."""
 
     @property
     def where(self) -> str:
@@ -127,6 +135,7 @@ def parse(url: str) -> Options:
         if "failure_ttl" in given
         else None,
         max_batch=batch_limit(given.get("max_batch"), _shown(url)),
+        lua=lua_option(given.get("lua"), _shown(url)),
         protocol=_protocol(url, given.get("protocol", "3")),
         tls_options={name: given[name] for name in TLS if name in given},
     )
@@ -145,6 +154,14 @@ def batch_limit(value: object, source: str) -> int | None:
     if not digits.isascii() or not digits.isdigit() or int(digits) < 1:
         raise ConfigError(f"{source}: max_batch must be a whole number above 0, got {value!r}")
     return int(digits)
+
+
+def lua_option(value: object, source: str) -> bool | None:
+    """The option ``lua`` as ``source`` gives it; ``None`` means detect. Raises `ConfigError`."""
+    text = "auto" if value is None else str(value).lower()
+    if text not in LUA_VALUES:
+        raise ConfigError(f"{source}: lua must be on, off or auto, got {value!r}")
+    return LUA_VALUES[text]
 
 
 def _shown(url: str) -> str:

@@ -13,18 +13,18 @@ from redis.client import PubSub
 from redis.connection import AbstractConnection
 from redis.exceptions import NoScriptError, ResponseError
 
-from taskmq.errors import SchemaMismatch, TransportError
+from taskmq.errors import SchemaMismatch, StoreFull, TransportError, TransportUnavailable
 from taskmq.support.deadlines import within
 
 from .cluster import ClusterLink
-from .errors import FAILURES, translate
+from .errors import FAILURES, denies_command, translate
 from .failover import FailoverLink
 from .links import Link, ServerLink
 from .options import Options
 from .scripts import script
 from .wire import Arguments, encode
 
-__all__ = ["SCHEMA", "Server"]
+__all__ = ["SCHEMA", "Server", "allows_scripting"]
 
 SCHEMA = 1
 """Version of the keyspace; field ``version`` of the key ``{namespace}:meta``."""
@@ -32,6 +32,8 @@ OLDEST = (6, 2)
 VERSION = re.compile(rb"^redis_version:(\d+)\.(\d+)", re.MULTILINE)
 POLICY = re.compile(rb"^maxmemory_policy:(allkeys-\w+)", re.MULTILINE)
 MEMORY_LIMIT = re.compile(rb"^maxmemory:([1-9]\d*)", re.MULTILINE)
+PROBES = (("EVALSHA", "0" * 40, "0"), ("EVAL", "return 1", "0"))
+"""The store needs both commands, and a server can deny either."""
 
 log = logging.getLogger("taskmq.redis")
 
@@ -41,6 +43,20 @@ def _open_link(options: Options, key: str) -> Link:
     if options.alternates:
         return FailoverLink([ServerLink(each) for each in (options, *options.alternates)])
     return ClusterLink(options, key) if options.cluster else ServerLink(options)
+
+
+def allows_scripting(options: Options) -> bool:
+    """Ask the server whether this user may run Lua scripts, whatever ``options.lua`` says.
+
+    Raises `TransportUnavailable` in an outage, and `TransportError` if the login is refused.
+
+    >>> allows_scripting(parse("redis://localhost"))
+    """
+    server = Server(options)
+    try:
+        return server.allows_scripting()
+    finally:
+        server.close()
 
 
 class Server:
@@ -60,6 +76,7 @@ class Server:
         self._timeout = options.timeout
         self._token = secrets.token_hex(8)
         self._checked = False
+        self._lua = options.lua
         self._checking = threading.Lock()
 
     def name(self, key: str) -> str:
@@ -104,6 +121,29 @@ class Server:
         if isinstance(answer, dict):  # RESP3
             return list(answer.items())
         return list(zip(answer[::2], answer[1::2], strict=True))
+
+    def allows_scripting(self) -> bool:
+        """Whether the server runs scripts for this user. Raises `TransportError`."""
+        for probe in PROBES:
+            try:
+                self._link.call(*probe)
+            except NoScriptError:
+                continue
+            except FAILURES as error:
+                failure = self.translated(error)
+                is_temporary = isinstance(failure, (TransportUnavailable, StoreFull))
+                if is_temporary or not denies_command(error):
+                    raise failure from error
+                return False
+        return True
+
+    @property
+    def lua_enabled(self) -> bool:
+        """Whether the store uses scripts. Connects if the URL does not say; an outage raises
+        `TransportUnavailable` and selects no mode."""
+        if self._lua is None:
+            self._lua = self.allows_scripting()
+        return self._lua
 
     def subscriber(self) -> AbstractConnection:
         """A connection for a listener. Raises what the driver raises."""

@@ -110,6 +110,12 @@ class RedisTransport:
         self._asked: tuple[Reservation | None, str, bytes] = (None, "", b"")
         """What was reserved last without a settlement, by whom, and how that was said."""
 
+    @property
+    def lua_enabled(self) -> bool:
+        """Whether the store uses Lua scripts. Connects to find out, unless the URL has ``lua=``.
+        Raises `TransportError`."""
+        return self._server.lua_enabled
+
     def reopen_specs(self) -> list[ReopenSpec]:
         """See `taskmq.transport.reopen_specs`."""
         return [(f"{__name__}:reopen", self._options)]
