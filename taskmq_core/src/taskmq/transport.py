@@ -161,6 +161,7 @@ __all__ = [
     "Transport",
     "WorkerRegistry",
     "WorkflowControl",
+    "known_capabilities",
     "reopen_specs",
 ]
 
@@ -451,6 +452,15 @@ class Transport(
 
     def close(self) -> None:
         """Release connections; nothing is lost. Closing twice is allowed."""
+
+
+def known_capabilities(transport: Transport) -> Capabilities:
+    """The capabilities without a connection to the store, for callers that must not block.
+
+    A transport that has to ask its server offers an optional attribute of this name. Until it has
+    asked, that may promise too much; `Producer.enqueue` then refuses what it cannot do.
+    """
+    return getattr(transport, "known_capabilities", None) or transport.capabilities
 
 
 ReopenSpec = tuple[str, Any]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TypeVar
+
 import msgspec
 
 from taskmq.codec import Payload
@@ -9,10 +11,12 @@ from taskmq.envelope import AckPolicy, Envelope, RunIf, Sealed
 from taskmq.model.limits import Limit
 from taskmq.records import Failure, Held, HistoryEntry, JobRecord, Loss
 from taskmq.states import Event, JobState
-from taskmq.transport import Delivery, Settlement
+from taskmq.transport import Delivery, LeaseStatus
 from taskmq.transports._fair import Turn
 
-__all__ = ["Edge", "Job"]
+__all__ = ["Edge", "Job", "lease_status"]
+
+J = TypeVar("J", bound="Job")
 
 MAX_HISTORY = 20
 MAX_DETAIL = 500
@@ -27,7 +31,10 @@ class Edge(msgspec.Struct, gc=False):
 
 
 class Job(msgspec.Struct, kw_only=True, gc=False):
-    """A row of the store. `transport.py` says what each operation does to it."""
+    """A row of the store. `transport.py` says what each operation does to it.
+
+    Redis without Lua stores these fields by name: do not rename one or change its default.
+    """
 
     id: str
     sequence: int
@@ -59,7 +66,7 @@ class Job(msgspec.Struct, kw_only=True, gc=False):
     reclaims: int = 0
     yields: int = 0
     token: int = 0
-    settled_as: type[Settlement] | None = None  # how the delivery with this token ended
+    settled_as: str | None = None  # the class of the settlement that ended this token's delivery
     started_at: float | None = None
     finished_at: float | None = None
     lease_until: float | None = None
@@ -80,7 +87,7 @@ class Job(msgspec.Struct, kw_only=True, gc=False):
     gate: str | None = None  # whose lane it is in, or runs behind; see `taskmq.transports._gates`
 
     @classmethod
-    def new(cls, sealed: Sealed, sequence: int, now: float) -> Job:
+    def new(cls: type[J], sealed: Sealed, sequence: int, now: float) -> J:
         """A job as it is stored first."""
         envelope = sealed.envelope
         edges = {dependency.job: Edge() for dependency in envelope.after}
@@ -218,3 +225,12 @@ class Job(msgspec.Struct, kw_only=True, gc=False):
             held=held,
             history=tuple(self.history),
         )
+
+
+def lease_status(job: Job | None, delivery: Delivery) -> LeaseStatus:
+    """Whether a delivery still holds its job, and whether the job was asked to stop."""
+    if job is None or job.state is not JobState.RUNNING or job.token != delivery.token:
+        return LeaseStatus.LOST
+    if job.terminate_requested:
+        return LeaseStatus.TERMINATE_REQUESTED
+    return LeaseStatus.CANCEL_REQUESTED if job.cancel_requested else LeaseStatus.HELD

@@ -18,7 +18,7 @@ from .job import Job
 from .reserve import drop_expired, dropped_of, reclaim
 from .store import Store
 
-__all__ = ["find", "maintain", "record_of", "stats_of"]
+__all__ = ["find", "maintain", "matches", "record_of", "stats_of"]
 
 
 def maintain(store: Store, now: float, limit: int) -> MaintenanceReport:
@@ -97,7 +97,7 @@ def find(store: Store, wanted: JobFilter) -> list[Job]:
     for job in _candidates(store, wanted):
         if len(found) >= wanted.limit:
             break
-        if _matches(job, wanted):
+        if matches(job, wanted):
             found.append(job)
     return found
 
@@ -115,7 +115,7 @@ def _candidates(store: Store, wanted: JobFilter) -> Iterable[Job]:
     return (job for job in jobs if job.sequence > behind)
 
 
-def _matches(job: Job, wanted: JobFilter) -> bool:
+def matches(job: Job, wanted: JobFilter) -> bool:
     return (
         (not wanted.states or job.state in wanted.states)
         and (wanted.queue is None or job.queue == wanted.queue)

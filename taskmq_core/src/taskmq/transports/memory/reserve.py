@@ -24,11 +24,14 @@ from .store import Store
 __all__ = [
     "drop_expired",
     "dropped_of",
+    "lease",
     "open_queues",
+    "quotas_left",
     "reclaim",
     "reclaim_from",
     "reserve",
     "respect_pauses",
+    "take_back",
     "tidy",
     "top_priority",
 ]
@@ -61,7 +64,7 @@ def reclaim(store: Store, queue: str, now: float, limit: int | None = None) -> l
     """Take back the jobs whose lease has ended."""
     taken = [store.jobs[id] for id in store.lanes[queue].leased.due(now, limit)]
     for job in taken:
-        _take_back(store, job, now, "its lease ended")
+        take_back(store, job, now, "its lease ended")
     return taken
 
 
@@ -70,11 +73,12 @@ def reclaim_from(store: Store, worker_id: str, now: float) -> list[Job]:
     leased = (store.jobs[id] for lanes in store.lanes.values() for id in lanes.leased)
     held = [job for job in leased if job.worker == worker_id]
     for job in held:
-        _take_back(store, job, now, "its worker is gone")
+        take_back(store, job, now, "its worker is gone")
     return held
 
 
-def _take_back(store: Store, job: Job, now: float, why: str) -> None:
+def take_back(store: Store, job: Job, now: float, why: str) -> None:
+    """End the lease of a running job, as a reclaim."""
     job.parked_reason = job.parked_at = job.park_ttl = None
     visible_at = now if job.lease_until is None else min(now, job.lease_until)
     lose(store, job, Event.RECLAIM, now, visible_at=visible_at, why=why)
@@ -169,7 +173,7 @@ def _try(store: Store, gates: Gates, job: Job, wanted: Reservation, now: float) 
     gate = _obstacle(store, gates, job)
     delivery = None
     if gate is None:
-        delivery = _lease(store, job, wanted, now)
+        delivery = lease(store, job, wanted, now)
     else:
         store.hold(job, gate, now)
     if job.limits and gates.pressing:
@@ -219,8 +223,9 @@ def _available(store: Store, queues: Mapping[str, int], priority: int) -> dict[s
     return {queue: len(store.lanes[queue].ready.get(priority, ())) for queue in queues}
 
 
-def _lease(store: Store, job: Job, wanted: Reservation, now: float) -> Delivery:
-    job.token = store.next_token()
+def lease(store: Store, job: Job, wanted: Reservation, now: float) -> Delivery:
+    """Reserve a ready job."""
+    job.token = max(store.next_token(), job.token + 1)
     job.settled_as = None
     job.deliveries += 1
     job.started_at = now

@@ -38,8 +38,8 @@ def settle(store: Store, settlement: Settlement, now: float) -> Settled:
         return Settled.LEASE_LOST
     kind = type(settlement)
     if job.state is not JobState.RUNNING:
-        return Settled.REPEATED if job.settled_as is kind else Settled.LEASE_LOST
-    job.settled_as = kind
+        return Settled.REPEATED if job.settled_as == kind.__name__ else Settled.LEASE_LOST
+    job.settled_as = kind.__name__
     if not (isinstance(settlement, Defer) and settlement.park):
         job.parked_reason = job.parked_at = job.park_ttl = None
     _APPLY[kind](store, job, settlement, now)

@@ -1,10 +1,11 @@
-"""Move jobs to terminal states and update their dependents."""
+"""Move jobs into and out of terminal states, and update their dependents."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 
 from taskmq.codec import Payload
+from taskmq.envelope import Sealed
 from taskmq.records import Failure
 from taskmq.states import TERMINAL, Event, JobState
 
@@ -12,7 +13,17 @@ from . import dependencies
 from .job import Job
 from .store import Store
 
-__all__ = ["discard", "end", "end_all", "give_up", "give_up_all", "revoke_all", "succeed"]
+__all__ = [
+    "discard",
+    "discard_if",
+    "end",
+    "end_all",
+    "give_up",
+    "give_up_all",
+    "replay",
+    "revoke_all",
+    "succeed",
+]
 
 BY_WORKFLOW = "workflow"
 
@@ -79,6 +90,31 @@ def discard(store: Store, job: Job, now: float) -> None:
     """Deleted, finished or not."""
     dependencies.spread(store, [job], now)
     store.delete(job)
+
+
+def discard_if(store: Store, ids: Iterable[str], states: Container[JobState], now: float) -> int:
+    """Delete the jobs that are in one of these states; how many there were."""
+    deleted = 0
+    for job_id in ids:
+        job = store.jobs.get(job_id)
+        if job is not None and job.state in states:
+            discard(store, job, now)
+            deleted += 1
+    return deleted
+
+
+def replay(store: Store, job_id: str, envelope: Sealed | None, now: float) -> bool:
+    """Queue a dead letter again; false if the job is no dead letter."""
+    job = store.jobs.get(job_id)
+    if job is None or job.state is not JobState.FAILED:
+        return False
+    if envelope is not None:
+        store.replace(job, envelope, now)
+    job.note(Event.REPLAY, now)
+    job.begin_again(now)
+    store.move(job, Event.REPLAY, now)
+    dependencies.restore(store, job, now)
+    return True
 
 
 def _end_workflow(store: Store, workflow: str, now: float) -> None:

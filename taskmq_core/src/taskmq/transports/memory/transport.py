@@ -25,7 +25,7 @@ from taskmq.records import (
     Reclaimed,
     WorkerRecord,
 )
-from taskmq.states import TERMINAL, Event, JobState
+from taskmq.states import TERMINAL, JobState
 from taskmq.transport import (
     Capabilities,
     Delivery,
@@ -39,9 +39,10 @@ from taskmq.transport import (
 )
 from taskmq.transports._gates import pause_gate
 
-from . import dependencies, maintenance, terminal_states
+from . import maintenance, terminal_states
 from .enqueue import enqueue
 from .gates import refill
+from .job import lease_status
 from .listener import MemoryListener
 from .reserve import (
     dropped_of,
@@ -170,12 +171,7 @@ class MemoryTransport:
         return [self._check(delivery) for delivery in deliveries]
 
     def _check(self, delivery: Delivery) -> LeaseStatus:
-        job = self._store.jobs.get(delivery.job_id)
-        if job is None or job.state is not JobState.RUNNING or job.token != delivery.token:
-            return LeaseStatus.LOST
-        if job.terminate_requested:
-            return LeaseStatus.TERMINATE_REQUESTED
-        return LeaseStatus.CANCEL_REQUESTED if job.cancel_requested else LeaseStatus.HELD
+        return lease_status(self._store.jobs.get(delivery.job_id), delivery)
 
     @_atomic
     def listen(
@@ -250,33 +246,15 @@ class MemoryTransport:
 
     @_atomic
     def replay(self, job_ids: Sequence[str], envelopes: Mapping[str, Sealed]) -> list[bool]:
-        now = self._clock.now()
-        return [self._replay(job_id, envelopes.get(job_id), now) for job_id in job_ids]
-
-    def _replay(self, job_id: str, envelope: Sealed | None, now: float) -> bool:
-        job = self._store.jobs.get(job_id)
-        if job is None or job.state is not JobState.FAILED:
-            return False
-        if envelope is not None:
-            self._store.replace(job, envelope, now)
-        job.note(Event.REPLAY, now)
-        job.begin_again(now)
-        self._store.move(job, Event.REPLAY, now)
-        dependencies.restore(self._store, job, now)
-        return True
+        store, now = self._store, self._clock.now()
+        return [terminal_states.replay(store, id, envelopes.get(id), now) for id in job_ids]
 
     @_atomic
     def bury(self, job_ids: Sequence[str]) -> int:
         return self._delete(job_ids, frozenset({JobState.FAILED}))
 
     def _delete(self, job_ids: Sequence[str], states: frozenset[JobState]) -> int:
-        now, deleted = self._clock.now(), 0
-        for job_id in job_ids:
-            job = self._store.jobs.get(job_id)
-            if job is not None and job.state in states:
-                terminal_states.discard(self._store, job, now)
-                deleted += 1
-        return deleted
+        return terminal_states.discard_if(self._store, job_ids, states, self._clock.now())
 
     # -- workers and leaders -----------------------------------------------------------------
 

@@ -7,7 +7,7 @@ all its steps (`taskmq.support.deadlines`), so these subclasses shorten the time
 from __future__ import annotations
 
 import select
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
 import redis
@@ -96,16 +96,29 @@ class DeadlineConnection(_Base):  # type: ignore[misc]  # see _Base
 
     def request(self, command: tuple[bytes | str, ...]) -> Any:
         """Send a command and return its undecoded reply."""
-        if CAN_CHANGE_TIMEOUT:
-            seconds = left(self.store_options.timeout)
-            if abs(seconds - self.current_timeout) > TIMEOUT_TOLERANCE:
-                self.update_current_socket_timeout(seconds)
-                self.current_timeout = seconds
+        self.apply_deadline()
         if pack_command is None:
             self.send_command(*command)
         else:
             self.send_packed_command([pack_command(command)], check_health=False)
         return self.read_response(disable_decoding=True)
+
+    def pipeline(self, commands: Sequence[tuple[bytes | str, ...]]) -> list[Any]:
+        """Send commands in one round trip. After an error, the caller must disconnect."""
+        self.apply_deadline()
+        if pack_command is None:
+            packed = self.pack_commands(commands)
+        else:
+            packed = [b"".join(map(pack_command, commands))]
+        self.send_packed_command(packed, check_health=False)
+        return [self.read_response(disable_decoding=True) for _ in commands]
+
+    def apply_deadline(self) -> None:
+        if CAN_CHANGE_TIMEOUT:
+            seconds = left(self.store_options.timeout)
+            if abs(seconds - self.current_timeout) > TIMEOUT_TOLERANCE:
+                self.update_current_socket_timeout(seconds)
+                self.current_timeout = seconds
 
     def can_read(self, timeout: float = 0) -> bool:
         if self.early_replies:

@@ -9,7 +9,7 @@ from taskmq.model.documents import Document, DocumentChange
 from .server import Server
 from .wire import raw_bytes
 
-__all__ = ["read", "write"]
+__all__ = ["document_of", "read", "write"]
 
 
 def read(server: Server, kind: str, names: Sequence[str] | None) -> list[Document]:
@@ -17,14 +17,14 @@ def read(server: Server, kind: str, names: Sequence[str] | None) -> list[Documen
     key = f"documents:{kind}"
     if names is None:
         every = server.ask_pairs(key)
-        return [_document(kind, name.decode(), value) for name, value in sorted(every)]
+        return [document_of(kind, name.decode(), value) for name, value in sorted(every)]
     wanted = sorted(set(names))
     found = server.ask("HMGET", key, *wanted) if wanted else []
     pairs = zip(wanted, found, strict=True)
-    return [_document(kind, name, value) for name, value in pairs if value is not None]
+    return [document_of(kind, name, value) for name, value in pairs if value is not None]
 
 
-def _document(kind: str, name: str, value: bytes) -> Document:
+def document_of(kind: str, name: str, value: bytes) -> Document:
     length, _, rest = value.partition(b":")
     split = int(length)
     revision, data = rest[:split].decode(), rest[split:]

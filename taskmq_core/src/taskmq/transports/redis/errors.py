@@ -18,7 +18,7 @@ FAILURES = (driver.RedisError, driver.RedisClusterException, OSError)
 # Older releases of redis-py have no class for it and keep "OOM" in the message.
 OUT_OF_MEMORY = getattr(driver, "OutOfMemoryError", ())
 
-PERMISSIONS = "~{namespace}:* &{namespace}:* +@read +@write +@connection +@pubsub +@scripting +time"
+PERMISSIONS = "~{namespace}:* &{namespace}:* +@read +@write +@connection +@pubsub {atomicity} +time"
 TEMPORARY = {
     "READONLY": "is a replica, which cannot be written to (a failover is under way, or the URL "
     "names the wrong server)",
@@ -47,7 +47,7 @@ DENIALS = (
 )
 
 
-def translate(error: Exception, where: str, namespace: str) -> TransportError:
+def translate(error: Exception, where: str, namespace: str, *, lua: bool = True) -> TransportError:
     """The error of the port that stands for any error of the driver; never raises."""
     text = str(error)
     if isinstance(error, driver.AuthenticationError) or text.startswith(("NOAUTH", "WRONGPASS")):
@@ -61,11 +61,11 @@ def translate(error: Exception, where: str, namespace: str) -> TransportError:
         )
     is_forbidden = text.startswith("NOPERM") or "user executing the script can't" in text
     if is_forbidden or isinstance(error, driver.NoPermissionError):
-        return _forbidden(text, where, namespace)
+        return _forbidden(text, where, namespace, lua)
     if "unknown command" in text and "eval" in text.lower():
         return TransportError(
-            f"{where} has no EVALSHA or EVAL ({text}); taskmq needs Lua scripts: undo "
-            "rename-command for both, or use another store"
+            f"{where} has no EVALSHA or EVAL ({text}); undo rename-command for both, "
+            "or set lua=off in the URL"
         )
     for word, meaning in TEMPORARY.items():
         if text.startswith(word) or f"-{word} " in text or _class_of(word, error):
@@ -109,8 +109,11 @@ def _class_of(word: str, error: Exception) -> bool:
     return isinstance(error, CLASSES.get(word, ()))
 
 
-def _forbidden(text: str, where: str, namespace: str) -> TransportError:
-    needed = PERMISSIONS.format(namespace=f"{{{namespace}}}")
+def _forbidden(text: str, where: str, namespace: str, lua: bool) -> TransportError:
+    atomicity = "+@scripting" if lua else "+@transaction"
+    needed = PERMISSIONS.format(namespace=f"{{{namespace}}}", atomicity=atomicity)
+    if lua and "eval" in text.lower():
+        needed += ", or set lua=off in the URL"
     return TransportError(
         f"{where} denied permission to the user in the URL ({text}); it needs: {needed}"
     )

@@ -34,6 +34,9 @@ class Link(Protocol):
     def call(self, *command: bytes | str) -> Any:
         """Send one command, at most once, and return its reply."""
 
+    def session(self, action: Callable[[DeadlineConnection], T]) -> T:
+        """Lend one connection to ``action``. It is closed if ``action`` raises."""
+
     def subscriber(self) -> AbstractConnection:
         """An open RESP2 connection, which the caller disconnects."""
 
@@ -68,6 +71,18 @@ class ServerLink:
         with within(self._options.timeout):
             return self._request(checkout(self._pool), command)
 
+    def session(self, action: Callable[[DeadlineConnection], T]) -> T:
+        if self._pid != os.getpid():
+            self._open_pool()
+        connection = self._take_idle() or checkout(self._pool)
+        try:
+            result = action(connection)
+        except BaseException as error:
+            self._discard(connection, error)
+            raise
+        self._idle.append(connection)
+        return result
+
     def _take_idle(self) -> DeadlineConnection | None:
         """An idle connection, unless the server has closed it or has sent something."""
         try:
@@ -89,13 +104,16 @@ class ServerLink:
             self._idle.append(connection)
             raise
         except BaseException as error:
-            connection.disconnect()  # the reply may still arrive
-            self._pool.release(connection)
-            if isinstance(error, redis.TimeoutError):
-                self.close()  # idle connections may be half-open too: each would time out
+            self._discard(connection, error)
             raise
         self._idle.append(connection)
         return reply
+
+    def _discard(self, connection: DeadlineConnection, error: BaseException) -> None:
+        connection.disconnect()  # a reply may still arrive
+        self._pool.release(connection)
+        if isinstance(error, redis.TimeoutError):
+            self.close()  # idle connections may be half-open too: each would time out
 
     def subscriber(self) -> AbstractConnection:
         return checkout(new_pool(self._options, PUBSUB_PROTOCOL))
@@ -124,6 +142,9 @@ class RoutingLink(ABC):
 
     def call(self, *command: bytes | str) -> Any:
         return self.route(lambda server: server.call(*command))
+
+    def session(self, action: Callable[[DeadlineConnection], T]) -> T:
+        return self.route(lambda server: server.session(action))
 
     def subscriber(self) -> AbstractConnection:
         return self.route(ServerLink.subscriber)

@@ -7,7 +7,8 @@ import os
 import re
 import secrets
 import threading
-from typing import Any
+from collections.abc import Callable
+from typing import Any, TypeVar
 
 from redis.client import PubSub
 from redis.connection import AbstractConnection
@@ -17,6 +18,7 @@ from taskmq.errors import SchemaMismatch, StoreFull, TransportError, TransportUn
 from taskmq.support.deadlines import within
 
 from .cluster import ClusterLink
+from .connections import DeadlineConnection
 from .errors import FAILURES, denies_command, translate
 from .failover import FailoverLink
 from .links import Link, ServerLink
@@ -24,10 +26,14 @@ from .options import Options
 from .scripts import script
 from .wire import Arguments, encode
 
-__all__ = ["SCHEMA", "Server", "allows_scripting"]
+__all__ = ["SCHEMA", "WATCH_SCHEMA", "Server", "allows_scripting"]
+
+T = TypeVar("T")
 
 SCHEMA = 1
 """Version of the keyspace; field ``version`` of the key ``{namespace}:meta``."""
+WATCH_SCHEMA = 1001
+"""The version of a namespace that is used without scripts. Earlier releases refuse it."""
 OLDEST = (6, 2)
 VERSION = re.compile(rb"^redis_version:(\d+)\.(\d+)", re.MULTILINE)
 POLICY = re.compile(rb"^maxmemory_policy:(allkeys-\w+)", re.MULTILINE)
@@ -73,10 +79,11 @@ class Server:
         # which is not there is refused as a whole: some of the others may be on the other node.
         self._missing = self.name("none")
         self._link = _open_link(options, self._key)
-        self._timeout = options.timeout
+        self.timeout = options.timeout
         self._token = secrets.token_hex(8)
         self._checked = False
-        self._lua = options.lua
+        self.mode = options.lua
+        """Whether the store uses scripts; ``None`` until that is detected."""
         self._checking = threading.Lock()
 
     def name(self, key: str) -> str:
@@ -100,6 +107,19 @@ class Server:
                 return self._link.call("EVALSHA", wanted.sha, *keys, *values)
             except NoScriptError:  # a new server, or one that has restarted
                 return self._link.call("EVAL", wanted.source, *keys, *values)
+        except ResponseError as error:
+            failure = self.translated(error)
+            if not isinstance(failure, (TransportUnavailable, StoreFull)):
+                self.check_version(self._version())  # a client without Lua may have come since
+            raise failure from error
+        except FAILURES as error:
+            raise self.translated(error) from error
+
+    def session(self, action: Callable[[DeadlineConnection], T]) -> T:
+        """Lend one connection to ``action``. Raises `TransportError`."""
+        self._check()
+        try:
+            return self._link.session(action)
         except FAILURES as error:
             raise self.translated(error) from error
 
@@ -141,9 +161,46 @@ class Server:
     def lua_enabled(self) -> bool:
         """Whether the store uses scripts. Connects if the URL does not say; an outage raises
         `TransportUnavailable` and selects no mode."""
-        if self._lua is None:
-            self._lua = self.allows_scripting()
-        return self._lua
+        if self.mode is None:
+            with within(self.timeout):
+                self.mode = self._detect()
+        return self.mode
+
+    def _detect(self) -> bool:
+        """A namespace keeps the mode of its first writer, so that all clients agree."""
+        version = self._version()
+        if version == b"%d" % WATCH_SCHEMA:
+            return False
+        is_allowed = self.allows_scripting()
+        if version == b"%d" % SCHEMA and not is_allowed:
+            raise self.other_mode()
+        return is_allowed
+
+    def check_version(self, version: bytes | None) -> None:
+        """Raise `SchemaMismatch` for a namespace of the other mode or of a later release."""
+        uses_scripts = self.mode is not False
+        known = SCHEMA if uses_scripts else WATCH_SCHEMA
+        if version is None or int(version) == known:
+            return
+        if int(version) == WATCH_SCHEMA:
+            raise SchemaMismatch(
+                f"{self.where}: namespace {self.namespace!r} is used without Lua scripts, and this "
+                "client uses them. Set lua=off in its URL, or use another namespace"
+            )
+        if int(version) == SCHEMA:
+            raise self.other_mode()
+        raise SchemaMismatch(
+            f"{self.where}: namespace {self.namespace!r} has version {int(version)}, this "
+            f"taskmq knows {known}: it was used by a later version; upgrade taskmq here"
+        )
+
+    def other_mode(self) -> SchemaMismatch:
+        """The error for a client without scripts in a namespace that needs them."""
+        return SchemaMismatch(
+            f"{self.where}: namespace {self.namespace!r} is used with Lua scripts, and this client "
+            "has lua=off or may not run them. Allow scripting (+@scripting) and remove lua=off, "
+            "or use another namespace"
+        )
 
     def subscriber(self) -> AbstractConnection:
         """A connection for a listener. Raises what the driver raises."""
@@ -155,29 +212,28 @@ class Server:
 
     def translated(self, error: Exception) -> TransportError:
         """The error of the port for one of the driver's."""
-        return translate(error, self.where, self.namespace)
+        return translate(error, self.where, self.namespace, lua=self.mode is not False)
 
     def close(self) -> None:
         self._link.close()
 
     def _check(self) -> None:
         if not self._checked:
-            with within(self._timeout), self._checking:
+            with within(self.timeout), self._checking:
                 if not self._checked:
                     self._look()
                     self._checked = True
 
-    def _look(self) -> None:
-        """Refuse a server that is too old, and a store of a later version."""
+    def _version(self) -> bytes | None:
         try:
-            version = self._link.call("HGET", self.name("meta"), "version")
+            version: bytes | None = self._link.call("HGET", self.name("meta"), "version")
         except FAILURES as error:
             raise self.translated(error) from error
-        if version is not None and int(version) > SCHEMA:
-            raise SchemaMismatch(
-                f"{self.where}: namespace {self.namespace!r} has version {int(version)}, this "
-                f"taskmq knows {SCHEMA}: it was used by a later version; upgrade taskmq here"
-            )
+        return version
+
+    def _look(self) -> None:
+        """Refuse a server that is too old, and a namespace in another format."""
+        self.check_version(self._version())
         info = self._info()
         found = VERSION.search(info)
         if found and (int(found[1]), int(found[2])) < OLDEST:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import cached_property, wraps
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -10,6 +11,7 @@ from msgspec.structs import replace
 
 from taskmq.clock import Clock, SystemClock
 from taskmq.envelope import Sealed
+from taskmq.errors import TransportError
 from taskmq.model.documents import Document, DocumentChange
 from taskmq.records import (
     WORKER_MEMORY,
@@ -48,7 +50,9 @@ from .wire import Arguments, encode, encode_record, replacement_of, run_of
 if TYPE_CHECKING:
     from taskmq.model.scans import JobScan, ScanPage
 
-__all__ = ["RedisTransport", "from_url"]
+    from .watch import WatchTransport
+
+__all__ = ["RedisTransport", "from_url", "open_store"]
 
 CAPABILITIES = Capabilities(
     durable=True,
@@ -84,12 +88,17 @@ def from_url(url: str, *, clock: Clock) -> RedisTransport:
 
     >>> from_url("redis://localhost:6379/0?namespace=shop", clock=SystemClock())
     """
-    return RedisTransport(parse(url), clock)
+    return open_store(parse(url), clock)
+
+
+def open_store(options: Options, clock: Clock) -> RedisTransport:
+    """The store in the mode that ``options.lua`` names, or that its first call detects."""
+    return (RedisTransport if options.lua else DualModeTransport)(options, clock)
 
 
 def reopen(options: dict[str, Any]) -> RedisTransport:
     """See `taskmq.transport.reopen_specs`."""
-    return RedisTransport(msgspec.convert(options, Options), SystemClock())
+    return open_store(msgspec.convert(options, Options), SystemClock())
 
 
 class RedisTransport:
@@ -348,3 +357,79 @@ class RedisTransport:
     def close(self) -> None:
         self._hub.close()
         self._server.close()
+
+
+def _in_selected_mode(name: str) -> Callable[..., Any]:
+    scripted = getattr(RedisTransport, name)
+
+    def operation(self: DualModeTransport, /, *args: Any, **kwargs: Any) -> Any:
+        if self._server.lua_enabled:
+            return scripted(self, *args, **kwargs)
+        return getattr(self._without_scripts, name)(*args, **kwargs)
+
+    return wraps(scripted)(operation)
+
+
+class DualModeTransport(RedisTransport):
+    """Uses scripts or ``WATCH``/``MULTI``, as `lua_enabled` says."""
+
+    _detection_failed = False
+
+    @property
+    def capabilities(self) -> Capabilities:  # type: ignore[override]  # they depend on the mode
+        """Connects once to detect the mode. In an outage, these are the `known_capabilities`."""
+        if not self._detection_failed:
+            try:
+                _ = self.lua_enabled
+            except TransportError:  # the next operation tries again, and reports the error
+                self._detection_failed = True
+        return self.known_capabilities
+
+    @property
+    def known_capabilities(self) -> Capabilities:
+        """See `taskmq.transport.known_capabilities`."""
+        return self._without_scripts.capabilities if self._server.mode is False else CAPABILITIES
+
+    @cached_property
+    def _without_scripts(self) -> WatchTransport:
+        from .watch import WatchTransport  # imported lazily: most servers allow scripts
+
+        return WatchTransport(self._server, self._clock, self._failure_ttl)
+
+    def documents(self, kind: str, names: Sequence[str] | None = None) -> list[Document]:
+        _ = self.lua_enabled  # the check of the namespace's version depends on the mode
+        return super().documents(kind, names)
+
+    def paused(self) -> list[PausedQueue]:
+        _ = self.lua_enabled
+        return super().paused()
+
+    def paused_workflows(self) -> list[PausedWorkflow]:
+        return super().paused_workflows() if self.lua_enabled else []
+
+    enqueue = _in_selected_mode("enqueue")
+    exchange = _in_selected_mode("exchange")
+    extend = _in_selected_mode("extend")
+    check = _in_selected_mode("check")
+    get = _in_selected_mode("get")
+    find = _in_selected_mode("find")
+    scan = _in_selected_mode("scan")
+    revoke = _in_selected_mode("revoke")
+    forget = _in_selected_mode("forget")
+    stats = _in_selected_mode("stats")
+    purge = _in_selected_mode("purge")
+    replay = _in_selected_mode("replay")
+    bury = _in_selected_mode("bury")
+    register = _in_selected_mode("register")
+    deregister = _in_selected_mode("deregister")
+    reclaim = _in_selected_mode("reclaim")
+    workers = _in_selected_mode("workers")
+    unpark = _in_selected_mode("unpark")
+    acquire = _in_selected_mode("acquire")
+    surrender = _in_selected_mode("surrender")
+    pause = _in_selected_mode("pause")
+    resume = _in_selected_mode("resume")
+    pause_workflow = _in_selected_mode("pause_workflow")
+    resume_workflow = _in_selected_mode("resume_workflow")
+    write = _in_selected_mode("write")
+    maintain = _in_selected_mode("maintain")

@@ -1,0 +1,72 @@
+"""Store new jobs, and refuse those that need the scripts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from taskmq.envelope import Sealed
+from taskmq.errors import ConfigError
+from taskmq.transport import Enqueued
+from taskmq.transports._shared_fields import is_free
+from taskmq.transports.memory import enqueue as rules
+from taskmq.transports.redis.batch_limit import check_batch_size
+
+from .transaction import MAX_WATCHED, Command, Database, Transaction
+from .working_set import WorkingSet
+
+__all__ = ["check_supported", "enqueue"]
+
+
+def enqueue(database: Database, batch: Sequence[Sealed]) -> list[Enqueued]:
+    """See `taskmq.transport.Producer.enqueue`.
+
+    A small batch without dependencies changes no stored job. It takes no lock, so producers do not
+    wait for workers or for each other.
+    """
+    check_supported(batch, ConfigError)
+    check_batch_size(batch, database.server.max_batch)
+    keys, envelopes = database.keys, [sealed.envelope for sealed in batch]
+    ids = [envelope.id for envelope in envelopes]
+    names = [envelope.key for envelope in envelopes if envelope.key is not None]
+    edges = sum(len(envelope.after) for envelope in envelopes)
+    is_small = len(ids) + len(names) <= MAX_WATCHED
+    reads: list[Command] = [("INCRBY", keys.sequence, str(len(batch)))]
+    if is_small:
+        watched = [*map(keys.job, ids), *map(keys.idempotency, names)]
+        reads += [("WATCH", *watched), ("MGET", *watched)]
+
+    def step(transaction: Transaction) -> list[Enqueued]:
+        store = WorkingSet(transaction)
+        store.number_from(transaction.replies[0], len(batch))
+        if is_small:
+            store.accept(ids, transaction.replies[2][: len(ids)])
+            store.accept_keys(names, transaction.replies[2][len(ids) :])
+        if edges or not is_small:
+            store.load_for(batch)
+        answers = rules.enqueue(store, batch, transaction.now)
+        store.save()
+        return answers
+
+    size = len(batch) + edges
+    return database.transact(step, reads, size=size, try_unlocked=is_small and not edges)
+
+
+def check_supported(batch: Iterable[Sealed], error: type[Exception]) -> None:
+    """Raise ``error`` for a job that needs a missing capability. A client that has not yet
+    detected the mode cannot check this itself."""
+    for sealed in batch:
+        if is_free(sealed):
+            continue
+        envelope = sealed.envelope
+        if envelope.limits:
+            need = f"has a {envelope.limits[0].kind} limit"
+        elif envelope.fair is not None:
+            need = "has a fair_key"
+        elif sealed.capacity is not None:
+            need = f"goes to queue {envelope.queue!r}, which has a capacity"
+        else:
+            continue
+        raise error(
+            f"a job of {envelope.task!r} {need}, which Redis cannot enforce without Lua scripts; "
+            "nothing was stored. Remove the option, or use a server that allows scripting"
+        )

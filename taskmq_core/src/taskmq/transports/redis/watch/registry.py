@@ -1,0 +1,149 @@
+"""The worker registry, named leases and documents."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from taskmq.model.documents import DocumentChange
+from taskmq.records import Reclaimed, WorkerRecord
+from taskmq.transports.memory.reserve import dropped_of, take_back
+from taskmq.transports.redis.documents import document_of
+from taskmq.transports.redis.wire import encode_record
+
+from .records import encode
+from .transaction import Command, Database, Transaction
+from .working_set import WorkingSet
+
+__all__ = [
+    "acquire",
+    "forget_ended_leases",
+    "forget_silent",
+    "reclaim",
+    "register",
+    "surrender",
+    "workers",
+    "write_documents",
+]
+
+_decode_worker = msgspec.json.Decoder(WorkerRecord).decode
+_decode_lease = msgspec.msgpack.Decoder(tuple[str, float]).decode
+
+
+def register(database: Database, worker: WorkerRecord) -> None:
+    key = database.keys.workers
+
+    def step(transaction: Transaction) -> None:
+        (entry,) = transaction.replies
+        if entry is None or not worker.is_superseded_by(_decode_worker(entry)):
+            transaction.writes.append(("HSET", key, worker.id, encode_record(worker)))
+
+    database.transact(step, [("HGET", key, worker.id)])
+
+
+def workers(database: Database) -> list[WorkerRecord]:
+    (entries,) = database.read([("HVALS", database.keys.workers)])
+    return sorted(map(_decode_worker, entries), key=lambda worker: worker.id)
+
+
+def reclaim(database: Database, worker: WorkerRecord) -> Reclaimed:
+    keys = database.keys
+
+    def step(transaction: Transaction) -> Reclaimed:
+        entry, queues = transaction.replies
+        if entry is None or not _decode_worker(entry).is_same_run(worker):
+            return Reclaimed()
+        store = WorkingSet(transaction)
+        indexes = [keys.index(f"leased:{queue.decode()}") for queue in queues]
+        replies = transaction.read([("ZRANGE", index, "0", "-1") for index in indexes])
+        leased = store.load_members(sorted(member for reply in replies for member in reply))
+        held = [job for job in leased if job.worker == worker.id]
+        for job in held:
+            take_back(store, job, transaction.now, "its worker is gone")
+        store.save()
+        transaction.writes.append(("HDEL", keys.workers, worker.id))
+        return Reclaimed(len(held), tuple(dropped_of(held)))
+
+    return database.transact(step, [("HGET", keys.workers, worker.id), ("SMEMBERS", keys.queues)])
+
+
+def forget_silent(transaction: Transaction, since: float) -> int:
+    """Delete the workers without a heartbeat after ``since``; how many there were."""
+    key = transaction.keys.workers
+    (entries,) = transaction.read([("HVALS", key)])
+    silent = [each.id for each in map(_decode_worker, entries) if each.heartbeat_at <= since]
+    transaction.writes += [("HDEL", key, worker_id) for worker_id in silent]
+    return len(silent)
+
+
+def acquire(database: Database, name: str, owner: str, ttl: float) -> bool:
+    key = database.keys.leases
+
+    def step(transaction: Transaction) -> bool:
+        if _holder(transaction.replies[0], transaction.now) not in (None, owner):
+            return False
+        transaction.writes.append(("HSET", key, name, encode((owner, transaction.now + ttl))))
+        return True
+
+    return database.transact(step, [("HGET", key, name)], lock="leases")
+
+
+def surrender(database: Database, name: str, owner: str) -> bool:
+    key = database.keys.leases
+
+    def step(transaction: Transaction) -> bool:
+        if _holder(transaction.replies[0], transaction.now) != owner:
+            return False
+        transaction.writes.append(("HDEL", key, name))
+        return True
+
+    return database.transact(step, [("HGET", key, name)], lock="leases")
+
+
+def forget_ended_leases(database: Database) -> None:
+    key = database.keys.leases
+
+    def step(transaction: Transaction) -> None:
+        for name, entry in zip(*transaction.replies, strict=True):
+            if _holder(entry, transaction.now) is None:
+                transaction.writes.append(("HDEL", key, name))
+
+    database.transact(step, [("HKEYS", key), ("HVALS", key)], lock="leases")
+
+
+def _holder(entry: bytes | None, now: float) -> str | None:
+    if entry is None:
+        return None
+    owner, until = _decode_lease(entry)
+    return owner if now < until else None
+
+
+def write_documents(database: Database, changes: Sequence[DocumentChange]) -> list[bool]:
+    """See `taskmq.transport.Documents.write`."""
+    keys = database.keys
+
+    def step(transaction: Transaction) -> list[bool]:
+        revisions = {
+            (each.kind, each.name): value and document_of(each.kind, each.name, value).revision
+            for each, value in zip(changes, transaction.replies, strict=True)
+        }
+        written = []
+        for each in changes:
+            written.append(revisions[each.kind, each.name] == each.expected)
+            if written[-1]:
+                revisions[each.kind, each.name] = None if each.data is None else each.revision
+                transaction.writes.append(_write(keys.documents(each.kind), each))
+        kinds = {each.kind for each, done in zip(changes, written, strict=True) if done}
+        transaction.writes += [("PUBLISH", keys.channel("kind", kind), "") for kind in kinds]
+        return written
+
+    reads = [("HGET", keys.documents(each.kind), each.name) for each in changes]
+    return database.transact(step, reads, lock="documents", size=len(changes))
+
+
+def _write(key: str, change: DocumentChange) -> Command:
+    if change.data is None:
+        return ("HDEL", key, change.name)
+    revision = change.revision.encode()
+    return ("HSET", key, change.name, b"%d:%b%b" % (len(revision), revision, change.data))

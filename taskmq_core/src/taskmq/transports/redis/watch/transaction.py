@@ -1,0 +1,231 @@
+"""Read, decide and write atomically without scripts.
+
+A transaction takes a short lock, watches the lock's key, reads, and commits with ``MULTI``. The
+lock only makes clients take turns. ``WATCH`` provides the safety: if the lock has expired or has
+changed hands, ``EXEC`` writes nothing and the transaction starts again.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Sequence
+from typing import Any, TypeVar
+
+from taskmq.clock import Clock
+from taskmq.errors import TransportUnavailable
+from taskmq.support.deadlines import left
+from taskmq.transports.redis.connections import DeadlineConnection
+from taskmq.transports.redis.errors import FAILURES
+from taskmq.transports.redis.server import WATCH_SCHEMA, Server
+
+from .keys import Keys
+
+__all__ = ["Command", "Database", "Transaction", "chunked"]
+
+T = TypeVar("T")
+Command = tuple[bytes | str, ...]
+
+LOCK_TTL = 0.5
+"""Seconds for which a client that dies in a transaction delays the others."""
+LOCK_TTL_PER_JOB = 0.0002
+MAX_LOCK_TTL = 30.0
+LOCKED_ATTEMPTS = 6
+"""Each attempt that outlasts its lock makes the next lock four times as long."""
+UNLOCKED_ATTEMPTS = 3
+LOCK_WAIT = 0.2
+"""Seconds between checks for a lock that has expired. A release wakes the next waiter at once."""
+MAX_WATCHED = 500
+"""Redis takes quadratic time to watch many keys."""
+MAX_ARGUMENTS = 10_000
+MARKER = "this namespace is used without Lua (lua=off)"
+
+
+class ConflictError(Exception):
+    """Another client has changed a watched key. Nothing was written."""
+
+
+def chunked(name: str, key: str | None, values: Sequence[bytes | str]) -> list[Command]:
+    """Commands that together carry ``values``; pairs stay together."""
+    head = (name,) if key is None else (name, key)
+    starts = range(0, len(values), MAX_ARGUMENTS)
+    return [(*head, *values[start : start + MAX_ARGUMENTS]) for start in starts]
+
+
+class Transaction:
+    """One attempt. Reads go to the server at once; writes are collected for `commit`."""
+
+    def __init__(self, connection: DeadlineConnection, keys: Keys, lock: str | None) -> None:
+        self.keys = keys
+        self.now = 0.0
+        self.server_microseconds = 0
+        self.replies: list[Any] = []
+        """The replies to the reads that were sent together with the request for the lock."""
+        self.writes: list[Command] = []
+        self.is_open = True
+        self._connection = connection
+        self._lock = lock
+        self._lock_ms = ""
+        self._excludes_producers = False
+
+    def read(self, commands: Sequence[Command]) -> list[Any]:
+        """Send commands in one round trip."""
+        return self._connection.pipeline(commands) if commands else []
+
+    def begin(self, reads: Sequence[Command], ttl: float, patience: float) -> bytes | None:
+        """Take the lock, if any, and send the first reads. Returns the namespace's version."""
+        keys, lock = self.keys, self._lock
+        common = [("HGET", keys.meta, "version"), ("TIME",), *reads]
+        if lock is None:
+            replies = self.read([("WATCH", keys.bulk), ("GET", keys.bulk), *common])
+            if replies[1] is not None:
+                self.read([("UNWATCH",)])
+                raise ConflictError
+        else:
+            self._lock_ms = str(int(ttl * 1000))
+            replies = self._acquire(lock, common, patience)
+        version, (seconds, microseconds), *self.replies = replies[-len(common) :]
+        self.server_microseconds = int(seconds) * 1_000_000 + int(microseconds)
+        self.now = self.server_microseconds / 1_000_000
+        return version if isinstance(version, bytes) else None
+
+    def _acquire(self, lock: str, reads: list[Command], patience: float) -> list[Any]:
+        token = os.urandom(8).hex().encode()
+        take: list[Command] = [("SET", lock, token, "NX", "PX", self._lock_ms)]
+        take += [("WATCH", lock), ("GET", lock), *reads]
+        deadline = time.monotonic() + patience
+        replies = self.read(take)
+        while replies[-len(reads) - 1] != token:
+            remaining = deadline - time.monotonic()
+            if remaining <= 0:
+                raise TimeoutError(f"another client held {lock} for {patience:.1f} s")
+            # The server runs the rest of this pipeline as soon as BLPOP returns, so waiters get
+            # the lock in the order of their arrival.
+            wait = f"{max(0.01, min(LOCK_WAIT, remaining / 2)):.3f}"
+            replies = self.read([("UNWATCH",), ("BLPOP", f"{lock}:free", wait), *take])
+        return replies
+
+    def guard(self, keys: Sequence[str]) -> list[Command]:
+        """Commands to send before reading keys that a producer without the lock may create."""
+        if not keys or self._excludes_producers:
+            return []
+        if len(keys) <= MAX_WATCHED or self._lock is None:
+            return [("WATCH", *keys)]
+        self._excludes_producers = True
+        return [("SET", self.keys.bulk, "1", "PX", self._lock_ms), ("WATCH", self.keys.bulk)]
+
+    def commit(self, then_read: Sequence[Command] = ()) -> list[Any]:
+        """Apply the writes and release the lock. Returns the replies to ``then_read``, which see
+        the writes. Raises `ConflictError`."""
+        self.is_open = False
+        release: list[Command] = [("DEL", self.keys.bulk)] if self._excludes_producers else []
+        if self._lock is not None:
+            free = f"{self._lock}:free"
+            release += [("DEL", self._lock, free), ("LPUSH", free, "1"), ("PEXPIRE", free, "1000")]
+        results = self.read([("MULTI",), *self.writes, *then_read, *release, ("EXEC",)])[-1]
+        if results is None:
+            raise ConflictError
+        for result in results:
+            if isinstance(result, Exception):
+                raise result
+        return list(results[len(self.writes) : len(self.writes) + len(then_read)])
+
+    def rollback(self) -> None:
+        """Release the lock without writing. Raises `ConflictError` if the reads were stale."""
+        self.writes.clear()
+        self.commit()
+
+
+class Database:
+    """Runs transactions and reads on one namespace. Raises `TransportError`."""
+
+    def __init__(self, server: Server, clock: Clock | None) -> None:
+        self.server = server
+        self.keys = Keys(server.prefix)
+        self._clock = clock
+
+    def read(self, commands: Sequence[Command]) -> list[Any]:
+        """Send read-only commands in one round trip."""
+        every = [("HGET", self.keys.meta, "version"), *commands]
+        version, *replies = self.server.session(lambda connection: connection.pipeline(every))
+        self.server.check_version(version)
+        return replies
+
+    def now(self) -> float:
+        if self._clock is not None:
+            return self._clock.now()
+        seconds, microseconds = self.server.call("TIME")
+        return int(seconds) + int(microseconds) / 1_000_000
+
+    def transact(
+        self,
+        step: Callable[[Transaction], T],
+        reads: Sequence[Command] = (),
+        *,
+        lock: str = "jobs",
+        size: int = 0,
+        try_unlocked: bool = False,
+    ) -> T:
+        """Run ``step`` until it commits. ``size`` estimates how many jobs it changes.
+
+        With ``try_unlocked``, the first attempts take no lock: ``reads`` must watch what they read.
+        """
+        ttl = LOCK_TTL + size * LOCK_TTL_PER_JOB
+        attempts: list[tuple[str | None, float]] = [(None, 0.0)] * UNLOCKED_ATTEMPTS * try_unlocked
+        key = self.keys.lock(lock)
+        attempts += [(key, min(ttl * 4**n, max(ttl, MAX_LOCK_TTL))) for n in range(LOCKED_ATTEMPTS)]
+
+        def run(connection: DeadlineConnection) -> T:
+            for lock_key, lock_ttl in attempts:
+                try:
+                    return self._attempt(connection, step, reads, lock_key, lock_ttl)
+                except ConflictError:
+                    continue
+            raise TransportUnavailable(
+                f"{self.server.where}: other clients interrupted a transaction {len(attempts)} "
+                "times; nothing was written"
+            )
+
+        return self.server.session(run)
+
+    def _attempt(
+        self,
+        connection: DeadlineConnection,
+        step: Callable[[Transaction], T],
+        reads: Sequence[Command],
+        lock: str | None,
+        ttl: float,
+    ) -> T:
+        transaction = Transaction(connection, self.keys, lock)
+        version = transaction.begin(reads, ttl, left(self.server.timeout))
+        if version is None:
+            transaction.rollback()
+            self._claim_namespace(connection)
+            raise ConflictError
+        if self._clock is not None:
+            transaction.now = self._clock.now()
+        try:
+            self.server.check_version(version)
+            result = step(transaction)
+        except FAILURES:
+            raise
+        except Exception:
+            if transaction.is_open:
+                transaction.rollback()
+            raise
+        if transaction.is_open:
+            transaction.commit()
+        return result
+
+    def _claim_namespace(self, connection: DeadlineConnection) -> None:
+        """Mark an unused namespace. Clients that use scripts refuse its version; those that have
+        already checked it fail on the keys of the wrong type."""
+        meta, blocked = self.keys.meta, self.keys.of_scripts
+        _, version, in_use = connection.pipeline(
+            [("WATCH", meta, *blocked), ("HGET", meta, "version"), ("EXISTS", *blocked)]
+        )
+        if version is None and in_use and connection.request(("TYPE", blocked[1])) != b"string":
+            raise self.server.other_mode()
+        marks: list[Command] = [("SET", key, MARKER) for key in blocked]
+        marks.append(("HSET", meta, "version", str(WATCH_SCHEMA), "seq", MARKER))
+        connection.pipeline([("MULTI",), *(marks if version is None else ()), ("EXEC",)])

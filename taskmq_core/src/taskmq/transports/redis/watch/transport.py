@@ -1,0 +1,230 @@
+"""The `Transport` implementation without scripts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import TypeVar
+
+from taskmq.clock import Clock
+from taskmq.envelope import Sealed
+from taskmq.errors import ConfigError
+from taskmq.model.documents import DocumentChange
+from taskmq.model.scans import JobScan, ScanPage
+from taskmq.model.weighted_turns import Turns
+from taskmq.records import (
+    JobFilter,
+    JobRecord,
+    MaintenanceReport,
+    QueueStats,
+    Reclaimed,
+    WorkerRecord,
+)
+from taskmq.states import TERMINAL, JobState
+from taskmq.transport import (
+    Capabilities,
+    Delivery,
+    Enqueued,
+    Exchange,
+    LeaseStatus,
+    Reservation,
+    Settlement,
+)
+from taskmq.transports.memory import terminal_states
+from taskmq.transports.memory.job import lease_status
+from taskmq.transports.redis.server import Server
+
+from . import deadlines, query, registry
+from .enqueue import check_supported, enqueue
+from .exchange import exchange
+from .records import encode
+from .transaction import Command, Database, Transaction
+from .working_set import WorkingSet
+
+__all__ = ["CAPABILITIES", "WatchTransport"]
+
+T = TypeVar("T")
+
+CAPABILITIES = Capabilities(
+    durable=True,
+    shared=True,
+    workflows=True,
+    limits=False,
+    capacity=False,
+    fair_turns=False,
+    limitations=(
+        "Lua scripts are off: no rate or concurrency limits, queue capacity, fair queueing or "
+        "workflow pauses",
+        "jobs cannot be stored within the caller's transaction",
+    ),
+)
+PURGED_AT_ONCE = 2000
+
+
+class WatchTransport:
+    """The operations that `RedisTransport` runs as scripts. Listeners, and reads of documents and
+    pauses, are the same in both modes and stay with that class."""
+
+    capabilities = CAPABILITIES
+
+    def __init__(self, server: Server, clock: Clock | None, failure_ttl: float | None) -> None:
+        self._database = Database(server, clock)
+        self._keys = self._database.keys
+        self._failure_ttl = failure_ttl
+        self._turns = Turns()
+
+    def _change(self, ids: Sequence[str], change: Callable[[WorkingSet, float], T]) -> T:
+        """Load jobs, apply ``change`` and save the result, atomically."""
+
+        def step(transaction: Transaction) -> T:
+            store = WorkingSet(transaction)
+            store.load(ids)
+            result = change(store, transaction.now)
+            store.save()
+            return result
+
+        return self._database.transact(step, size=len(ids))
+
+    def _command(self, command: Command, *then: Command) -> bool:
+        """Run a command in its turn among the transactions; whether it changed anything."""
+        return bool(self._database.transact(lambda each: each.commit([command, *then]))[0])
+
+    def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
+        return enqueue(self._database, sealed) if sealed else []
+
+    def exchange(
+        self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
+    ) -> Exchange:
+        if not settlements and reservation is None:
+            return Exchange()
+        return exchange(self._database, settlements, reservation, self._turns, self._failure_ttl)
+
+    def extend(self, deliveries: Sequence[Delivery], lease: float) -> list[LeaseStatus]:
+        def change(store: WorkingSet, now: float) -> list[LeaseStatus]:
+            statuses = [lease_status(store.loaded.get(each.job_id), each) for each in deliveries]
+            for delivery, status in zip(deliveries, statuses, strict=True):
+                if status is not LeaseStatus.LOST:
+                    store.extend(store.loaded[delivery.job_id], now + lease)
+            return statuses
+
+        return self._change([each.job_id for each in deliveries], change) if deliveries else []
+
+    def check(self, deliveries: Sequence[Delivery]) -> list[LeaseStatus]:
+        jobs = query.get(self._database, [each.job_id for each in deliveries])
+        return list(map(lease_status, jobs, deliveries))
+
+    def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
+        return [job and job.record() for job in query.get(self._database, job_ids)]
+
+    def find(self, filter: JobFilter) -> list[JobRecord]:
+        return query.find(self._database, filter)
+
+    def scan(self, wanted: JobScan) -> ScanPage:
+        return query.scan(self._database, wanted)
+
+    def stats(self, queues: Sequence[str] | None = None) -> list[QueueStats]:
+        return query.stats(self._database, queues)
+
+    def revoke(
+        self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
+    ) -> list[bool]:
+        def change(store: WorkingSet, now: float) -> list[bool]:
+            active = {id: job for id, job in store.loaded.items() if job.state not in TERMINAL}
+            store.load_dependents(active.values())
+            terminal_states.revoke_all(store, active.values(), now, by=by, terminate=terminate)
+            return [job_id in active for job_id in job_ids]
+
+        return self._change(job_ids, change)
+
+    def forget(self, job_ids: Sequence[str]) -> int:
+        states = TERMINAL - {JobState.FAILED}
+        return self._change(
+            job_ids, lambda store, now: terminal_states.discard_if(store, job_ids, states, now)
+        )
+
+    def bury(self, job_ids: Sequence[str]) -> int:
+        states = {JobState.FAILED}
+        return self._change(
+            job_ids, lambda store, now: terminal_states.discard_if(store, job_ids, states, now)
+        )
+
+    def replay(self, job_ids: Sequence[str], envelopes: Mapping[str, Sealed]) -> list[bool]:
+        def change(store: WorkingSet, now: float) -> list[bool]:
+            store.load_dependents(store.loaded.values())
+            return [terminal_states.replay(store, id, envelopes.get(id), now) for id in job_ids]
+
+        check_supported(envelopes.values(), ConfigError)
+        return self._change(job_ids, change)
+
+    def purge(self, queue: str) -> int:
+        """In steps, and no more jobs than waited at the start."""
+        indexes = [self._keys.index(f"{kind}:{queue}") for kind in ("ready", "delayed")]
+
+        def change(store: WorkingSet, now: float) -> int:
+            count = min(total - purged, PURGED_AT_ONCE)
+            parts = store.transaction.read([("ZRANGE", i, "0", str(count - 1)) for i in indexes])
+            jobs = store.load_members([member for part in parts for member in part][:count])
+            store.load_dependents(jobs)
+            store.load_keys(job.key for job in jobs)
+            for job in jobs:
+                terminal_states.discard(store, job, now)
+                store.free_key(job)
+            return len(jobs)
+
+        total: int = sum(self._database.read([("ZCARD", index) for index in indexes]))
+        purged = 0
+        while purged < total and (deleted := self._change((), change)):
+            purged += deleted
+        return purged
+
+    def unpark(self, tasks: Sequence[str]) -> int:
+        def change(store: WorkingSet, now: float) -> int:
+            (members,) = store.transaction.read([("ZRANGE", index, "0", "-1")])
+            parked = store.load_members(members)
+            chosen = [job for job in parked if job.task in wanted and job.visible_at > now]
+            for job in chosen:
+                store.reschedule(job, now, visible_at=now)
+            return len(chosen)
+
+        index, wanted = self._keys.index("park_ends"), frozenset(tasks)
+        return self._change((), change)
+
+    def maintain(self, limit: int = 1000) -> MaintenanceReport:
+        return deadlines.maintain(self._database, limit)
+
+    def register(self, worker: WorkerRecord) -> None:
+        registry.register(self._database, worker)
+
+    def deregister(self, worker_id: str) -> None:
+        self._command(("HDEL", self._keys.workers, worker_id))
+
+    def reclaim(self, worker: WorkerRecord) -> Reclaimed:
+        return registry.reclaim(self._database, worker)
+
+    def workers(self) -> list[WorkerRecord]:
+        return registry.workers(self._database)
+
+    def acquire(self, name: str, owner: str, ttl: float) -> bool:
+        return registry.acquire(self._database, name, owner, ttl)
+
+    def surrender(self, name: str, owner: str) -> bool:
+        return registry.surrender(self._database, name, owner)
+
+    def write(self, changes: Sequence[DocumentChange]) -> list[bool]:
+        return registry.write_documents(self._database, changes) if changes else []
+
+    def pause(self, queue: str, *, by: str, reason: str = "") -> bool:
+        pause = encode((by, self._database.now(), reason))
+        return self._command(("HSETNX", self._keys.paused, queue, pause))
+
+    def resume(self, queue: str) -> bool:
+        wake = ("PUBLISH", self._keys.channel("queue", queue), "")
+        return self._command(("HDEL", self._keys.paused, queue), wake)
+
+    def pause_workflow(self, workflow: str, *, by: str, reason: str = "") -> bool:
+        raise ConfigError(
+            f"workflow {workflow} cannot be paused: Redis needs Lua scripts for that. Pause its "
+            "queue, or use a server that allows scripting"
+        )
+
+    def resume_workflow(self, workflow: str) -> bool:
+        return False  # none can be paused

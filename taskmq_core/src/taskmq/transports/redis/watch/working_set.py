@@ -1,0 +1,206 @@
+"""The jobs that one transaction has loaded, in the form that the memory store's rules work on."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, cast
+
+import msgspec
+
+from taskmq.envelope import Sealed
+from taskmq.transports.memory.job import Job
+from taskmq.transports.memory.lanes import READY_STATES
+from taskmq.transports.memory.store import Key, Store
+
+from .changes import Changes
+from .records import StoredJob, decode_job, encode, id_of
+from .transaction import Transaction, chunked
+
+__all__ = ["WorkingSet"]
+
+READ_AHEAD_AFTER = 8
+READ_AHEAD = 500
+"""A walk along a chain needs one job after another. After a few such reads, each read also loads
+this many jobs on either side in the store's order."""
+
+_decode_key = msgspec.msgpack.Decoder(Key).decode
+
+
+class WorkingSet(Store):
+    """A `Store` that loads jobs on demand. `save` turns its changes into the transaction's writes.
+
+    Loading on demand costs a round trip, so callers first `load` what they know they will need.
+    """
+
+    def __init__(self, transaction: Transaction, failure_ttl: float | None = None) -> None:
+        super().__init__()
+        self.transaction = transaction
+        self.loaded: dict[str, StoredJob] = {}
+        self.stored: dict[str, bytes | None] = {}
+        """Each record that was read, as it was; ``None`` if there is no such job."""
+        self._stored_keys: dict[str, Key | None] = {}
+        self._failure_ttl = failure_ttl
+        self._single_reads = 0
+        self.jobs = cast("Any", _Jobs(self))
+        self.dependents = cast("Any", _Dependents(self))
+        self.workflows = cast("Any", _Workflows(self))
+
+    # -- reading -----------------------------------------------------------------------------
+
+    def accept(self, ids: Sequence[str], records: Sequence[bytes | None]) -> None:
+        """Add records that the caller has read."""
+        for job_id, data in zip(ids, records, strict=True):
+            if job_id not in self.stored:
+                self.stored[job_id] = data
+                if data is not None:
+                    self.loaded[job_id] = decode_job(job_id, data)
+
+    def accept_keys(self, names: Sequence[str], values: Sequence[bytes | None]) -> None:
+        for name, data in zip(names, values, strict=True):
+            key = self._stored_keys[name] = None if data is None else _decode_key(data)
+            if key is not None:
+                self.keys[name] = key
+
+    def load(self, ids: Iterable[str], *, guarded: bool = False) -> None:
+        """Read jobs in one round trip. ``guarded``: the transaction may create them."""
+        missing = [job_id for job_id in ids if job_id not in self.stored]
+        self.accept(missing, self._get(list(map(self.transaction.keys.job, missing)), guarded))
+
+    def load_keys(self, names: Iterable[str | None]) -> None:
+        """Read idempotency keys in one round trip."""
+        missing = [name for name in names if name is not None and name not in self._stored_keys]
+        keys = list(map(self.transaction.keys.idempotency, missing))
+        self.accept_keys(missing, self._get(keys, guarded=True))
+
+    def load_for(self, batch: Sequence[Sealed]) -> None:
+        """Read all that storing a batch depends on."""
+        envelopes = [sealed.envelope for sealed in batch]
+        self.load([envelope.id for envelope in envelopes], guarded=True)
+        self.load({need.job for envelope in envelopes for need in envelope.after})
+        self.load_keys(envelope.key for envelope in envelopes)
+
+    def load_dependents(self, jobs: Iterable[StoredJob]) -> None:
+        self.load({job_id for job in jobs for job_id in job.dependents})
+
+    def load_members(self, members: Iterable[bytes]) -> list[StoredJob]:
+        """The jobs of a sorted set's members, in their order."""
+        ids = list(map(id_of, members))
+        self.load(ids)
+        return [self.loaded[job_id] for job_id in ids if job_id in self.loaded]
+
+    def load_on_demand(self, ids: Sequence[str]) -> None:
+        missing = [job_id for job_id in ids if job_id not in self.stored]
+        if not missing:
+            return
+        self.load(missing)
+        self._single_reads += 1
+        job = self.loaded.get(missing[0])
+        if job is not None and self._single_reads > READ_AHEAD_AFTER:
+            bounds = str(job.sequence - READ_AHEAD), str(job.sequence + READ_AHEAD)
+            order = self.transaction.keys.index("order")
+            self.load_members(*self.transaction.read([("ZRANGEBYSCORE", order, *bounds)]))
+
+    def _get(self, keys: list[str], guarded: bool) -> list[bytes | None]:
+        guard = self.transaction.guard(keys) if guarded else []
+        replies = self.transaction.read([*guard, *chunked("MGET", None, keys)])
+        return [value for reply in replies[len(guard) :] for value in reply]
+
+    def number_from(self, last: int, count: int) -> None:
+        """New jobs get the ``count`` sequence numbers that end with ``last``."""
+        self._sequence = last - count
+
+    # -- what the rules call -------------------------------------------------------------------
+
+    def next_token(self) -> int:
+        """The server's time, which does not go back when a failover loses writes."""
+        return self.transaction.server_microseconds
+
+    def add(self, sealed: Sealed, now: float, **_placement: Any) -> Job:
+        self._sequence += 1
+        job = StoredJob.new(sealed, self._sequence, now)
+        self.loaded[job.id] = job
+        self._place(job, now)
+        return job
+
+    def extend(self, job: Job, lease_until: float) -> None:
+        job.lease_until = lease_until
+
+    def delete(self, job: Job) -> None:
+        del self.loaded[job.id]
+
+    def _place(self, job: Job, now: float) -> None:
+        stored = cast("StoredJob", job)
+        stored.is_delayed = job.visible_at > now and job.state in READY_STATES
+        stored.failure_ttl = self._failure_ttl if job.dead_reason == "error" else None
+
+    def _displace(self, job: Job) -> None:
+        """`save` finds the index entries to remove."""
+
+    # -- writing -----------------------------------------------------------------------------
+
+    def save(self) -> None:
+        changes = Changes(self.transaction.keys)
+        for job_id, before in self.stored.items():
+            job = self.loaded.get(job_id)
+            data = None if job is None else encode(job)
+            if data != before:
+                changes.put_job(job_id, before, job, data)
+        for name, old in self._stored_keys.items():
+            if (key := self.keys.get(name)) != old:
+                changes.put_key(name, key)
+        self.transaction.writes += changes.commands()
+
+
+class _Jobs:
+    """`Store.jobs`."""
+
+    def __init__(self, store: WorkingSet) -> None:
+        self._store = store
+
+    def get(self, job_id: str) -> StoredJob | None:
+        if job_id not in self._store.stored:
+            self._store.load_on_demand([job_id])
+        return self._store.loaded.get(job_id)
+
+    def __getitem__(self, job_id: str) -> StoredJob:
+        job = self.get(job_id)
+        if job is None:
+            raise KeyError(job_id)
+        return job
+
+    def __contains__(self, job_id: str) -> bool:
+        return self.get(job_id) is not None
+
+
+class _Dependents:
+    """`Store.dependents`. Each job's record lists the jobs that wait for it."""
+
+    def __init__(self, store: WorkingSet) -> None:
+        self._store = store
+
+    def get(self, job_id: str, default: Sequence[str]) -> Sequence[str]:
+        job = self._store.loaded.get(job_id)
+        if job is None or not job.dependents:
+            return default
+        self._store.load_on_demand(job.dependents)
+        return job.dependents
+
+    def setdefault(self, job_id: str, _default: list[str]) -> list[str]:
+        return cast("StoredJob", self._store.jobs[job_id]).dependents
+
+
+class _Workflows:
+    """`Store.workflows`: the ids of a workflow's jobs, in the store's order."""
+
+    def __init__(self, store: WorkingSet) -> None:
+        self._store = store
+        self._read: set[str] = set()
+
+    def __getitem__(self, workflow: str) -> list[str]:
+        store = self._store
+        if workflow not in self._read:
+            self._read.add(workflow)
+            key = store.transaction.keys.index(f"workflow:{workflow}")
+            store.load_members(*store.transaction.read([("ZRANGE", key, "0", "-1")]))
+        jobs = [job for job in store.loaded.values() if job.workflow == workflow]
+        return [job.id for job in sorted(jobs, key=lambda job: job.sequence)]
