@@ -12,7 +12,13 @@ from taskmq.errors import ConfigError, WrongDatabase
 from taskmq.events import Emitter, JobSubmitted
 from taskmq.model.documents import DocumentChange
 from taskmq.model.payload_references import OFFLOADED
-from taskmq.transport import Enqueued, TransactionalDocuments, TransactionalProducer, Transport
+from taskmq.transport import (
+    Enqueued,
+    TransactionalDocuments,
+    TransactionalProducer,
+    Transport,
+    known_capabilities,
+)
 
 from .backpressure import enqueue_or_wait
 from .capability_checks import check_jobs
@@ -55,7 +61,7 @@ def store_jobs(
 ) -> Sequence[Enqueued]:
     """Store a batch atomically, and emit an event for each job."""
     transport, config = to.transport, to.config
-    check_jobs(sealed, to.store_name, transport.capabilities)
+    check_jobs(sealed, to.store_name, known_capabilities(transport))
     if to.is_eager:
         stored = transport.enqueue(sealed)  # Never block: no worker would drain a full queue.
     elif connection is not None:
@@ -97,7 +103,7 @@ def _enqueue_within(
     try:
         return to.outbox.put(sealed, documents, now, connection)
     except WrongDatabase as error:
-        if not to.transport.capabilities.transactional:
+        if not known_capabilities(to.transport).transactional:
             raise
         try:
             return _store_within(to, sealed, documents, connection)
@@ -112,7 +118,7 @@ def _store_within(
     connection: object,
 ) -> list[Enqueued]:
     store = to.transport
-    if not store.capabilities.transactional or not isinstance(store, TransactionalProducer):
+    if not known_capabilities(store).transactional or not isinstance(store, TransactionalProducer):
         raise ConfigError(
             f"connection= needs a store in a database (sqlite://, postgresql://) or an outbox: "
             f"{to.store_name} cannot store jobs within your transaction. Set "

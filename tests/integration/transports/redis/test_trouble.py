@@ -87,7 +87,7 @@ def test_without_scripts_it_says_what_to_permit(start_service: Start, stores: An
     users = ["user default on nopass ~* &* +@all", f"{LIMITED}{NEEDED} -@scripting"]
     server = start_service(services.Redis, users=users)
     with pytest.raises(TransportError, match=r"\+@scripting") as caught:
-        stores(as_app(server)).enqueue([job()])
+        stores(as_app(server) + "&lua=on").enqueue([job()])
     assert not isinstance(caught.value, TransportUnavailable)
     assert "pw" not in str(caught.value)
     assert len(str(caught.value).splitlines()) == 1
@@ -96,7 +96,7 @@ def test_without_scripts_it_says_what_to_permit(start_service: Start, stores: An
 def test_renamed_scripts_are_named(start_service: Start, stores: Any) -> None:
     server = start_service(services.Redis, {"rename-command": 'EVALSHA ""\nrename-command EVAL ""'})
     with pytest.raises(TransportError, match="rename-command"):
-        stores(server.url).enqueue([job()])
+        stores(f"{server.url}?lua=on").enqueue([job()])
 
 
 def test_a_wrong_password_is_said_without_it(start_service: Start, stores: Any) -> None:

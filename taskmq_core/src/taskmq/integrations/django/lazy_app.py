@@ -23,6 +23,7 @@ from taskmq.client.enqueue import store_jobs
 from taskmq.client.routing import Router, Routing
 from taskmq.result import Result
 from taskmq.schedule import Schedule
+from taskmq.transport import known_capabilities
 
 from .transactions import after_commit, can_store_jobs, open_transactions
 
@@ -162,7 +163,7 @@ class DjangoApp(App):
         calls = self.before_submit(calls)
         try:
             sealed = self.seal_many(calls, self.clock.now())
-            check_jobs(sealed, self.store_name, self.transport.capabilities)
+            check_jobs(sealed, self.store_name, known_capabilities(self.transport))
         except BaseException as error:
             self.middleware.on_submit_error(calls, error)
             raise

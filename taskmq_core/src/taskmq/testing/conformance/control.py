@@ -138,7 +138,7 @@ def resume_wakes_who_listens(subject: Subject) -> None:
     equal(len(subject.reserve(5)), 1, "reserved")
 
 
-@case()
+@case("limits")
 def held_jobs_do_not_wait_for_a_paused_queue(subject: Subject) -> None:
     """A limit that queues share lets those of the open one pass."""
     limits = (Limit("concurrency", "shared", 1),)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from taskmq.envelope import Sealed
-from taskmq.errors import ConfigError
+from taskmq.errors import ConfigError, TransportError
 from taskmq.transport import Enqueued
 from taskmq.transports._shared_fields import is_free
 from taskmq.transports.memory import enqueue as rules
@@ -17,13 +17,18 @@ from .working_set import WorkingSet
 __all__ = ["check_supported", "enqueue"]
 
 
+class UnsupportedJobError(ConfigError, TransportError):
+    """A `ConfigError` to the submitter. To the spool, the outbox and workers it is a refusal by the
+    store, so they set the job aside and continue."""
+
+
 def enqueue(database: Database, batch: Sequence[Sealed]) -> list[Enqueued]:
     """See `taskmq.transport.Producer.enqueue`.
 
     A small batch without dependencies changes no stored job. It takes no lock, so producers do not
     wait for workers or for each other.
     """
-    check_supported(batch, ConfigError)
+    check_supported(batch)
     check_batch_size(batch, database.server.max_batch)
     keys, envelopes = database.keys, [sealed.envelope for sealed in batch]
     ids = [envelope.id for envelope in envelopes]
@@ -51,8 +56,8 @@ def enqueue(database: Database, batch: Sequence[Sealed]) -> list[Enqueued]:
     return database.transact(step, reads, size=size, try_unlocked=is_small and not edges)
 
 
-def check_supported(batch: Iterable[Sealed], error: type[Exception]) -> None:
-    """Raise ``error`` for a job that needs a missing capability. A client that has not yet
+def check_supported(batch: Iterable[Sealed]) -> None:
+    """Refuse a job that needs a missing capability. A client that has not yet
     detected the mode cannot check this itself."""
     for sealed in batch:
         if is_free(sealed):
@@ -66,7 +71,7 @@ def check_supported(batch: Iterable[Sealed], error: type[Exception]) -> None:
             need = f"goes to queue {envelope.queue!r}, which has a capacity"
         else:
             continue
-        raise error(
+        raise UnsupportedJobError(
             f"a job of {envelope.task!r} {need}, which Redis cannot enforce without Lua scripts; "
             "nothing was stored. Remove the option, or use a server that allows scripting"
         )

@@ -9,7 +9,6 @@ from typing import Any
 from msgspec.structs import replace
 
 from taskmq.envelope import Sealed
-from taskmq.errors import TransportError
 from taskmq.model.weighted_turns import Turns
 from taskmq.records import Readied
 from taskmq.states import JobState
@@ -91,11 +90,11 @@ def _new_jobs(settlements: Sequence[Settlement], max_batch: int | None) -> list[
     new_jobs: list[Sealed] = []
     for each in settlements:
         if isinstance(each, RetryLater) and each.envelope is not None:
-            check_supported([each.envelope], TransportError)
+            check_supported([each.envelope])
         elif isinstance(each, (Ack, Delegate)):
             batch = each.spawn if isinstance(each, Ack) else each.jobs
             if batch:
-                check_supported(batch, TransportError)
+                check_supported(batch)
                 check_batch_size(batch, max_batch)
                 new_jobs += batch
     return new_jobs

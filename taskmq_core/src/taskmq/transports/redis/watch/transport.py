@@ -152,7 +152,7 @@ class WatchTransport:
             store.load_dependents(store.loaded.values())
             return [terminal_states.replay(store, id, envelopes.get(id), now) for id in job_ids]
 
-        check_supported(envelopes.values(), ConfigError)
+        check_supported(envelopes.values())
         return self._change(job_ids, change)
 
     def purge(self, queue: str) -> int:
