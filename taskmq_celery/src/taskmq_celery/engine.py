@@ -33,9 +33,10 @@ from .execution.rate_limits import rate_of_task
 from .execution.received_job import ReceivedJob
 from .execution.run_job import MEMBER_TASK, TASK_REPORTING, call_unreached, run_job, run_member
 from .message import remaining_countdown
-from .wire.mode import BrokerKind, wire_of
+from .wire.mode import BrokerKind, is_redis, wire_of
 from .wire.opening import connection_settings, open_transport
 from .wire.policy import WorkerPolicy
+from .wire.scripting import detect, known
 
 __all__ = [
     "ERRBACKS_TASK",
@@ -246,6 +247,8 @@ class _Built(NamedTuple):
     workers: WeakSet[CeleryEngine]
     connection: tuple[Any, ...]
     broker: BrokerKind
+    is_provisional: bool
+    """Made before Redis had said whether it runs Lua."""
 
 
 def engine_for(app: Any, **changes: Any) -> CeleryEngine:
@@ -261,6 +264,11 @@ def engine_for(app: Any, **changes: Any) -> CeleryEngine:
             built = app._engine
             if built is None or (built.pid, built.revision, built.url) != key:
                 built = app._engine = _build(app, built)
+    elif built.is_provisional and not conf.task_always_eager and detect(app) != "unknown":
+        with app._finalize_mutex:
+            if app._engine is built:
+                app._engine = _build(app, built)
+            built = app._engine
     engine: CeleryEngine = built.engine
     if changes:
         transport = WorkerPolicy.around(app, engine.transport)
@@ -324,6 +332,7 @@ def _build(app: Any, before: _Built | None) -> _Built:
     conf.load()  # may change the revision
     check_settings(conf)
     wire = wire_of(app)
+    is_provisional = is_redis(conf) and known(conf) == "unknown"
     config, connection = native_config(conf), connection_settings(conf, wire)
     transport, workers = None, WeakSet[CeleryEngine]()
     if before is not None and before.pid == os.getpid():
@@ -339,9 +348,8 @@ def _build(app: Any, before: _Built | None) -> _Built:
     opened = engine.transport  # opens the store, while no other thread can
     if in_memory:
         _memories[os.getpid(), config.transport] = opened
-    return _Built(
-        os.getpid(), conf.revision, _url_of(conf), engine, workers, connection, wire.broker
-    )
+    key = os.getpid(), conf.revision, _url_of(conf)
+    return _Built(*key, engine, workers, connection, wire.broker, is_provisional)
 
 
 def _url_of(conf: Any) -> str | None:

@@ -166,6 +166,16 @@ def sql(deploy, tmp_path):
     return deploy(f"sqla+sqlite:///{tmp_path}/broker.db", lease=1.5)
 
 
-@pytest.fixture(params=["rabbit", "sqs", "files", "sql"])
+@pytest.fixture
+def no_lua_server(start_service):
+    return start_service(services.Redis, users=["user default on nopass ~* &* +@all -@scripting"])
+
+
+@pytest.fixture
+def no_lua(no_lua_server, deploy):
+    return deploy(no_lua_server.url)
+
+
+@pytest.fixture(params=["rabbit", "sqs", "files", "sql", "no_lua"])
 def site(request):
     return request.getfixturevalue(request.param)

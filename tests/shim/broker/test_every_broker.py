@@ -1,4 +1,4 @@
-"""Guarantees that hold on RabbitMQ, SQS, the filesystem and SQLAlchemy alike."""
+"""Guarantees that hold on RabbitMQ, SQS, the filesystem, SQLAlchemy and Redis without Lua."""
 
 import itertools
 

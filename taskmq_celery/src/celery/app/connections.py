@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 from kombu.utils.imports import symbol_by_name
 
+from .redis_bindings import allow_bindings_without_lua
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
@@ -128,6 +130,8 @@ class Connected:
         connection = make(
             connection_url(url), transport_options=options, **login, **place, **times, **kwargs
         )
+        if connection.transport_cls in REDIS_TRANSPORTS:
+            allow_bindings_without_lua()
         if connection.ssl is True and connection.transport_cls in REDIS_TRANSPORTS:
             # kombu ignores a bare True for Redis, and would send the password in clear text.
             login["ssl"] = {"ssl_cert_reqs": "required"}

@@ -7,10 +7,12 @@ waits hears of it at once, and whoever comes later reads it.
 from __future__ import annotations
 
 import time  # noqa: F401  # programs patch time.sleep by this path
+from collections.abc import Callable
 from functools import cached_property, partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any
+from urllib.parse import parse_qsl
 from uuid import uuid4
 
 from kombu.utils.functional import retry_over_time
@@ -25,7 +27,7 @@ from celery.exceptions import BackendStoreError, ChordError, ImproperlyConfigure
 from celery.utils.log import get_logger
 from celery.utils.time import humanize_seconds
 
-from . import base
+from . import base, redis_transactions
 from .asynchronous import AsyncBackendMixin
 from .base import BaseKeyValueStoreBackend, _create_chord_error_with_cause
 from .redis_consumer import ResultConsumer
@@ -53,6 +55,9 @@ CHORD_REMEMBERED = 24 * 3600
 GREEN_CONNECTIONS = 32
 """Connections that the greenlets of a worker share, unless ``redis_max_connections`` is set."""
 CLAIM_POLL = 0.1
+LUA_OPTION = "taskmq.transports.redis.options:lua_option"
+DENIES_COMMAND = "taskmq.transports.redis.errors:denies_command"
+"""Imported on use, because they need redis-py."""
 
 _LUA = Path(__file__).with_name("lua")
 STORE_RESULT_LUA = _LUA.joinpath("store_result.lua").read_text()
@@ -264,7 +269,27 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
 
         A custom client may override ``set`` or ``pipeline``, so it gets the transaction.
         """
-        return _redis is not None and type(self.client) is _redis.Redis
+        return _redis is not None and type(self.client) is _redis.Redis and self._runs_lua
+
+    @cached_property
+    def _runs_lua(self) -> bool:
+        """True until the server refuses a script, unless the option ``lua`` is off."""
+        in_url = dict(parse_qsl((self.url or "").partition(";")[0].partition("?")[2]))
+        option = {**self._transport_options, **in_url}.get("lua")
+        return option is None or symbol_by_name(LUA_OPTION)(option, "result_backend") is not False
+
+    def _atomically(
+        self, script: Callable[..., Any], transaction: Callable[..., Any], keys: Any, args: Any
+    ) -> Any:
+        """Run a script, or its counterpart in `redis_transactions` if the server runs no Lua."""
+        if self._runs_lua:
+            try:
+                return script(keys=keys, args=args, client=self.client)
+            except _redis.ResponseError as error:
+                if not symbol_by_name(DENIES_COMMAND)(error):
+                    raise
+                self._runs_lua = False
+        return transaction(self.client, keys, args)
 
     def forget(self, task_id: str) -> None:
         super().forget(task_id)
@@ -287,7 +312,8 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
     def add_to_chord_once(self, group_id: str, result: Any) -> None:
         """`add_to_chord` that can be repeated for the same result."""
         keys = [self.get_key_for_group(group_id, name) for name in (".t", ".d", ".c")]
-        self.client.eval(CHORD_ADD_LUA, len(keys), *keys, result.id)
+        script = partial(_eval, CHORD_ADD_LUA)
+        self._atomically(script, redis_transactions.add_part, keys, [result.id])
 
     def reopen_chord(self, group_id: str) -> None:
         """Forget that a chord with this id has finished: it is being applied again."""
@@ -348,10 +374,11 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         score = "+inf" if index is None else index
         arguments = [task_id, part, 1 if self._chord_zset else "", score]
         count = partial(
+            self._atomically,
             self._chord_part_return_script,
-            keys=list(keys.values()),
-            args=[*arguments, keep, keep_group, hold, token],
-            client=self.client,
+            redis_transactions.count_part,
+            list(keys.values()),
+            [*arguments, keep, keep_group, hold, token],
         )
         ready, added, size, mine = count()
         while can_requeue() and not mine and size and ready == int(size) + int(added or 0):
@@ -363,12 +390,14 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         try:
             self._finish_chord(request, keys[".j"], int(size) + int(added or 0))
         except Exception:
-            self.client.eval(CHORD_CLAIM_EXTEND_LUA, 2, keys[".c"], keys[".s"], token, 1)
+            script, claim = partial(_eval, CHORD_CLAIM_EXTEND_LUA), [keys[".c"], keys[".s"]]
+            self._atomically(script, redis_transactions.extend_claim, claim, [token, 1])
             raise  # the parts stay, for the next attempt
-        self._chord_cleanup_script(
-            keys=[keys[name] for name in (".c", ".j", ".t", ".s", ".d")],
-            args=[token, int(self.chord_expires or 0) or CHORD_REMEMBERED],
-            client=self.client,
+        self._atomically(
+            self._chord_cleanup_script,
+            redis_transactions.clean_up,
+            [keys[name] for name in (".c", ".j", ".t", ".s", ".d")],
+            [token, int(self.chord_expires or 0) or CHORD_REMEMBERED],
         )
 
     def _finish_chord(self, request: Any, key: Any, size: int) -> None:
@@ -418,6 +447,10 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         return super().__reduce__(
             args, {**(kwargs or {}), "expires": self.expires, "url": self.url}
         )
+
+
+def _eval(source: str, keys: Any, args: Any, client: Any) -> Any:
+    return client.eval(source, len(keys), *keys, *args)
 
 
 def _error_class(given: Any) -> Any:

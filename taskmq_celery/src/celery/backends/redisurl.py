@@ -102,6 +102,7 @@ def merged_url(
     scheme, host, port, username, password, path, query = url_to_parts(url)
     params: dict[str, Any] = dict(defaults)
     query = dict(query)
+    query.pop("lua", None)
     given = query.pop("credential_provider", None)
     if given:
         params["credential_provider"] = credential_provider(given)

@@ -51,7 +51,10 @@ class Pidbox:
         # No event: it is set by signal handlers, which may interrupt one another.
         self._stopped = self._anew = False
         self._was_connected = False
-        self._logs_outages = broker_kind(c.app.conf) != "kombu"
+
+    @property
+    def _logs_outages(self) -> bool:
+        return broker_kind(self.consumer.app.conf) != "kombu"
 
     def start(self, c: Any) -> None:
         """Returns when commands are heard, or the broker takes longer than `PATIENCE`."""

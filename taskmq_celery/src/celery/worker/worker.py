@@ -18,7 +18,8 @@ from celery.utils.text import str_to_list
 from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.control.inspection import Inspection
 from taskmq_celery.execution.rate_limits import rate_of_task
-from taskmq_celery.wire.mode import broker_kind
+from taskmq_celery.wire.mode import is_redis
+from taskmq_celery.wire.scripting import detect
 from taskmq_celery.worker import EngineWorker, WorkerReport
 
 from . import state
@@ -236,7 +237,7 @@ class WorkController(StartupOptions):
         name = "broker_connection_retry_on_startup"
         if retry is None:
             retry, name = conf.broker_connection_retry, "broker_connection_retry"
-        if retry and broker_kind(conf) == "redis":  # other brokers' transports retry by themselves
+        if retry and is_redis(conf):  # other brokers' transports retry by themselves
             most = conf.broker_connection_max_retries
             with self.app.connection_for_read() as connection:
                 connection.ensure_connection(
@@ -257,6 +258,11 @@ class WorkController(StartupOptions):
 
     def _run(self) -> None:
         self._check_broker()
+        while is_redis(self.app.conf) and detect(self.app, now=True) == "unknown":
+            logger.warning("Redis has not said whether it runs Lua scripts; asking again")
+            time.sleep(1)
+            self._end_if_stopping()
+            self._check_broker()
         self._engine = EngineWorker(self.app, self._plan(), Observer(self))
         self._engine.engine.child_factory = self.children.factory
         self.app._is_green_worker = self.pool_cls.is_green

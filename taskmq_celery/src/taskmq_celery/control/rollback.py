@@ -58,6 +58,8 @@ def roll_back(app: Any, *, dry_run: bool = False) -> Report:
     broker, report = import_module(PACKAGES[kind]), Report()
     stores = broker.job_stores(app)
     if not dry_run:
+        if kind == "kombu":
+            _reclaim_messages(engine_for(app).transport)
         for store in stores:
             _reclaim(store)
     with app.connection_for_write(transport_options={"confirm_publish": True}) as connection:
@@ -68,6 +70,15 @@ def roll_back(app: Any, *, dry_run: bool = False) -> Report:
     if kind == "redis" and not dry_run:
         broker.delete_revoked_messages(app)
     return report
+
+
+def _reclaim_messages(transport: Any) -> None:
+    with transport.queues.admin.driver() as driver:
+        if live := driver.reclaim():
+            raise TaskmqError(
+                f"{live} taskmq workers are still running: stop them first. A worker killed on "
+                "another host counts as gone when its lease has ended"
+            )
 
 
 def _reclaim(store: Transport) -> None:

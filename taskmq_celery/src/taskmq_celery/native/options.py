@@ -9,7 +9,7 @@ from typing import Any
 from taskmq import ConfigError
 from taskmq.call import Call, Options
 from taskmq.model.policy import TaskPolicy
-from taskmq_celery.wire.mode import wire_of
+from taskmq_celery.wire.mode import broker_kind, is_redis
 
 __all__ = ["call_options", "native_options", "needs_store", "policy_needs_store", "task_options"]
 
@@ -93,7 +93,7 @@ def native_options(app: Any, task: str, options: dict[str, Any]) -> dict[str, An
         if value is None or name in ("producer", "add_to_parent", "reply_to", "retry"):
             continue
         if name == "priority":
-            found[name] = -value if wire_of(app).broker == "redis" else value
+            found[name] = -value if is_redis(app.conf) else value
         elif name == "ignore_result":
             found["store_result"] = not value
         elif name in names:
@@ -117,7 +117,6 @@ def _seconds(when: Any) -> Any:
 
 def _priority(app: Any, priority: int) -> int:
     """Natively, higher runs first. In Celery's queues on Redis, 0 does."""
-    broker = wire_of(app).broker
-    if broker == "store":
+    if broker_kind(app.conf) == "store":
         return priority
-    return max(0, -priority if broker == "redis" else priority)
+    return max(0, -priority if is_redis(app.conf) else priority)

@@ -8,7 +8,7 @@ from taskmq import Transport
 from taskmq_celery.configuration.broker_urls import BROKERS
 from taskmq_celery.engine import engine_for
 
-from .mode import wire_of
+from .mode import is_redis, wire_of
 from .opening import PACKAGES
 
 __all__ = ["open_queues"]
@@ -24,6 +24,8 @@ def open_queues(url: str) -> Transport | None:
     if not wire.tasks:
         return None
     if wire.broker == "kombu":
-        return engine_for(app).transport
+        redis = import_module(PACKAGES["redis"]) if is_redis(app.conf) else None
+        has_queues = redis is None or redis.has_declared_queues(app, url)
+        return engine_for(app).transport if has_queues else None
     transport: Transport | None = import_module(PACKAGES["redis"]).open_if_declared(app, url)
     return transport

@@ -11,7 +11,9 @@ from kombu.transport import TRANSPORT_ALIASES
 
 from taskmq import ConfigError
 
-__all__ = ["Wire", "broker_kind", "first_url", "is_signed", "named_store", "wire_of"]
+from .scripting import detect, known
+
+__all__ = ["Wire", "broker_kind", "first_url", "is_redis", "is_signed", "named_store", "wire_of"]
 
 BrokerKind = Literal["store", "redis", "kombu"]
 
@@ -33,21 +35,31 @@ class Wire(NamedTuple):
 
 
 def wire_of(app: Any) -> Wire:
-    """Read the mode from the app's settings, without connecting. Raises `ConfigError`."""
+    """The mode for the app's settings. Raises `ConfigError`.
+
+    The first call connects to a Redis broker, to see whether it runs Lua.
+    """
     conf = app.conf
     choice = os.environ.get("TASKMQ_WIRE") or conf.get("taskmq_wire") or "auto"
     if choice not in CHOICES:
         raise ConfigError(
             f"taskmq_wire (or TASKMQ_WIRE) must be one of {', '.join(CHOICES)}, got {choice!r}"
         )
-    broker = broker_kind(conf)
+    broker, scripting = _kind_of_url(conf), "allowed"
+    if broker == "redis":
+        scripting = known(conf)
+        if scripting == "unknown":
+            scripting = "allowed" if conf.task_always_eager else detect(app)
+        if scripting == "denied":
+            broker = "kombu"
     if broker == "store" or choice == "native":
         return Wire(broker, tasks=False, canvases=False)
     if choice == "celery":
         return Wire(broker, tasks=True, canvases=True)
     if broker == "redis":
-        return Wire(broker, tasks=True, canvases=_steps_need_kombu(app))
-    messages = named_store(conf) is None
+        # Workers with and without Lua can run messages.
+        return Wire(broker, tasks=True, canvases=scripting != "allowed" or _steps_need_kombu(app))
+    messages = scripting == "denied" or named_store(conf) is None
     return Wire(broker, tasks=messages, canvases=messages)
 
 
@@ -81,7 +93,20 @@ def _query(url: str) -> dict[str, str]:
 
 
 def broker_kind(conf: Any) -> BrokerKind:
-    """Whether the broker is an engine store, Redis with kombu's lists, or another kombu broker."""
+    """Whether the broker is an engine store, Redis with kombu's lists, or another kombu broker.
+
+    Does not connect. A Redis that `wire_of` has found to run no Lua is another kombu broker.
+    """
+    kind = _kind_of_url(conf)
+    return "kombu" if kind == "redis" and known(conf) == "denied" else kind
+
+
+def is_redis(conf: Any) -> bool:
+    """Whether the broker is Redis with kombu's lists, with or without Lua."""
+    return _kind_of_url(conf) == "redis"
+
+
+def _kind_of_url(conf: Any) -> BrokerKind:
     url = first_url(conf.broker_write_url)
     scheme = url.partition(":")[0]
     if scheme in STORE_SCHEMES:

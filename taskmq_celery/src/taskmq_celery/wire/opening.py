@@ -31,5 +31,6 @@ def connection_settings(conf: Any, wire: Wire) -> tuple[Any, ...]:
     """The settings that a transport was opened with. It is reopened when they change."""
     if wire.broker == "store":
         return (conf.broker_write_url,)
+    counts_steps = wire.broker == "redis" and not wire.canvases
     values = (repr(getattr(conf, name)) for name in CONNECTION_SETTINGS)
-    return (conf.broker_write_url, wire.tasks, *values)
+    return (conf.broker_write_url, wire.broker, wire.tasks, counts_steps, *values)

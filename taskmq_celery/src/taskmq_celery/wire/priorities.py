@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from .mode import wire_of
+from .mode import is_redis, wire_of
 
 __all__ = ["engine_priority", "priority_step", "priority_steps"]
 
@@ -27,7 +27,6 @@ def engine_priority(app: Any, priority: Any) -> Any:
     """The priority of a native job that takes turns with the messages of the app's broker."""
     if not priority:
         return priority
-    wire = wire_of(app)
-    if wire.broker == "redis" and wire.tasks:
+    if is_redis(app.conf) and wire_of(app).tasks:
         return -priority_step(priority_steps(app.conf), priority)
     return priority

@@ -6,7 +6,7 @@ from typing import Any
 
 from celery import bootsteps
 from taskmq_celery.engine import engine_for
-from taskmq_celery.wire.mode import broker_kind
+from taskmq_celery.wire.mode import broker_kind, is_redis
 
 from .broker_link import BrokerLink
 from .mingle import Mingle
@@ -24,14 +24,14 @@ class Tasks(bootsteps.StartStopStep):
     def __init__(self, c: Any, **kwargs: Any) -> None:
         super().__init__(c, **kwargs)
         c.strategies = c.Strategies()
-        self._uses_kombu = broker_kind(c.app.conf) == "kombu"
-        if self._uses_kombu:
+        if broker_kind(c.app.conf) == "kombu" and not is_redis(c.app.conf):
             c.app._confirm_publishes()
 
     def start(self, c: Any) -> None:
         """Returns when the queues are declared and consumed, or the worker stops."""
         c.update_strategies()
-        if not (self._uses_kombu and getattr(c.controller, "runs", False) is True):
+        uses_kombu = broker_kind(c.app.conf) == "kombu"
+        if not (uses_kombu and getattr(c.controller, "runs", False) is True):
             return
         transport: Any = engine_for(c.app).transport
         consumer = transport.queues.consume(c.hostname, BrokerLink(c))

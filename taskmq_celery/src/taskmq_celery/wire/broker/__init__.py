@@ -1,4 +1,4 @@
-"""Celery's queues on RabbitMQ, SQS and every other kombu broker except Redis.
+"""Celery's queues on RabbitMQ, SQS and every other kombu broker, and on Redis without Lua.
 
 `transport` is the engine's port. Each worker has a `consumer` thread, which feeds its `dispatcher`
 through one of the `drivers`. `stores` has the job stores that may exist beside the queues.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from importlib import import_module
 from typing import Any
 
 from taskmq.envelope import Sealed
@@ -11,10 +12,11 @@ from taskmq.model.documents import Document, DocumentChange
 from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import JobFilter
 from taskmq.states import JobState
-from taskmq.transport import Enqueued, Listener, Transport
+from taskmq.transport import Capabilities, Enqueued, Listener, Transport
 from taskmq_celery.control.revocation import UNFINISHED
 from taskmq_celery.results.custom_states import SAVED_GROUP
 from taskmq_celery.wire.merged import MergedTransport
+from taskmq_celery.wire.mode import is_redis
 
 from .stores import chosen_store, implicit_stores
 from .transport import QueueTransport
@@ -41,11 +43,20 @@ class BrokerTransport(MergedTransport):
         self.queues = QueueTransport(app)
         self.chosen = chosen_store(app)
         self.implicit = [] if self.chosen else implicit_stores(app, self.queues.admin)
-        self._has_warned = False
+        self._is_redis = is_redis(app.conf)
+        self._has_warned = self._is_redis  # every worker can open the store on its own broker
         if self.chosen:
             super().__init__(self.chosen, [self.queues])
         else:
             super().__init__(self.queues, self.implicit)
+
+    @property
+    def capabilities(self) -> Capabilities:
+        """On Redis, native jobs can do what its store without Lua can."""
+        if self._is_redis and not self.chosen:
+            found: Capabilities = import_module("taskmq.transports.redis.watch").CAPABILITIES
+            return found
+        return super().capabilities
 
     @property
     def keeps_jobs(self) -> bool:

@@ -141,6 +141,7 @@ class QueueConsumer:
             with self.lock:
                 self._subscribe(driver, ())
                 self.dispatcher.flush(driver)
+                driver.leave()
                 self._driver = None
         except Exception as error:
             with self.lock:

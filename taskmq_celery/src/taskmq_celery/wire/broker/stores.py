@@ -8,6 +8,7 @@ import sqlite3
 from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, quote, unquote
@@ -18,7 +19,7 @@ from taskmq.plugins import open_transport
 from taskmq.transports.amqp.options import Options, parse
 from taskmq_celery.configuration.broker_urls import BROKERS, STORES, broker_url, store_of_results
 from taskmq_celery.configuration.local_store import existing_file, writable_file
-from taskmq_celery.wire.mode import first_url, named_store, wire_of
+from taskmq_celery.wire.mode import first_url, is_redis, named_store, wire_of
 
 from .admin import BrokerAdmin
 from .optional_store import OptionalStore
@@ -28,6 +29,9 @@ __all__ = ["chosen_store", "implicit_stores"]
 
 SERVER_INTERVAL = 10.0
 """Seconds between two looks for a store that is on a server."""
+REDIS_INTERVAL = 1.0
+REDIS_STORE = "taskmq_celery.wire.redis.native_store"
+"""Imported on demand, because it needs redis-py."""
 ISOLATING_OPTIONS = ("queue_name_prefix", "region", "data_folder_in", "data_folder_out")
 
 _open = partial(open_transport, clock=SystemClock())
@@ -36,6 +40,8 @@ _open = partial(open_transport, clock=SystemClock())
 def chosen_store(app: Any) -> Transport | None:
     """The store that the settings name, or that ``taskmq_wire="native"`` implies."""
     conf = app.conf
+    if is_redis(conf):
+        return None if wire_of(app).tasks else import_module(REDIS_STORE).open_store(app)
     named = named_store(conf)
     if named is None and wire_of(app).tasks:
         return None
@@ -48,6 +54,11 @@ def implicit_stores(app: Any, admin: BrokerAdmin) -> list[OptionalStore]:
     """The stores that were used when none was named. New jobs go to the first possible one."""
     conf, stores = app.conf, []
     scheme = _scheme(conf)
+    if is_redis(conf):
+        redis = import_module(REDIS_STORE)
+        exists, opener = partial(redis.store_exists, app), partial(redis.open_store, app)
+        url = first_url(conf.broker_read_url)
+        return [OptionalStore(url, exists, opener, interval=REDIS_INTERVAL)]
     if scheme in BROKERS and store_of_results(conf.result_backend):
         stores.append(_in_result_backend(app, admin))
     elif scheme in STORES:

@@ -10,10 +10,10 @@ from redis.exceptions import ResponseError
 from taskmq_celery.engine import engine_for
 from taskmq_celery.wire.mode import wire_of
 
-__all__ = ["findings"]
+__all__ = ["connection_findings", "findings"]
 
 GENERAL_OPTIONS = frozenset(
-    {"lease", "polling_interval", "reauth_check_interval", "connect_retries_timeout"}
+    {"lease", "lua", "polling_interval", "reauth_check_interval", "connect_retries_timeout"}
     | {"max_retries", "interval_start", "interval_step", "interval_max"}
 )
 """Transport options that are read outside kombu's Redis channel."""
@@ -22,7 +22,7 @@ GENERAL_OPTIONS = frozenset(
 def findings(app: Any) -> list[str]:
     """Risks of this configuration on this server, as sentences. Connects."""
     with app.connection_for_read() as connection:
-        found = [*_of_options(app, connection), *_of_server(connection.default_channel)]
+        found = connection_findings(app, connection)
     if not wire_of(app).canvases:
         ours = {worker.id for worker in engine_for(app).transport.workers()}
         if others := sorted({name for reply in app.control.ping() for name in reply} - ours):
@@ -31,6 +31,11 @@ def findings(app: Any) -> list[str]:
                 "the last one is replaced"
             )
     return found
+
+
+def connection_findings(app: Any, connection: Any) -> list[str]:
+    """The findings that apply with and without Lua."""
+    return [*_of_options(app, connection), *_of_server(connection.default_channel)]
 
 
 def _of_options(app: Any, connection: Any) -> list[str]:

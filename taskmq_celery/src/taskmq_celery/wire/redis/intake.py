@@ -74,7 +74,7 @@ class Intake(ForwardingTransport):
     ) -> Listener:
         if not queues:
             return self._store.listen(queues, jobs, kinds)
-        channel = KombuChannel(self._app, self._store, queues)
+        channel = KombuChannel(self._app, self._store.lists, queues, self._store.push_temporary)
         try:
             watcher = self._store.watch(queues, jobs, kinds)
         except BaseException:

@@ -10,7 +10,7 @@ import contextlib
 import logging
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
@@ -19,7 +19,12 @@ from kombu.utils.uuid import uuid
 from redis import ConnectionError as RedisConnectionError
 from redis import ResponseError
 
-from taskmq.transports.redis.inbound import InboundStore
+from taskmq.transports.redis.inbound import Lists
+from taskmq_celery.wire.mode import broker_kind
+
+from .claims import OWNERS, recover
+from .pipelines import Pipelines
+from .settings import connection_options
 
 __all__ = ["KombuChannel"]
 
@@ -52,14 +57,20 @@ def _log_reconnect(connection: Any, probe: Any, known_id: Any) -> Any:
 class KombuChannel:
     """Runs from construction until `close`, and reconnects by itself."""
 
-    def __init__(self, app: Any, store: InboundStore, names: Sequence[str]) -> None:
-        self._app, self._store = app, store
+    def __init__(
+        self,
+        app: Any,
+        lists: Lists,
+        names: Sequence[str],
+        push_temporary: Callable[[str, str, float], None],
+    ) -> None:
+        self._app, self._lists, self._push_temporary = app, lists, push_temporary
         self._queues = [app.amqp.queues[name] for name in names]
         self._fanout = [queue for queue in self._queues if queue.exchange.type == "fanout"]
         for queue in self._fanout:  # each worker runs its own copy of a fanout message
             if not queue.name.startswith("bcast."):  # such a name is this worker's alone
-                private = f"{store.lists.prefix}{queue.name}.{uuid()}"
-                store.lists.keys.setdefault(queue.name, private)
+                private = f"{lists.prefix}{queue.name}.{uuid()}"
+                lists.keys.setdefault(queue.name, private)
         self._tried, self._closed = threading.Event(), threading.Event()
         self._thread = threading.Thread(target=self._run, name="taskmq-kombu", daemon=True)
         self._thread.start()
@@ -99,7 +110,9 @@ class KombuChannel:
         while not self._closed.is_set():
             if time.monotonic() >= restore_at:
                 client_id = _log_reconnect(connection, probe, client_id)
-                channel.qos.restore_visible(num=RESTORED_AT_ONCE, interval=1)
+                self._restore_unacked(channel)
+                if broker_kind(self._app.conf) == "redis":  # without Lua, the driver does it
+                    self._recover_claims(connection, channel)
                 self._restore_bindings(channel)
                 restore_at = time.monotonic() + RESTORE_INTERVAL
             if self._fanout:
@@ -107,6 +120,23 @@ class KombuChannel:
             else:
                 self._closed.wait(RESTORE_INTERVAL)
         _log_reconnect(connection, probe, client_id)  # the next channel cannot know of it
+
+    def _restore_unacked(self, channel: Any) -> None:
+        """kombu's own sweep takes a lock that needs Lua. Each restore is a transaction anyway."""
+        if not channel.ack_emulation:
+            return
+        index = self._lists.prefix + channel.unacked_index_key
+        oldest = time.time() - channel.visibility_timeout
+        for tag in channel.client.zrangebyscore(index, 0, oldest, 0, RESTORED_AT_ONCE)[::-1]:
+            channel.qos.restore_by_tag(tag)
+
+    def _recover_claims(self, connection: Any, channel: Any) -> None:
+        """The messages of dead workers that ran without Lua, even if no such worker is left."""
+        with contextlib.suppress(ResponseError):  # an ACL may hide the key
+            if channel.client.scard(self._lists.prefix + OWNERS):
+                options = connection_options(self._app, connection)
+                with contextlib.closing(Pipelines(options)) as redis:
+                    recover(redis, self._lists.prefix)
 
     def _restore_bindings(self, channel: Any) -> None:
         """A server that was flushed or restarted has lost them, and would drop routed messages."""
@@ -120,5 +150,5 @@ class KombuChannel:
             connection.drain_events(timeout=seconds)
 
     def _keep(self, queue: str, message: Any) -> None:
-        key = next(iter(self._store.lists.of(queue).values()))
-        self._store.push_temporary(key, dumps(message.serializable()), PRIVATE_LIST_TTL)
+        key = next(iter(self._lists.of(queue).values()))
+        self._push_temporary(key, dumps(message.serializable()), PRIVATE_LIST_TTL)

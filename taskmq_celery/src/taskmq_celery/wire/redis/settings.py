@@ -13,12 +13,12 @@ from kombu.utils.url import url_to_parts
 
 from taskmq import ConfigError
 from taskmq.transports.redis.inbound import Lists
-from taskmq.transports.redis.options import PORT, SENTINEL_PORT, Options, batch_limit
+from taskmq.transports.redis.options import PORT, SENTINEL_PORT, Options, batch_limit, lua_option
 from taskmq_celery.configuration.engine_config import failure_ttl, result_ttl
 from taskmq_celery.wire.mode import first_url, wire_of
 from taskmq_celery.wire.priorities import priority_steps
 
-__all__ = ["list_layout", "store_options"]
+__all__ = ["connection_options", "list_layout", "store_options"]
 
 SEPARATOR = "\x06\x16"
 DRIVER_OPTIONS = ("client_name", "socket_keepalive", "socket_keepalive_options")
@@ -89,6 +89,12 @@ def store_options(app: Any) -> Options:
     )
 
 
+def connection_options(app: Any, connection: Any) -> Options:
+    """The server of one kombu connection, which may have failed over. Raises `ConfigError`."""
+    is_sentinel = connection.transport_cls == "sentinel"
+    return store_options(app) if is_sentinel else _server(app.conf, connection)
+
+
 def _server(conf: Any, connection: Any) -> Options:
     in_url = dict(parse_qsl(first_url(conf.broker_read_url).partition("?")[2]))
     options = {**connection.transport_options, **in_url}
@@ -119,4 +125,5 @@ def _server(conf: Any, connection: Any) -> Options:
         protocol=int(in_url.get("protocol", 2)),
         failure_ttl=failure_ttl(conf),
         max_batch=batch_limit(options.get("max_batch"), "broker_transport_options"),
+        lua=lua_option(options.get("lua"), "broker_url or broker_transport_options"),
     )

@@ -24,7 +24,7 @@ from .intake import Intake
 from .settings import list_layout, store_options
 from .unprefixed import with_unprefixed_store
 
-__all__ = ["RedisWire", "open_if_declared", "open_lists", "open_transport"]
+__all__ = ["RedisWire", "has_declared_queues", "open_if_declared", "open_lists", "open_transport"]
 
 
 def open_transport(app: Any) -> Transport:
@@ -47,6 +47,14 @@ def open_if_declared(app: Any, url: str) -> Transport | None:
             return wire
     wire.close()
     return None
+
+
+def has_declared_queues(app: Any, url: str) -> bool:
+    """Whether kombu has declared queues at that URL. Gives the app the URL's key prefix."""
+    wire = open_if_declared(app, url)
+    if wire is not None:
+        wire.close()
+    return wire is not None
 
 
 class RedisWire(ForwardingTransport):

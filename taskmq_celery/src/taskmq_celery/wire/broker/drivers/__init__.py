@@ -12,6 +12,7 @@ __all__ = ["driver_class"]
 
 DRIVERS = {
     "py-amqp": "rabbitmq:RabbitMQDriver",
+    "redis": "redis:RedisDriver",
     "sqs": "sqs:SqsDriver",
     "filesystem": "filesystem:FilesystemDriver",
     "sqlalchemy": "sql:SqlDriver",

@@ -167,6 +167,11 @@ class Driver(ABC):
     @abstractmethod
     def purge(self, queue: str) -> int: ...
 
+    def reclaim(self) -> int:
+        """Return the messages of dead workers, if that takes a client. Returns how many live
+        workers are known to hold messages."""
+        return 0
+
     def has_exchange(self, name: str) -> bool:
         return False
 
@@ -182,6 +187,9 @@ class Driver(ABC):
         if text not in self.learned:
             self.learned[text] = True
             logger.warning(text, *args)
+
+    def leave(self) -> None:  # noqa: B027  # optional
+        """The worker has settled or returned its messages, and will not reconnect."""
 
     def close(self) -> None:
         with suppress(Exception):  # the connection may be broken in any way

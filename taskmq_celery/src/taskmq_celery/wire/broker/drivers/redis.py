@@ -1,0 +1,231 @@
+"""kombu's Redis lists on a server that runs no Lua: see `taskmq_celery.wire.redis.claims`."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from functools import cached_property
+from typing import Any
+
+from kombu.utils.scheduling import cycle_by_name
+
+from taskmq import Config
+from taskmq_celery.wire.broker.fetched import NOTES, Fetched
+from taskmq_celery.wire.messages import BrokerMessage, MalformedMessage
+from taskmq_celery.wire.priorities import priority_step
+from taskmq_celery.wire.redis.arrivals import Arrivals
+from taskmq_celery.wire.redis.claims import Claims, live_owners, recover
+from taskmq_celery.wire.redis.diagnosis import connection_findings
+from taskmq_celery.wire.redis.kombu_channel import KombuChannel
+from taskmq_celery.wire.redis.native_store import stranded_jobs
+from taskmq_celery.wire.redis.payloads import parse_payload
+from taskmq_celery.wire.redis.pipelines import Options, Pipelines, is_temporary
+from taskmq_celery.wire.redis.settings import PLACEHOLDER_TAG, connection_options, list_layout
+from taskmq_celery.worker import lease_settings
+
+from .base import Demand, logger
+from .claiming import ClaimingDriver
+
+__all__ = ["RedisDriver"]
+
+MAX_CLAIM = 1000
+STRANDED_INTERVAL = 60.0
+
+
+class RedisDriver(ClaimingDriver):
+    """The handle of a claimed message is its `Slot`; of a browsed one, its list and its bytes."""
+
+    outlives_connection = True
+
+    def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
+        super().__init__(app, connection, learned)
+        if "lists" not in learned:
+            learned["lists"] = list_layout(app)
+        self._lists = learned["lists"]
+        strategy = connection.transport_options.get("queue_order_strategy")
+        self._order = cycle_by_name(strategy or "round_robin")()
+        self._subscription = ExitStack()
+        self._arrivals: Arrivals | None = None
+        self._fanout: Pipelines | None = None
+        self._stranded_at = 0.0
+
+    @cached_property
+    def _options(self) -> Options:
+        self.connection.ensure_connection(max_retries=len(self.connection.alt), interval_start=0)
+        return connection_options(self.app, self.connection)
+
+    @cached_property
+    def _redis(self) -> Pipelines:
+        return Pipelines(self._options)
+
+    @cached_property
+    def _claims(self) -> Claims:
+        lease = lease_settings(self.app.conf).get("lease", Config().lease)
+        claims: Claims = self.learned.setdefault("claims", Claims(self._lists.prefix, lease))
+        claims.resume(self._redis)
+        return claims
+
+    # -- consuming
+
+    def subscribe(self, queues: Mapping[str, Any]) -> None:
+        self._subscription.close()
+        self.queues, self._arrivals = dict(queues), None
+        self._order.update(list(queues))
+        if queues:
+            self._claims.renew(self._redis)
+            channel = KombuChannel(self.app, self._lists, list(queues), self._push_temporary)
+            self._subscription.callback(channel.close)
+            keys = [key for queue in queues for key in self._lists.of(queue).values()]
+            self._arrivals = Arrivals(self._options, keys, self.wake)
+            self._subscription.callback(self._arrivals.close)
+
+    def _push_temporary(self, key: str, message: str, ttl: float) -> None:
+        """Called in the thread of the `KombuChannel`."""
+        self._fanout = self._fanout or Pipelines(self._options)
+        self._fanout.refresh()
+        self._fanout.atomically([("LPUSH", key, message), ("EXPIRE", key, int(ttl))])
+
+    def fetch(self, demand: Demand) -> list[Fetched]:
+        # While more messages wait here than there is room for, a later claim gets a larger batch.
+        if self._arrivals is None or demand.room <= demand.ready or not self._arrivals.take():
+            return []
+        return self._claim(self._order.consume(len(self.queues)), min(demand.room, MAX_CLAIM))
+
+    def claim(self, queue: str, limit: int) -> list[Fetched]:
+        return self._claim([queue], limit)
+
+    def _claim(self, queues: Sequence[str], limit: int) -> list[Fetched]:
+        sources = self._sources(queues)
+        sizes = self._redis.send([("LLEN", key) for key in sources])
+        wanted = self._share(dict(zip(sources, sizes, strict=True)), sources, limit)
+        claimed = self._claims.take(self._redis, wanted) if wanted else []
+        if self._arrivals is not None:
+            self._arrivals.expect(more=sum(sizes) > len(claimed))
+        found = [self.decode(sources[slot.source][1], payload, slot) for slot, payload in claimed]
+        return self._without_placeholders(found)
+
+    def _sources(self, queues: Sequence[str]) -> dict[str, tuple[int, str]]:
+        """The step and the queue of each list, in the order in which kombu reads them."""
+        keys = {name: self._lists.of(name) for name in queues}
+        return {keys[name][step]: (step, name) for step in self._lists.steps for name in keys}
+
+    def _share(
+        self, sizes: Mapping[str, int], sources: Mapping[str, tuple[int, str]], limit: int
+    ) -> Counter[str]:
+        """How many messages to take from each list. Queues take turns within a priority step."""
+        wanted = Counter[str]()
+        for step in self._lists.steps:
+            keys = [key for key, size in sizes.items() if size and sources[key][0] == step]
+            while keys and limit:
+                key = keys.pop(0)
+                turn = limit if self._lists.in_order else max(1, limit // (len(keys) + 1))
+                count = min(turn, sizes[key] - wanted[key])
+                wanted[key] += count
+                limit -= count
+                if wanted[key] < sizes[key]:
+                    keys.append(key)
+        for key in wanted:
+            self._order.rotate(sources[key][1])
+        return wanted
+
+    def _without_placeholders(self, found: list[Fetched]) -> list[Fetched]:
+        """A placeholder stands for a workflow step in the store of workers that run Lua."""
+        placeholders = {
+            each for each in found if each.message.properties.get("delivery_tag") == PLACEHOLDER_TAG
+        }
+        if not placeholders:
+            return found
+        self._stranded_at = min(self._stranded_at, time.monotonic() + 1)
+        self.ack(list(placeholders))
+        return [each for each in found if each not in placeholders]
+
+    def decode(self, queue: str, payload: bytes, handle: Any) -> Fetched:
+        with suppress(MalformedMessage):
+            message = parse_payload(payload)
+            if isinstance(message.headers, dict) and NOTES not in message.headers:
+                return Fetched(queue, message, handle)  # kombu's own decoding takes twice as long
+        return super().decode(queue, payload, handle)
+
+    def keep_alive(self, held: Sequence[Fetched]) -> list[Fetched]:
+        self._claims.renew(self._redis)
+        return super().keep_alive(held)
+
+    def recover(self) -> None:
+        recover(self._redis, self._lists.prefix)
+        if time.monotonic() >= self._stranded_at:
+            self._stranded_at = time.monotonic() + STRANDED_INTERVAL
+            for text in stranded_jobs(self._redis, self._options, list(self.queues)):
+                logger.warning("%s", text)
+
+    def can_recover(self, error: Exception) -> bool:
+        return is_temporary(error) or super().can_recover(error)
+
+    # -- settling
+
+    def ack(self, messages: Sequence[Fetched]) -> None:
+        self._claims.delete(self._redis, [fetched.handle for fetched in messages])
+
+    def requeue(self, messages: Sequence[Fetched]) -> None:
+        readable = [each for each in messages if each.error is None]
+        marked = {m.handle: self.encode(m.queue, m.copy(redelivered=True)) for m in readable}
+        self._claims.rewrite(self._redis, marked)
+        self._claims.release(self._redis, [fetched.handle for fetched in messages])
+
+    def release(self, fetched: Fetched) -> None:
+        self._claims.release(self._redis, [fetched.handle])
+
+    def retry(self, fetched: Fetched) -> None:
+        self.republish(fetched, redelivered=True)  # to the tail, as in Celery
+
+    def rewrite(self, fetched: Fetched, payload: str) -> None:
+        self._claims.rewrite(self._redis, {fetched.handle: payload})
+
+    # -- administration
+
+    def put(self, queue: str, message: BrokerMessage) -> None:
+        step = self._lists.steps[0]
+        with suppress(TypeError, ValueError):  # a dead letter may have any priority
+            step = priority_step(self._lists.steps, message.properties.get("priority"))
+        self._redis.refresh()
+        self._redis.call("LPUSH", self._lists.of(queue)[step], self.encode(queue, message))
+
+    @contextmanager
+    def browse(self, queue: str) -> Iterator[list[Fetched]]:
+        lists = zip(self._lists.of(queue).values(), self._each(queue, "LRANGE", 0, -1), strict=True)
+        yield [self.decode(queue, one, (key, one)) for key, items in lists for one in items[::-1]]
+
+    def remove(self, fetched: Fetched) -> None:
+        key, payload = fetched.handle
+        self._redis.call("LREM", key, -1, payload)
+
+    def depth(self, queue: str) -> int:
+        return sum(self._each(queue, "LLEN"))
+
+    def purge(self, queue: str) -> int:
+        keys = self._lists.of(queue).values()
+        self._redis.refresh()
+        replies = self._redis.atomically([*(("LLEN", key) for key in keys), ("DEL", *keys)]) or []
+        return sum(replies[:-1])
+
+    def _each(self, queue: str, command: str, *arguments: Any) -> list[Any]:
+        self._redis.refresh()
+        return self._redis.send([(command, k, *arguments) for k in self._lists.of(queue).values()])
+
+    def reclaim(self) -> int:
+        recover(self._redis, self._lists.prefix)
+        return len(live_owners(self._redis, self._lists.prefix))
+
+    def findings(self) -> list[str]:
+        stranded = stranded_jobs(self._redis, self._options, list(self.app.amqp.queues))
+        return [*connection_findings(self.app, self.connection), *stranded]
+
+    def leave(self) -> None:
+        self._claims.end(self._redis)
+
+    def close(self) -> None:
+        self._subscription.close()
+        for pipelines in filter(None, (vars(self).get("_redis"), self._fanout)):
+            pipelines.close()
+        super().close()

@@ -1,0 +1,196 @@
+"""Hold messages from kombu's lists under a lease, without Lua.
+
+``LMOVE`` moves each message to a slot: a list of one item that belongs to one worker. A message is
+therefore always in Redis, and acknowledging it is a ``DEL``. Keys, after the global prefix:
+
+    taskmq.claims                   set of owners
+    taskmq.claims:OWNER             hash: number of slots for each source list
+    taskmq.claims:OWNER:lease       exists while the owner renews it
+    taskmq.claims:OWNER:N:LIST      slot N for the source list LIST
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import time
+import uuid
+from collections import Counter, defaultdict
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+import msgspec
+
+from taskmq.records import ProcessMark
+from taskmq.worker.process_liveness import has_ended, mark_of_this_process
+
+from .pipelines import Command, Pipelines
+
+__all__ = ["OWNERS", "Claims", "Slot", "live_owners", "recover"]
+
+logger = logging.getLogger("celery.worker.consumer.consumer")
+
+OWNERS = "taskmq.claims"
+BATCH = 500
+
+
+class Slot(NamedTuple):
+    source: str
+    number: int
+    key: str
+
+
+class _Process(msgspec.Struct):
+    """The value of a lease. It lets workers on the same host see that the owner has exited."""
+
+    pid: int
+    mark: ProcessMark | None
+
+
+class Claims:
+    """The slots of one worker. It outlives connections, and is not thread-safe."""
+
+    def __init__(self, prefix: str, lease: float) -> None:
+        self.owner = uuid.uuid4().hex
+        self._prefix, self._lease = prefix, lease
+        self._key = f"{prefix}{OWNERS}:{self.owner}"
+        self._process = msgspec.json.encode(_Process(os.getpid(), mark_of_this_process()))
+        self._counts = Counter[str]()
+        self._retired = Counter[str]()
+        self._free: defaultdict[str, list[Slot]] = defaultdict(list)
+        self._unanswered: list[Slot] = []
+        self._renew_at = 0.0
+
+    def resume(self, redis: Pipelines) -> None:
+        """Go on over a new connection, and return the messages whose claim got no reply."""
+        # A command of the old connection may still arrive: no slot that it names is used again.
+        self._retired = self._counts.copy()
+        self._free.clear()
+        self._renew_at = 0.0
+        self.renew(redis)
+        self.release(redis, self._unanswered)
+        self._unanswered = []
+
+    def take(self, redis: Pipelines, wanted: Mapping[str, int]) -> list[tuple[Slot, bytes]]:
+        """Claim up to so many of the oldest messages of each list."""
+        slots = [self._slot(source) for source, count in wanted.items() for _ in range(count)]
+        moves = [("LMOVE", slot.source, slot.key, "RIGHT", "LEFT") for slot in slots]
+        self._unanswered = slots
+        payloads = (redis.atomically([*moves, *self._registration()]) or [])[: len(slots)]
+        self._unanswered = []
+        found = list(zip(slots, payloads, strict=True))
+        self._reuse([slot for slot, payload in found if payload is None])
+        return [(slot, payload) for slot, payload in found if payload is not None]
+
+    def delete(self, redis: Pipelines, slots: Sequence[Slot]) -> None:
+        redis.call("DEL", *(slot.key for slot in slots))
+        self._reuse(slots)
+
+    def release(self, redis: Pipelines, slots: Sequence[Slot]) -> None:
+        """Put messages back at the head of their lists, in the given order."""
+        redis.send([("LMOVE", one.key, one.source, "RIGHT", "RIGHT") for one in reversed(slots)])
+        self._reuse(slots)
+
+    def rewrite(self, redis: Pipelines, payloads: Mapping[Slot, str]) -> None:
+        """Replace messages, except those that another worker has recovered."""
+        commands: list[Command] = []
+        for slot, payload in payloads.items():
+            commands += [("LPUSHX", slot.key, payload), ("LTRIM", slot.key, 0, 0)]
+        redis.atomically(commands)
+
+    def renew(self, redis: Pipelines) -> None:
+        if time.monotonic() >= self._renew_at:
+            redis.atomically(self._registration())
+            self._renew_at = time.monotonic() + self._lease / 4
+
+    def end(self, redis: Pipelines) -> None:
+        """Give up the lease, and return whatever is still held."""
+        redis.call("DEL", f"{self._key}:lease")
+        _recover_owner(redis, self._prefix, self.owner)
+
+    def _registration(self) -> list[Command]:
+        """Part of every claim, because the owner may have been taken for dead meanwhile."""
+        commands: list[Command] = [
+            ("SET", f"{self._key}:lease", self._process, "PX", max(1, int(self._lease * 1000))),
+            ("SADD", self._prefix + OWNERS, self.owner),
+        ]
+        if counts := [word for pair in self._counts.items() for word in pair]:
+            commands.append(("HSET", self._key, *counts))
+        return commands
+
+    def _slot(self, source: str) -> Slot:
+        if self._free[source]:
+            return self._free[source].pop()
+        self._counts[source] += 1
+        return _slot_of(self._key, source, self._counts[source] - 1)
+
+    def _reuse(self, slots: Sequence[Slot]) -> None:
+        for slot in reversed(slots):
+            if slot.number >= self._retired[slot.source]:
+                self._free[slot.source].append(slot)
+
+
+def live_owners(redis: Pipelines, prefix: str) -> dict[str, bool]:
+    """Whether each owner of slots is alive."""
+    owners = [each.decode() for each in redis.call("SMEMBERS", prefix + OWNERS)]
+    leases = redis.send([("GET", f"{prefix}{OWNERS}:{owner}:lease") for owner in owners])
+    here = mark_of_this_process() if owners else None
+    return {owner: _is_alive(lease, here) for owner, lease in zip(owners, leases, strict=True)}
+
+
+def recover(redis: Pipelines, prefix: str) -> None:
+    """Return the messages of dead workers to their lists."""
+    dead = [owner for owner, is_alive in live_owners(redis, prefix).items() if not is_alive]
+    if count := sum(_recover_owner(redis, prefix, owner) for owner in dead):
+        logger.warning("Returned %d messages of dead workers to their queues", count)
+
+
+def _recover_owner(redis: Pipelines, prefix: str, owner: str) -> int:
+    """Stops early if the owner returns, or another worker is recovering it."""
+    key, count = f"{prefix}{OWNERS}:{owner}", 0
+    lease = f"{key}:lease"
+    while True:
+        _, process, fields = redis.send([("WATCH", key, lease), ("GET", lease), ("HGETALL", key)])
+        if _is_alive(process, mark_of_this_process()):
+            redis.call("UNWATCH")
+            return count
+        if not fields:
+            redis.atomically([("SREM", prefix + OWNERS, owner), ("DEL", lease)])
+            return count
+        source, end = fields[0].decode(), int(fields[1])
+        start = max(0, end - BATCH)
+        slots = [_slot_of(key, source, number).key for number in reversed(range(start, end))]
+        payloads = [each for each in redis.send([("LINDEX", one, 0) for one in slots]) if each]
+        commands: list[Command] = [
+            *(("RPUSH", source, _redelivered(payload)) for payload in payloads),
+            ("DEL", *slots),
+            ("HSET", key, source, start) if start else ("HDEL", key, source),
+        ]
+        if redis.atomically(commands) is None:
+            return count
+        count += len(payloads)
+
+
+def _slot_of(owner_key: str, source: str, number: int) -> Slot:
+    return Slot(source, number, f"{owner_key}:{number}:{source}")
+
+
+def _is_alive(lease: bytes | None, here: ProcessMark | None) -> bool:
+    if lease is None:
+        return False
+    process = msgspec.json.decode(lease, type=_Process)
+    there = process.mark
+    if here and there and (here.boot, here.namespaces) == (there.boot, there.namespaces):
+        return not has_ended(process.pid, there)
+    return True
+
+
+def _redelivered(payload: bytes) -> bytes:
+    """The message with the flag that kombu sets when it restores one."""
+    with suppress(ValueError, KeyError, TypeError):
+        fields = json.loads(payload)
+        fields["properties"]["delivery_info"]["redelivered"] = True
+        return json.dumps(fields).encode()
+    return payload

@@ -1,0 +1,54 @@
+"""The engine's store beside kombu's lists, for workers that run without Lua."""
+
+from __future__ import annotations
+
+from contextlib import closing, suppress
+from dataclasses import replace
+from typing import Any
+
+from redis import ResponseError
+
+from taskmq import Transport
+from taskmq.clock import SystemClock
+from taskmq.errors import TransportError
+from taskmq.transports.redis import Options, transport
+from taskmq.transports.redis.server import Server
+
+from .pipelines import Pipelines
+from .settings import store_options
+
+__all__ = ["open_store", "store_exists", "stranded_jobs"]
+
+UNFINISHED = ("ready", "delayed", "leased", "waiting", "held", "parked")
+
+
+def open_store(app: Any) -> Transport:
+    """Connects on first use."""
+    return transport.open_store(_options(app), SystemClock())
+
+
+def store_exists(app: Any) -> bool:
+    """Whether a native job has been stored without Lua. False during an outage."""
+    with suppress(TransportError), closing(Server(_options(app))) as server:
+        return bool(server.ask("EXISTS", "meta"))
+    return False
+
+
+def _options(app: Any) -> Options:
+    return replace(store_options(app), lua=False)
+
+
+def stranded_jobs(redis: Pipelines, options: Options, queues: list[str]) -> list[str]:
+    """A warning if processes that run Lua have stored jobs for these queues."""
+    prefix = f"{options.key_prefix}{{{options.namespace}}}:"
+    count = 0
+    with suppress(ResponseError):  # an ACL may hide the keys
+        for queue in queues:
+            sizes = [("ZCARD", f"{prefix}{state}:{queue}") for state in UNFINISHED]
+            count += sum(redis.atomically(sizes) or ())
+    if not count:
+        return []
+    return [
+        f"{count} jobs on {options.where} were stored with Lua, and workers without Lua cannot "
+        "run them. Keep a worker that may run scripts until they are done"
+    ]

@@ -1,0 +1,60 @@
+"""Pipelines and transactions on one Redis connection, which never repeats a command."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+from redis import ConnectionError as RedisConnectionError
+from redis import ResponseError
+
+from taskmq.errors import StoreFull, TransportUnavailable
+from taskmq.transports.redis.connections import checkout, new_pool
+from taskmq.transports.redis.errors import FAILURES, translate
+from taskmq.transports.redis.options import Options
+
+__all__ = ["Command", "Options", "Pipelines", "is_temporary"]
+
+Command = tuple[Any, ...]
+
+
+def is_temporary(error: Exception) -> bool:
+    """Whether an error of redis-py stands for an outage, a failover or a full server."""
+    temporary = (TransportUnavailable, StoreFull)
+    return isinstance(error, FAILURES) and isinstance(translate(error, "", ""), temporary)
+
+
+class Pipelines:
+    """Not thread-safe. Raises what redis-py raises; close it after an error."""
+
+    def __init__(self, options: Options) -> None:
+        self._connection = checkout(new_pool(options, 2))
+
+    def call(self, *command: Any) -> Any:
+        return self.send([command])[0]
+
+    def send(self, commands: Sequence[Command]) -> list[Any]:
+        """The replies, after one round trip."""
+        if not commands:
+            return []
+        connection = self._connection
+        connection.send_packed_command(connection.pack_commands(commands), check_health=False)
+        return [connection.read_response(disable_decoding=True) for _ in commands]
+
+    def atomically(self, commands: Sequence[Command]) -> list[Any] | None:
+        """The replies of a transaction; ``None`` if a watched key has changed."""
+        replies: list[Any] | None = self.send([("MULTI",), *commands, ("EXEC",)])[-1]
+        for reply in replies or ():
+            if isinstance(reply, ResponseError):
+                raise reply
+        return replies
+
+    def refresh(self) -> None:
+        """Reconnect on the next command if the server has closed the idle connection."""
+        try:
+            self._connection.can_read()
+        except RedisConnectionError:
+            self.close()
+
+    def close(self) -> None:
+        self._connection.disconnect()

@@ -1,0 +1,38 @@
+"""Ask a Redis broker whether it runs Lua scripts."""
+
+from __future__ import annotations
+
+import logging
+from contextlib import closing, suppress
+from typing import Any
+
+from taskmq.errors import SchemaMismatch, TransportError
+from taskmq.transports.redis.server import Server
+from taskmq_celery.wire.scripting import Scripting
+
+from .claims import OWNERS
+from .settings import store_options
+
+__all__ = ["probe"]
+
+logger = logging.getLogger("taskmq.redis")
+
+
+def probe(app: Any) -> Scripting:
+    """The option ``lua``, or else what the server says. Raises `ConfigError`."""
+    options = store_options(app)
+    if options.lua is not None:
+        return "allowed" if options.lua else "denied"
+    with closing(Server(options)) as server:
+        try:
+            if not server.lua_enabled:  # also if the store was first written without Lua
+                return "denied"
+        except SchemaMismatch:  # it was written with Lua, which is denied now
+            return "denied"
+        except TransportError as error:  # the caller's own commands report it
+            logger.debug("cannot ask whether Redis runs Lua scripts: %s", error)
+            return "unknown"
+        with suppress(TransportError):  # an ACL may hide the key
+            if server.call("EXISTS", options.key_prefix + OWNERS):
+                return "mixed"
+    return "allowed"
