@@ -121,6 +121,21 @@ def redis_url(redis_server: services.Redis) -> str:
 
 
 @pytest.fixture(scope="session")
+def redis_without_lua_server(require_server: Require) -> Iterator[services.Redis]:
+    """Like `redis_server`, with an ACL that denies scripting."""
+    require_server(services.Redis.program)
+    with services.Redis(users=[services.NO_SCRIPTING]) as server:
+        yield server
+
+
+@pytest.fixture
+def redis_without_lua_url(redis_without_lua_server: services.Redis) -> str:
+    """An empty redis-server that denies scripting."""
+    redis_without_lua_server.cli("FLUSHALL")
+    return redis_without_lua_server.url
+
+
+@pytest.fixture(scope="session")
 def postgres_server(require_server: Require, run_servers: Run) -> services.Postgres:
     """The run's PostgreSQL, for tests that do it no harm."""
     require_server(services.Postgres.program)

@@ -30,7 +30,9 @@ class Entrant:
 
 TASKIQ = ("taskiq==0.13.0", "taskiq-redis==1.2.4", "hiredis")
 ENTRANTS = {
-    "native": Entrant("native", ("memory", "sqlite", "redis", "postgres", "rabbitmq")),
+    "native": Entrant(
+        "native", ("memory", "sqlite", "redis", "redis-nolua", "postgres", "rabbitmq")
+    ),
     "shim": Entrant("celery_app", ("sqlite", "redis", "postgres"), lacks=("urgent",)),
     "limit": Entrant("limit", ("sqlite", "redis", "postgres"), lacks=("bulk", *RUNNING)),
     "wake": Entrant(
@@ -39,7 +41,10 @@ ENTRANTS = {
         lacks=("enqueue", "bulk", *(name for name in RUNNING if name != "latency")),
     ),
     "celery": Entrant(
-        "celery_app", ("redis",), ("celery[redis]==5.7.0", "hiredis"), lacks=("urgent",)
+        "celery_app",
+        ("redis", "redis-nolua"),
+        ("celery[redis]==5.7.0", "hiredis"),
+        lacks=("urgent",),
     ),
     "dramatiq": Entrant(
         "dramatiq_app",

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from .contestants.base import Order
-from .environments import ENTRANTS, TOP, python_of
+from .environments import ENTRANTS, PEERS, TOP, python_of
 from .stores import Place, a_store
 
 JOBS = {
@@ -144,7 +144,7 @@ def run_one(manner: Manner, cell: Cell, name: str, number: int, place: Place) ->
             contestant=ENTRANTS[name].module,
             workload=cell.workload,
             store=cell.store,
-            url=place.new_url(),
+            url=place.for_peers(place.new_url()) if name in PEERS else place.new_url(),
             marks=f"{folder}/marks",
             jobs=jobs,
             pool=cell.pool,

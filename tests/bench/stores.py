@@ -14,9 +14,11 @@ from tests import services
 
 from taskmq.plugins import open_transport
 
-STORES = ("memory", "sqlite", "redis", "postgres", "rabbitmq")
+STORES = ("memory", "sqlite", "redis", "redis-nolua", "postgres", "rabbitmq")
 NO_PROBE: tuple[str, ...] = ()
 SETTINGS = {"shared_buffers": "256MB", "max_connections": "400"}
+PEER = "user peer on >peer ~* &* +@all"
+"""Celery's worker stops on a server that denies scripting, so peers log in as this user."""
 SESSIONS = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'"
 
 
@@ -35,6 +37,8 @@ class Place:
     new_namespace: Callable[[], str] | None = None
     at_rest: Callable[[], AbstractContextManager[None]] = nullcontext
     """While clients at rest are counted: the server does nothing of its own that it would count."""
+    for_peers: Callable[[str], str] = str
+    """The same store's URL for other task queues."""
 
     def beside(self) -> str:
         """The URL of an empty one, those that are there staying as they are."""
@@ -44,14 +48,17 @@ class Place:
 @contextmanager
 def a_store(name: str, *, fsync: bool = True) -> Iterator[Place]:
     """One of `STORES`, while it is needed. PostgreSQL waits for the disk, unless told not to."""
-    if name == "redis":
-        with services.Redis() as redis:
+    if name in ("redis", "redis-nolua"):
+        with services.Redis(
+            users=[] if name == "redis" else [services.NO_SCRIPTING, PEER]
+        ) as redis:
             yield Place(
                 lambda: _emptied(redis),
                 redis.pid,
                 _commands(redis),
                 lambda: redis.cli("CLIENT", "LIST").count("laddr=") - 1,
                 lambda: f"{redis.url}?namespace={_name()}",
+                for_peers=str if name == "redis" else _as_peer,
             )
     elif name == "postgres":
         with services.Postgres(SETTINGS, fsync=fsync) as postgres:
@@ -89,6 +96,10 @@ def _name() -> str:
 def _emptied(redis: services.Redis) -> str:
     redis.cli("FLUSHALL")
     return redis.url
+
+
+def _as_peer(url: str) -> str:
+    return url.replace("://", "://peer:peer@")
 
 
 def _database(postgres: services.Postgres) -> str:

@@ -123,6 +123,7 @@ def _draining() -> Iterator[Target]:
         ("sqlite", 1, "huey", 7),
         ("sqlite", 1, "taskito", 120),
         ("redis", 1, "celery", 20),
+        ("redis-nolua", 1, "celery", 1),
         ("redis", 1, "taskiq", 8),
         ("redis", 2, "taskiq", 5),
         ("postgres", 1, "pgqueuer", 1.6),

@@ -2,7 +2,7 @@
 
 Tests that take ``fleet`` run on SQLite. Where their module says ``EVERY_STORE = True``, they run on
 each of `STORES`: a store joins by an entry there. Those that their module names in ``BY_BROKER``
-run on each of `BROKERS` too.
+run on each of `BROKERS` too, and those in ``WITHOUT_LUA`` on a Redis that denies scripting.
 """
 
 import importlib.util
@@ -64,13 +64,18 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if "store_url" in metafunc.fixturenames and getattr(metafunc.module, "EVERY_STORE", False):
         by_broker = metafunc.function.__name__ in getattr(metafunc.module, "BY_BROKER", ())
         stores = [*STORES, *BROKERS] if by_broker else [*STORES]
+        if metafunc.function.__name__ in getattr(metafunc.module, "WITHOUT_LUA", ()):
+            stores.append("nolua")
         metafunc.parametrize("store_url", stores, indirect=True)
 
 
 @pytest.fixture
 def store_url(request: pytest.FixtureRequest) -> str:
     """An empty store."""
-    return {**STORES, **BROKERS}[getattr(request, "param", "sqlite")](request)
+    name = getattr(request, "param", "sqlite")
+    if name == "nolua":
+        return str(request.getfixturevalue("redis_without_lua_url"))
+    return {**STORES, **BROKERS}[name](request)
 
 
 class Process:

@@ -134,7 +134,7 @@ def retry_once(name: str, delay: float) -> int:
     return attempt
 
 
-@app.task(rate_limit="1/h")
+@app.task(rate_limit="1/h" if app.transport.capabilities.limits else None)
 def limited(number: int) -> int:
     return number
 

@@ -25,7 +25,8 @@ STATE = "state=sqlite:///{folder}/jobs.db"
 STORES = {
     "memory": "memory://",
     "SQLite": "sqlite:///{folder}/jobs.db",
-    "Redis": "redis://localhost",
+    "Redis": "redis://localhost?lua=on",
+    "Redis without Lua": "redis://localhost?lua=off",
     "PostgreSQL": "postgresql://localhost/jobs",
     "RabbitMQ": f"amqp://localhost/?{STATE}",
     "other brokers": f"kombu+filesystem://localhost/?{STATE}",

@@ -22,12 +22,13 @@ from .postgres import Postgres
 from .programs import MissingProgram, find_program
 from .proxy import Proxy, Way
 from .rabbitmq import RabbitMQ
-from .redis import Redis
+from .redis import NO_SCRIPTING, Redis
 from .sentinel import SentinelSet
 from .service import Place, Service, ServiceError, free_port
 from .standby import Standby
 
 __all__ = [
+    "NO_SCRIPTING",
     "TEMPORARY",
     "Group",
     "Home",

@@ -12,6 +12,9 @@ from .home import Home
 from .programs import find_program
 from .service import HOST, Place, Service
 
+NO_SCRIPTING = "user default on nopass ~* &* +@all -@scripting"
+"""For `users`: an ACL that denies Lua scripts."""
+
 
 class Redis(Service):
     """One redis-server.

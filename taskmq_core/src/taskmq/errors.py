@@ -23,6 +23,7 @@
     │   ├── QueueFull               the queue's declared capacity is reached
     │   ├── LeaseLost               the delivery is no longer ours
     │   ├── UnknownDependency       a job waits for one that is not stored
+    │   ├── UnsupportedJob          a job needs a missing capability (also a ConfigError)
     │   └── IdempotencyConflict     same key, different payload
     ├── Interrupted                 why an attempt ended before its task did
     │   ├── SoftTimeLimit           raised in the task when its ``timeout`` is over, to clean up
@@ -89,6 +90,7 @@ __all__ = [
     "UnknownSchedule",
     "UnknownTask",
     "UnknownWorkflow",
+    "UnsupportedJob",
     "UnsupportedVersion",
     "WorkerLost",
     "WrongDatabase",
@@ -199,6 +201,10 @@ class QueueFull(TransportError):
 
 class LeaseLost(TransportError):
     """The delivery's lease is no longer current; the settlement was refused and changed nothing."""
+
+
+class UnsupportedJob(ConfigError, TransportError):
+    """The store lacks a capability that a job needs; nothing was stored."""
 
 
 class UnknownDependency(TransportError):

@@ -130,6 +130,7 @@ __all__ = [
     "MAX_TEXT",
     "MAX_YIELDS",
     "MOST_READIED",
+    "WITHOUT_LUA",
     "Ack",
     "Capabilities",
     "DeadLetter",
@@ -164,6 +165,12 @@ __all__ = [
     "known_capabilities",
     "reopen_specs",
 ]
+
+WITHOUT_LUA = (
+    "Lua scripts are off: no rate or concurrency limits, queue capacity, fair queueing or workflow "
+    "pauses"
+)
+"""The limitation of a Redis store without scripts. Refusals name it as their cause."""
 
 
 class Capabilities(msgspec.Struct, frozen=True, kw_only=True):

@@ -13,7 +13,7 @@ from taskmq.config import QueueConfig
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError
 from taskmq.model.task_limits import Rules
-from taskmq.transport import Capabilities
+from taskmq.transport import WITHOUT_LUA, Capabilities
 
 __all__ = [
     "check_dynamic_workflows",
@@ -39,6 +39,8 @@ CONSEQUENCES = {
     "transactional": "it cannot enqueue within a transaction",
 }
 """What the lack of a capability means, in words."""
+
+NEED_LUA = ("limits", "capacity", "fair_turns", "workflow_pauses")
 
 Requirement = tuple[str, str]
 """A description of what needs a capability, and the capability's name."""
@@ -126,10 +128,15 @@ def _of_jobs(batch: Sequence[Sealed]) -> Iterator[Requirement]:
             yield f"queue {one.envelope.queue!r} has a capacity", "capacity"
 
 
+def _lacks_lua(has: Capabilities) -> bool:
+    return WITHOUT_LUA in has.limitations
+
+
 def _require(needs: Iterable[Requirement], store: str, has: Capabilities) -> None:
     for who, capability in needs:
         if not getattr(has, capability):
+            why = "; Lua scripts are off" if capability in NEED_LUA and _lacks_lua(has) else ""
             raise ConfigError(
-                f"{who}, which the store {store} cannot do ({CONSEQUENCES[capability]}): "
+                f"{who}, which the store {store} cannot do ({CONSEQUENCES[capability]}{why}): "
                 "remove the option or use another store, e.g. sqlite:///jobs.db"
             )

@@ -7,7 +7,13 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from taskmq.errors import IdempotencyConflict, QueueFull, TransportError, UnknownDependency
+from taskmq.errors import (
+    IdempotencyConflict,
+    QueueFull,
+    TransportError,
+    UnknownDependency,
+    UnsupportedJob,
+)
 
 from .file import Batch
 
@@ -21,7 +27,7 @@ class BatchRefused(TransportError):
     """The store works, but does not accept these jobs."""
 
 
-JOB_ERRORS = (BatchRefused, IdempotencyConflict, UnknownDependency)
+JOB_ERRORS = (BatchRefused, IdempotencyConflict, UnknownDependency, UnsupportedJob)
 """Errors caused by the jobs, not by an outage."""
 
 

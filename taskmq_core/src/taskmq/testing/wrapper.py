@@ -28,6 +28,7 @@ from taskmq.transport import (
     Settled,
     Settlement,
     Transport,
+    known_capabilities,
 )
 
 __all__ = ["TransportWrapper"]
@@ -57,6 +58,13 @@ class TransportWrapper:
     @property
     def capabilities(self) -> Capabilities:
         return self.inner.capabilities
+
+    @property
+    def known_capabilities(self) -> Capabilities:
+        """See `taskmq.transport.known_capabilities`."""
+        if type(self).capabilities is not TransportWrapper.capabilities:
+            return self.capabilities
+        return known_capabilities(self.inner)
 
     # -- jobs to and from workers --------------------------------------------------------------
 

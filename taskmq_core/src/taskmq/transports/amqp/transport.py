@@ -36,6 +36,7 @@ from taskmq.transport import (
     TransactionalDocuments,
     TransactionalProducer,
     Transport,
+    known_capabilities,
     reopen_specs,
 )
 
@@ -69,13 +70,21 @@ class AmqpTransport:
         self._clock = clock
         broker = Broker(options)
         self._broker = broker
-        self.capabilities: Capabilities = capabilities_of(broker, state.capabilities)
         self._publisher = Publisher(broker)
         self._consumer = Consumer(broker, self._arrived)
         self.deliveries = Deliveries(state, self._consumer, self._publisher, clock)
         self._listeners: weakref.WeakSet[AmqpListener] = weakref.WeakSet()
         self._lock = threading.Lock()
         fork.watch(self)
+
+    @property
+    def capabilities(self) -> Capabilities:
+        return capabilities_of(self._broker, self.state.capabilities)
+
+    @property
+    def known_capabilities(self) -> Capabilities:
+        """See `taskmq.transport.known_capabilities`."""
+        return capabilities_of(self._broker, known_capabilities(self.state))
 
     def renew(self) -> None:
         """In a child process: connections and threads of its own."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from taskmq.envelope import Sealed
-from taskmq.errors import ConfigError, TransportError
+from taskmq.errors import UnsupportedJob
 from taskmq.transport import Enqueued
 from taskmq.transports._shared_fields import is_free
 from taskmq.transports.memory import enqueue as rules
@@ -15,11 +15,6 @@ from .transaction import MAX_WATCHED, Command, Database, Transaction
 from .working_set import WorkingSet
 
 __all__ = ["check_supported", "enqueue"]
-
-
-class UnsupportedJobError(ConfigError, TransportError):
-    """A `ConfigError` to the submitter. To the spool, the outbox and workers it is a refusal by the
-    store, so they set the job aside and continue."""
 
 
 def enqueue(database: Database, batch: Sequence[Sealed]) -> list[Enqueued]:
@@ -71,7 +66,7 @@ def check_supported(batch: Iterable[Sealed]) -> None:
             need = f"goes to queue {envelope.queue!r}, which has a capacity"
         else:
             continue
-        raise UnsupportedJobError(
+        raise UnsupportedJob(
             f"a job of {envelope.task!r} {need}, which Redis cannot enforce without Lua scripts; "
             "nothing was stored. Remove the option, or use a server that allows scripting"
         )

@@ -21,6 +21,7 @@ from taskmq.records import (
 )
 from taskmq.states import TERMINAL, JobState
 from taskmq.transport import (
+    WITHOUT_LUA,
     Capabilities,
     Delivery,
     Enqueued,
@@ -52,8 +53,7 @@ CAPABILITIES = Capabilities(
     capacity=False,
     fair_turns=False,
     limitations=(
-        "Lua scripts are off: no rate or concurrency limits, queue capacity, fair queueing or "
-        "workflow pauses",
+        WITHOUT_LUA,
         "jobs cannot be stored within the caller's transaction",
     ),
 )
