@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from celery import Celery, signals
+from celery.exceptions import NotConfigured
 from celery.loaders.base import BaseLoader
 from celery.utils.imports import NotAPackage, find_module
 
@@ -157,3 +158,11 @@ def test_nothing_may_be_configured(monkeypatch: pytest.MonkeyPatch) -> None:
     loader = BaseLoader(app=Celery("t", set_as_current=False))
     assert loader.read_configuration() is None
     assert loader.conf == {}
+
+
+def test_the_default_loader_only_warns_of_a_missing_module(monkeypatch) -> None:
+    monkeypatch.setenv("CELERY_CONFIG_MODULE", "no_such_module")
+    with pytest.warns(NotConfigured, match="no_such_module"):
+        assert Celery(loader="default", set_as_current=False).conf.broker_url is None
+    with pytest.raises(ModuleNotFoundError):  # as in Celery, for an app with its own loader
+        _ = Celery(set_as_current=False).conf.broker_url

@@ -281,12 +281,14 @@ class Control:
 
         It is stored when this returns, and holds for every worker. They are asked for a ``reply``,
         and told of tasks that are not there (yet): where the broker can broadcast, workers that
-        run now do not let them start, for three hours.
+        run now do not let them start, for three hours. With a ``destination``, only those
+        workers are told, and nothing is stored here.
         """
         is_single = isinstance(task_id, str) or not isinstance(task_id, Iterable)
         ids = [str(task_id)] if is_single else [str(each) for each in task_id]
-        with properly_configured():
-            revoke(self.app, ids, **termination(terminate, signal))
+        if self._is_for_all(destination, kwargs):
+            with properly_configured():
+                revoke(self.app, ids, **termination(terminate, signal))
         asked = ids[0] if is_single else ids
         order = {"task_id": asked, "terminate": terminate, "signal": signal}
         return self._tell("revoke", order, destination, kwargs)
@@ -303,8 +305,9 @@ class Control:
 
         Where the broker can broadcast, workers that run now start none that comes later, either.
         """
-        with properly_configured():
-            revoke_stamped(self.app, headers, **termination(terminate, signal))
+        if self._is_for_all(destination, kwargs):
+            with properly_configured():
+                revoke_stamped(self.app, headers, **termination(terminate, signal))
         order = {"headers": headers, "terminate": terminate, "signal": signal}
         return self._tell("revoke_by_stamped_headers", order, destination, kwargs)
 
@@ -317,6 +320,11 @@ class Control:
     ) -> Any:
         """Take tasks out, even if they run already."""
         return self.revoke(task_id, destination=destination, terminate=True, signal=signal, **kw)
+
+    def _is_for_all(self, destination: Any, options: Mapping[str, Any]) -> bool:
+        """A broker that cannot broadcast cannot address single workers either."""
+        is_directed = destination or options.get("pattern")
+        return not (is_directed and carries_control(self.app.conf.broker_write_url))
 
     def _tell(
         self,

@@ -24,15 +24,15 @@ class Loader(BaseLoader):
         return DictAttribute(settingsdict)
 
     def read_configuration(self, fail_silently: Any = True) -> Any:
-        name = os.environ.get("CELERY_CONFIG_MODULE")
+        name = os.environ.get("CELERY_CONFIG_MODULE") or DEFAULT_CONFIG_MODULE
         try:
-            source = self._import_config(name or DEFAULT_CONFIG_MODULE)
+            source = self._import_config(name)
         except ImportError:
-            if name or not fail_silently:
+            if not fail_silently:
                 raise
             warnings.warn(
                 NotConfigured(
-                    f"no {DEFAULT_CONFIG_MODULE} module was found: make sure that it can be "
+                    f"no {name} module was found: make sure that it can be "
                     "imported, or make an app with celery.Celery(...)"
                 ),
                 stacklevel=2,

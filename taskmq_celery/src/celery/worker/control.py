@@ -13,6 +13,7 @@ raises, is the answer.
 from __future__ import annotations
 
 import datetime
+import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from io import StringIO
 from typing import Any, NamedTuple, TypeVar
@@ -25,10 +26,12 @@ from celery.utils.functional import maybe_list
 from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
 from celery.utils.serialization import jsonify, strtobool
+from taskmq.records import JobRecord
 from taskmq_celery.control import revocation
 from taskmq_celery.control.revocation import revoke_stamped, revoked_ids
 from taskmq_celery.execution.dropped_tasks import report_unknown_revoked
 from taskmq_celery.execution.rate_limits import rate_for
+from taskmq_celery.results.records import records_of
 
 from . import state as worker_state
 from .request import Request
@@ -340,12 +343,29 @@ def revoke(
     how = termination(terminate, signal)
     for each in ids:
         worker_state.revoked.add(each)
-    revocation.revoke(state.app, list(ids | _job_ids(state, ids)), **how)
+    job_ids = ids | _job_ids(state, ids)
+    if _is_directed(state):
+        records = filter(None, records_of(state.app, list(job_ids)))
+        job_ids = {record.id for record in filter(_is_this_workers(state), records)}
+    if job_ids:
+        revocation.revoke(state.app, list(job_ids), **how)
     report_unknown_revoked(state.app, list(ids))
     announce_unheld(state.app, state.hostname)
     if terminate:
         return ok(f"terminate: {_ended(state, ids, signal)}")
     return ok(f"tasks {ids} flagged as revoked")
+
+
+def _is_directed(state: Any) -> bool:
+    """Whether the current command has a ``destination``."""
+    return getattr(state, "is_directed", False) is True
+
+
+def _is_this_workers(state: Any) -> Callable[[JobRecord], bool]:
+    """Matches the jobs that this worker holds, and delayed ones, which it lists as scheduled."""
+    held = [*_inspection(state).reserved(), *(each.job for each in _inspection(state).active())]
+    job_ids, now = {job.delivery.job_id for job in held}, time.time()
+    return lambda record: record.id in job_ids or record.visible_at > now
 
 
 def _job_ids(state: Any, task_ids: set[Any]) -> set[str]:
@@ -378,7 +398,8 @@ def revoke_by_stamped_headers(
         known = maybe_list(worker_state.revoked_stamps.get(name)) or []
         added = [one for one in maybe_list(values) or [values] if one not in known]
         worker_state.revoked_stamps[name] = [*known, *added]
-    for each in revoke_stamped(state.app, headers, **termination(terminate, signal)):
+    only = _is_this_workers(state) if _is_directed(state) else None
+    for each in revoke_stamped(state.app, headers, only=only, **termination(terminate, signal)):
         worker_state.revoked.add(each)
     announce_unheld(state.app, state.hostname)
     told = "revoked" if terminate else "flagged as revoked, but not terminated"

@@ -167,6 +167,7 @@ class Pidbox:
             return
         controller = self.consumer.controller
         try:
+            self.node.state.is_directed = bool(body.get("destination") or body.get("pattern"))
             self.node.handle_message(body, message)
             state.maybe_shutdown()
         except WorkerTerminate as error:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from itertools import compress
 from signal import SIGTERM
@@ -94,14 +94,19 @@ def revoked_ids(app: Any) -> list[str]:
 
 
 def revoke_stamped(
-    app: Any, headers: Mapping[str, Any], *, terminate: bool, signum: int = SIGTERM
+    app: Any,
+    headers: Mapping[str, Any],
+    *,
+    terminate: bool,
+    signum: int = SIGTERM,
+    only: Callable[[JobRecord], bool] | None = None,
 ) -> list[str]:
     """Take out the unfinished tasks that have one of these stamps: by name, a value or several of
-    which any will do. Their ids."""
+    which any will do. ``only`` narrows them further. Returns their ids."""
     wanted = {name: stamp_values(values) for name, values in headers.items()}
     with translated():
         found = list(pages(engine_for(app).transport, JobFilter(states=UNFINISHED)))
-    ids = [record.id for record in found if _has_stamp(record, wanted)]
+    ids = [record.id for record in filter(only, found) if _has_stamp(record, wanted)]
     if ids:
         revoke(app, ids, terminate=terminate, signum=signum)
     return ids
