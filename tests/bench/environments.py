@@ -85,17 +85,18 @@ PEERS = tuple(name for name in ENTRANTS if name not in OURS)
 
 def python_of(name: str) -> Path:
     """The interpreter that runs an entrant; its environment is made if it is missing."""
-    entrant = ENTRANTS[name]
-    if not entrant.requirements:
-        return Path(sys.executable)
+    requirements = ENTRANTS[name].requirements
+    return environment(name, requirements) if requirements else Path(sys.executable)
+
+
+def environment(name: str, requirements: tuple[str, ...]) -> Path:
+    """The interpreter of an environment with these packages, which is made if it is missing."""
     folder = CACHE / name
     python, done = folder / "bin" / "python", folder / "requirements.txt"
-    wanted = "\n".join(entrant.requirements)
+    wanted = "\n".join(requirements)
     if not done.exists() or done.read_text() != wanted:
         print(f"making an environment for {name}", file=sys.stderr)
         venv.create(folder, clear=True, with_pip=True)
-        subprocess.run(
-            [python, "-m", "pip", "install", "--quiet", *entrant.requirements], check=True
-        )
+        subprocess.run([python, "-m", "pip", "install", "--quiet", *requirements], check=True)
         done.write_text(wanted)
     return python

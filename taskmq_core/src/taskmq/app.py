@@ -28,6 +28,7 @@ from .client.decorators import (
 from .client.enqueue import store_jobs
 from .client.envelope_builder import EnvelopeBuilder
 from .client.optional_stores import make_offload, make_outbox, make_spool, with_outbox
+from .client.pool_settings import PoolSettings
 from .client.registry import Registry
 from .client.result_watcher import ResultWatcher
 from .client.routing import Router, Routing
@@ -35,7 +36,7 @@ from .clock import Clock, SystemClock
 from .codec import Codec, CodecRegistry
 from .config import Config
 from .envelope import Envelope, Sealed
-from .errors import ConfigError, SoftTimeLimit, TransportError
+from .errors import ConfigError, TransportError
 from .events import AttachedSink, Emitter, EventSink, JsonLinesSink
 from .execution.builtin_tasks import builtin_tasks
 from .execution.eager import EagerRunner, SkippingClock
@@ -49,11 +50,9 @@ from .result import Result
 from .support.imports import import_optional, import_task_module
 from .support.to_thread import submit_in_thread
 from .tasks import CoroutineTask, FunctionTask, Task
-from .transport import Capabilities, Delivery, Transport
+from .transport import Capabilities, Transport
 
 if TYPE_CHECKING:
-    from asyncio import AbstractEventLoop
-
     from .outbox import Outbox
     from .payloads import Offload, PayloadStore
     from .schedule import Schedule
@@ -69,7 +68,7 @@ T = TypeVar("T")
 AnyTask = TypeVar("AnyTask", bound=Task[..., Any])
 
 
-class App(QueueOperations):
+class App(QueueOperations, PoolSettings):
     """A program's tasks and the store that holds their jobs. A process can have several apps.
 
     No connection is opened until the first job is submitted or read. Without ``config``, settings
@@ -89,28 +88,6 @@ class App(QueueOperations):
     >>> @app.task(queue="email")
     ... def send(to: str) -> str: ...
     """
-
-    soft_limit_error: Callable[[str], Exception] = SoftTimeLimit
-    """Builds the exception raised in a task that exceeds its ``timeout``. Subclasses can replace
-    it."""
-
-    host_loop: AbstractEventLoop | None = None
-    """The event loop of the web application that is running in this process, if any. Eager mode and
-    the asyncio pool run ``async def`` tasks on it, so that they can share its connections."""
-
-    child_index: int | None = None
-    """In a child of the processes pool: its slot, counted from 0."""
-    overlaps_children = True
-    """Whether a child's replacement may start, with the same index, before that child exits."""
-    hard_limit_grace = 0.0
-    """Seconds between SIGTERM and SIGKILL at a ``hard_timeout``. With 0 there is no SIGTERM."""
-    child_factory: Callable[[], tuple[str, bytes | None]] | None = None
-    """For an app that no module holds: returns a ``module:function`` and the argument from which
-    that function rebuilds the app in a spawned child. With ``None``, the path names the app."""
-
-    def termination_signal(self, delivery: Delivery) -> int | None:
-        """The signal that a terminated job gets before its child is killed. For subclasses."""
-        return None
 
     def __init__(
         self,
@@ -150,6 +127,7 @@ class App(QueueOperations):
             INCLUDED.setdefault(module, self)
         self._transport = transport
         self._given = transport is not None
+        self._wrappers: list[Callable[[Transport], Transport]] = []
         self._opening = threading.Lock()
         self._no_transport = ""
         self.save_progress: Callable[[progress.Report], None] = self._save_progress
@@ -503,8 +481,20 @@ class App(QueueOperations):
         if self._transport is None:
             with self._opening:  # two threads must not end up with two stores
                 if self._transport is None:
-                    self._transport = self._open()
+                    self._transport = self._wrapped(self._open())
         return self._transport
+
+    def wrap_transport(self, wrapper: Callable[[Transport], Transport]) -> None:
+        """Use ``wrapper(store)`` in place of the store, to give workers another source of jobs."""
+        with self._opening:
+            self._wrappers.append(wrapper)
+            if self._transport is not None and not self.is_eager:
+                self._transport = wrapper(self._transport)
+
+    def _wrapped(self, store: Transport) -> Transport:
+        for wrapper in () if self.is_eager else self._wrappers:
+            store = wrapper(store)
+        return store
 
     def _open(self) -> Transport:
         if self._eager is not None:

@@ -1,39 +1,15 @@
-"""Base class for transports that wrap another one."""
+"""Helpers for transports that wrap another one."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
-from taskmq.envelope import Envelope, Sealed
-from taskmq.model.documents import Document, DocumentChange
-from taskmq.records import (
-    JobFilter,
-    JobRecord,
-    MaintenanceReport,
-    PausedQueue,
-    PausedWorkflow,
-    QueueStats,
-    Reclaimed,
-    WorkerRecord,
-)
-from taskmq.transport import (
-    Capabilities,
-    Delivery,
-    Enqueued,
-    Exchange,
-    LeaseStatus,
-    Listener,
-    ReopenSpec,
-    Reservation,
-    Settled,
-    Settlement,
-    Transport,
-    reopen_specs,
-)
+from taskmq.envelope import Envelope
+from taskmq.model.forwarding import ForwardingTransport
+from taskmq.transport import Delivery
 
 __all__ = ["ForwardingTransport", "with_fields"]
 
@@ -41,119 +17,3 @@ __all__ = ["ForwardingTransport", "with_fields"]
 def with_fields(delivery: Delivery, envelope: Envelope, **fields: Any) -> Delivery:
     """A delivery to pass on with a changed envelope. The stored job stays as it is."""
     return replace(delivery, envelope=msgspec.json.encode(replace(envelope, **fields)))
-
-
-class ForwardingTransport:
-    """Forwards every call to ``inner``. `reserve` and `settle` go through `exchange`."""
-
-    def __init__(self, inner: Transport) -> None:
-        self.inner = inner
-
-    @property
-    def capabilities(self) -> Capabilities:
-        return self.inner.capabilities
-
-    def reopen_specs(self) -> list[ReopenSpec]:
-        return reopen_specs(self.inner)
-
-    def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
-        return self.inner.enqueue(sealed)
-
-    def exchange(
-        self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
-    ) -> Exchange:
-        return self.inner.exchange(settlements, reservation)
-
-    def reserve(self, reservation: Reservation) -> Sequence[Delivery]:
-        return self.exchange((), reservation).deliveries
-
-    def settle(self, settlements: Sequence[Settlement]) -> Sequence[Settled]:
-        return self.exchange(settlements).settled
-
-    def extend(self, deliveries: Sequence[Delivery], lease: float) -> list[LeaseStatus]:
-        return self.inner.extend(deliveries, lease)
-
-    def check(self, deliveries: Sequence[Delivery]) -> list[LeaseStatus]:
-        return self.inner.check(deliveries)
-
-    def listen(
-        self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
-    ) -> Listener:
-        return self.inner.listen(queues, jobs, kinds)
-
-    def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
-        return self.inner.get(job_ids)
-
-    def find(self, filter: JobFilter) -> list[JobRecord]:
-        return self.inner.find(filter)
-
-    def revoke(
-        self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
-    ) -> list[bool]:
-        return self.inner.revoke(job_ids, terminate=terminate, by=by)
-
-    def forget(self, job_ids: Sequence[str]) -> int:
-        return self.inner.forget(job_ids)
-
-    def stats(self, queues: Sequence[str] | None = None) -> list[QueueStats]:
-        return self.inner.stats(queues)
-
-    def purge(self, queue: str) -> int:
-        return self.inner.purge(queue)
-
-    def replay(self, job_ids: Sequence[str], envelopes: Mapping[str, Sealed]) -> list[bool]:
-        return self.inner.replay(job_ids, envelopes)
-
-    def bury(self, job_ids: Sequence[str]) -> int:
-        return self.inner.bury(job_ids)
-
-    def register(self, worker: WorkerRecord) -> None:
-        self.inner.register(worker)
-
-    def deregister(self, worker_id: str) -> None:
-        self.inner.deregister(worker_id)
-
-    def reclaim(self, worker: WorkerRecord) -> Reclaimed:
-        return self.inner.reclaim(worker)
-
-    def workers(self) -> list[WorkerRecord]:
-        return self.inner.workers()
-
-    def unpark(self, tasks: Sequence[str]) -> int:
-        return self.inner.unpark(tasks)
-
-    def acquire(self, name: str, owner: str, ttl: float) -> bool:
-        return self.inner.acquire(name, owner, ttl)
-
-    def surrender(self, name: str, owner: str) -> bool:
-        return self.inner.surrender(name, owner)
-
-    def pause(self, queue: str, *, by: str, reason: str = "") -> bool:
-        return self.inner.pause(queue, by=by, reason=reason)
-
-    def resume(self, queue: str) -> bool:
-        return self.inner.resume(queue)
-
-    def paused(self) -> list[PausedQueue]:
-        return self.inner.paused()
-
-    def pause_workflow(self, workflow: str, *, by: str, reason: str = "") -> bool:
-        return self.inner.pause_workflow(workflow, by=by, reason=reason)
-
-    def resume_workflow(self, workflow: str) -> bool:
-        return self.inner.resume_workflow(workflow)
-
-    def paused_workflows(self) -> list[PausedWorkflow]:
-        return self.inner.paused_workflows()
-
-    def documents(self, kind: str, names: Sequence[str] | None = None) -> list[Document]:
-        return self.inner.documents(kind, names)
-
-    def write(self, changes: Sequence[DocumentChange]) -> list[bool]:
-        return self.inner.write(changes)
-
-    def maintain(self, limit: int = 1000) -> MaintenanceReport:
-        return self.inner.maintain(limit)
-
-    def close(self) -> None:
-        self.inner.close()

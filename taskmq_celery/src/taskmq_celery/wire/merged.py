@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from typing import TypeVar
@@ -14,6 +13,7 @@ from msgspec.structs import replace
 
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportError
+from taskmq.model.merging import added_stats, combined, remainder
 from taskmq.records import (
     JobFilter,
     JobRecord,
@@ -47,7 +47,6 @@ POLL_INTERVAL = 1.0
 """Seconds for which an empty secondary is skipped, unless its listener fires."""
 RETRY_INTERVAL = 5.0
 """Seconds for which a secondary is skipped after an error."""
-COUNTS = ("ready", "delayed", "running", "waiting", "parked", "held", "dead")
 
 
 class _Secondary:
@@ -132,14 +131,14 @@ class MergedTransport(ForwardingTransport):
         for other in self._others:
             own = _owned_by(other, settlements, owners)
             answers[other] = other.settle(own)
-            first = _combined(first, answers[other])
+            first = combined(first, answers[other])
             for each in own:
                 self._owners.pop(_key(each.delivery), None)
         statuses = {owner: iter(answer.settled) for owner, answer in answers.items()}
         total = replace(first, settled=[next(statuses[owner]) for owner in owners])
         if reservation is not None:
             for source in order[1:] if order[0] is None else order:
-                total = _combined(total, self._reserve(source, _remainder(reservation, total)))
+                total = combined(total, self._reserve(source, remainder(reservation, total)))
         return total
 
     def _order(
@@ -242,7 +241,7 @@ class MergedTransport(ForwardingTransport):
         totals: dict[str, QueueStats] = {}
         for answer in self._everywhere(lambda each: each.stats(queues)):
             for stats in answer:
-                totals[stats.queue] = _added(stats, totals.get(stats.queue))
+                totals[stats.queue] = added_stats(stats, totals.get(stats.queue))
         return [totals[name] for name in sorted(totals)]
 
     def forget(self, job_ids: Sequence[str]) -> int:
@@ -345,34 +344,3 @@ def _key(delivery: Delivery) -> tuple[str, int, float]:
 
 def _owned_by(owner: object, items: Sequence[T], owners: Sequence[object]) -> list[T]:
     return [item for item, its in zip(items, owners, strict=True) if its is owner]
-
-
-def _remainder(wanted: Reservation, answer: Exchange) -> Reservation:
-    taken = Counter(delivery.queue for delivery in answer.deliveries) if wanted.quotas else {}
-    quotas = {queue: quota - taken[queue] for queue, quota in wanted.quotas.items()}
-    return replace(wanted, limit=wanted.limit - len(answer.deliveries), quotas=quotas)
-
-
-def _combined(one: Exchange, other: Exchange) -> Exchange:
-    due = [at for at in (one.next_due_at, other.next_due_at) if at is not None]
-    waiting = [each for each in (one.waiting_priority, other.waiting_priority) if each is not None]
-    return Exchange(
-        settled=one.settled,
-        deliveries=[*one.deliveries, *other.deliveries],
-        dropped=[*one.dropped, *other.dropped],
-        readied=[*one.readied, *other.readied],
-        next_due_at=min(due, default=None),
-        waiting_priority=max(waiting, default=None),
-    )
-
-
-def _added(one: QueueStats, other: QueueStats | None) -> QueueStats:
-    if other is None:
-        return one
-    oldest = [at for at in (one.oldest_ready_at, other.oldest_ready_at) if at is not None]
-    return QueueStats(
-        queue=one.queue,
-        oldest_ready_at=min(oldest, default=None),
-        ready_by_priority=dict(Counter(one.ready_by_priority) + Counter(other.ready_by_priority)),
-        **{name: getattr(one, name) + getattr(other, name) for name in COUNTS},
-    )

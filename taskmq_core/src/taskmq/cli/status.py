@@ -12,6 +12,7 @@ import msgspec
 from taskmq import App
 from taskmq.admin.control import paused_workflows
 from taskmq.admin.diagnosis import format_duration
+from taskmq.model.stream_stats import stream_stats_of
 from taskmq.records import JobFilter, PausedQueue, PausedWorkflow
 from taskmq.support.urls import without_passwords
 
@@ -55,6 +56,7 @@ class Snapshot:
         self.capabilities = store.capabilities
         self.workers = store.workers()
         self.queues = store.stats()
+        self.streams = stream_stats_of(store)
         self.paused = store.paused()
         self.paused_workflows = paused_workflows(store)
         any_parked = any(stats.parked for stats in self.queues)
@@ -75,6 +77,7 @@ class Snapshot:
             ],
             "paused": [msgspec.structs.asdict(each) for each in self.paused],
             "paused_workflows": [msgspec.structs.asdict(each) for each in self.paused_workflows],
+            "streams": [msgspec.structs.asdict(each) for each in self.streams],
             "outbox": None if self.outbox is None else self.outbox.document(),
         }
 
@@ -83,6 +86,8 @@ class Snapshot:
         self._show_store(printer)
         self._show_workers(printer)
         self._show_queues(printer)
+        if self.streams:
+            self._show_streams(printer)
         if self.outbox is not None:
             self.outbox.show(printer, self.now)
         if self.paused:
@@ -136,6 +141,27 @@ class Snapshot:
         if any_held:
             names.insert(4, "HELD")
         printer.table(tuple(names), rows)
+
+    def _show_streams(self, printer: Printer) -> None:
+        rows = [
+            (
+                each.stream,
+                each.group,
+                each.queue,
+                each.lag if each.lag_is_exact else f"{each.lag}+",
+                each.pending,
+                each.redelivered,
+                format_duration(each.longest_idle) if each.pending else "",
+            )
+            for each in self.streams
+            if each.error is None
+        ]
+        printer.line()
+        printer.heading("Streams")
+        printer.table(("STREAM", "GROUP", "QUEUE", "LAG", "PENDING", "REDELIVERED", "IDLE"), rows)
+        for each in self.streams:
+            if each.error is not None:
+                printer.line(f"  {printer.style('red', 'unavailable')}  {each.error}")
 
     def _show_paused(self, printer: Printer) -> None:
         rows = [(each.queue, *self._who(each)) for each in self.paused]

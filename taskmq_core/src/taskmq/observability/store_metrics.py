@@ -10,6 +10,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from taskmq.app import App
 from taskmq.errors import TaskmqError
+from taskmq.model.stream_stats import stream_stats_of
 from taskmq.records import QueueStats
 from taskmq.scheduler.manage import Schedules
 
@@ -20,6 +21,12 @@ __all__ = ["StoreCollector"]
 logger = logging.getLogger("taskmq.metrics")
 
 STATES = ("ready", "delayed", "held", "waiting", "running", "dead")
+STREAM_GAUGES = (
+    ("lag", "lag", "Entries that were never delivered to the group."),
+    ("pending", "pending", "Entries that were delivered and are not acknowledged."),
+    ("redelivered", "redelivered", "Pending entries that were delivered more than once."),
+    ("longest_idle_seconds", "longest_idle", "The longest time since a pending delivery."),
+)
 
 
 class StoreCollector:
@@ -40,7 +47,7 @@ class StoreCollector:
     def collect(self) -> Iterator[Metric]:
         """Read the store."""
         try:
-            metrics = [*self._queue_metrics(), *self._optional_metrics()]
+            metrics = [*self._queue_metrics(), *self._stream_metrics(), *self._optional_metrics()]
         except TaskmqError as error:
             logger.warning("cannot read the store for metrics: %s", error)
             metrics = []
@@ -67,6 +74,22 @@ class StoreCollector:
             if times or not any(stats.ready for stats in group):  # A broker may not know the age.
                 age.add_metric((queue,), max(0.0, now - min(times, default=now)))
         return [jobs, age]
+
+    def _stream_metrics(self) -> Iterator[Metric]:
+        streams = stream_stats_of(self._app.transport)
+        if not streams:
+            return
+        labels = ("stream", "group")
+        up = GaugeMetricFamily("taskmq_stream_up", "Whether it could be read.", labels=labels)
+        for each in streams:
+            up.add_metric((each.stream, each.group), each.error is None)
+        yield up
+        for name, field, description in STREAM_GAUGES:
+            gauge = GaugeMetricFamily(f"taskmq_stream_{name}", description, labels=labels)
+            for each in streams:
+                if each.error is None:
+                    gauge.add_metric((each.stream, each.group), getattr(each, field))
+            yield gauge
 
     def _stats_by_label(self) -> dict[str, list[QueueStats]]:
         app, store = self._app, self._app.transport

@@ -104,7 +104,9 @@ class WorkerDriver:
         reports: list[WorkerReport] = []
         while True:
             reports.append(self._run_worker(deadline))
-            if not self._is_anything_ready() and not self._wait_until_due(deadline):
+            if self._is_anything_ready() or self._wait_until_due(deadline):
+                continue
+            if not self._is_anything_ready():  # a job may have come due between the two checks
                 return _sum(reports)
 
     def advance(self, seconds: float) -> WorkerReport:

@@ -1,0 +1,40 @@
+"""The attributes through which a subclass of `App` or an integration adjusts the pools."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from taskmq.errors import SoftTimeLimit
+from taskmq.transport import Delivery
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
+__all__ = ["PoolSettings"]
+
+
+class PoolSettings:
+    """A base class of `App`."""
+
+    soft_limit_error: Callable[[str], Exception] = SoftTimeLimit
+    """Builds the exception raised in a task that exceeds its ``timeout``. Subclasses can replace
+    it."""
+
+    host_loop: AbstractEventLoop | None = None
+    """The event loop of the web application that is running in this process, if any. Eager mode and
+    the asyncio pool run ``async def`` tasks on it, so that they can share its connections."""
+
+    child_index: int | None = None
+    """In a child of the processes pool: its slot, counted from 0."""
+    overlaps_children = True
+    """Whether a child's replacement may start, with the same index, before that child exits."""
+    hard_limit_grace = 0.0
+    """Seconds between SIGTERM and SIGKILL at a ``hard_timeout``. With 0 there is no SIGTERM."""
+    child_factory: Callable[[], tuple[str, bytes | None]] | None = None
+    """For an app that no module holds: returns a ``module:function`` and the argument from which
+    that function rebuilds the app in a spawned child. With ``None``, the path names the app."""
+
+    def termination_signal(self, delivery: Delivery) -> int | None:
+        """The signal that a terminated job gets before its child is killed. For subclasses."""
+        return None

@@ -1,0 +1,117 @@
+"""Send commands about one stream to the Redis server that has it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from taskmq.errors import ConfigError, TransportError
+from taskmq.support.urls import normalized, without_passwords
+from taskmq.transports.redis.cluster import ClusterLink
+from taskmq.transports.redis.errors import FAILURES, translate
+from taskmq.transports.redis.links import Link, ServerLink
+from taskmq.transports.redis.options import SCHEMES, parse
+
+__all__ = ["Command", "GroupMissing", "Servers", "StreamServer", "as_dict"]
+
+Command = Sequence[bytes | str]
+
+MAX_CACHED = 1000
+"""Streams whose connections are kept. It is bounded because programs can generate stream names."""
+
+
+class GroupMissing(TransportError):
+    """The stream or its consumer group does not exist."""
+
+
+class StreamServer:
+    """The server of one stream. Replies are undecoded RESP2. Raises `TransportError`."""
+
+    def __init__(self, url: str, stream: str, shared: Link | None = None) -> None:
+        options = replace(parse(url), protocol=2)
+        self.url = url
+        self.stream = stream
+        self.timeout = options.timeout
+        self.is_cluster = options.cluster
+        self._where = options.where
+        self.link: Link = shared or (
+            ClusterLink(options, stream) if options.cluster else ServerLink(options)
+        )
+
+    def call(self, *command: bytes | str) -> Any:
+        """Send one command, at most once."""
+        try:
+            return self.link.call(*command)
+        except FAILURES as error:
+            raise self._translated(error) from error
+
+    def transaction(self, commands: Sequence[Command]) -> list[Any]:
+        """Run commands atomically, and return their replies."""
+        if len(commands) == 1:
+            return [self.call(*commands[0])]
+        if self.is_cluster:
+            self.call("XLEN", self.stream)  # follows the slot if it has moved
+        try:
+            connection: Any = self.link.subscriber()
+            try:
+                batch = [("MULTI",), *commands, ("EXEC",)]
+                connection.send_packed_command(connection.pack_commands(batch))
+                *_, replies = [connection.read_response(disable_decoding=True) for _ in batch]
+            finally:
+                connection.disconnect()
+            for reply in replies:
+                if isinstance(reply, Exception):
+                    raise reply
+        except FAILURES as error:
+            raise self._translated(error) from error
+        return list(replies)
+
+    def _translated(self, error: Exception) -> TransportError:
+        text, about = str(error), f"stream {self.stream!r} on {self._where}"
+        if any(sign in text for sign in ("NOGROUP", "no such key", "requires the key to exist")):
+            return GroupMissing(f"{about}: {text}")
+        if "WRONGTYPE" in text:
+            return TransportError(f"{about}: the key holds another type; check the stream's name")
+        if "NOPERM" in text or type(error).__name__ == "NoPermissionError":
+            return TransportError(
+                f"{about}: permission denied ({text}); the user needs ~{self.stream} +@stream "
+                "+@connection, and +@transaction to publish batches"
+            )
+        return translate(error, about, self.stream)
+
+
+class Servers:
+    """Finds each stream's server. Outside a cluster, the streams of a URL share connections."""
+
+    def __init__(self) -> None:
+        self._servers: dict[tuple[str, str], StreamServer] = {}
+        self._shared: dict[str, Link] = {}
+
+    def get(self, url: str, stream: str) -> StreamServer:
+        """Raises `ConfigError` if ``url`` is not a Redis URL."""
+        server = self._servers.get((url, stream))
+        if server is not None:
+            return server
+        if normalized(url).partition("://")[0] not in SCHEMES:
+            raise ConfigError(
+                f"stream {stream!r} needs a Redis server, not {without_passwords(url)!r}: "
+                "write Streams(app, url='redis://HOST:6379/0')"
+            )
+        if len(self._servers) >= MAX_CACHED:
+            self.close()
+            self._servers.clear()
+        server = StreamServer(normalized(url), stream, self._shared.get(url))
+        if not server.is_cluster:
+            self._shared[url] = server.link
+        return self._servers.setdefault((url, stream), server)
+
+    def close(self) -> None:
+        """Close idle connections. The next command opens a new one."""
+        for server in list(self._servers.values()):
+            server.link.close()
+
+
+def as_dict(reply: Sequence[Any]) -> dict[bytes, Any]:
+    """A reply of alternating names and values."""
+    return dict(zip(reply[::2], reply[1::2], strict=True))

@@ -1,0 +1,39 @@
+"""The app of the tests that start worker processes. Runs are appended to files."""
+
+import ctypes
+import os
+from pathlib import Path
+
+from taskmq import App, Config, current_task
+from taskmq.streams import Streams
+
+app = App(Config.from_env())
+streams = Streams(app)
+FOLDER = Path(os.environ["RUNS"])
+
+
+def record(kind, value):
+    with (FOLDER / kind).open("a") as file:
+        file.write(f"{value}\n")
+
+
+@streams.subscribe("numbers", group="taskmq", max_deliveries=100)
+def count(fields: dict):
+    record("entries", fields["n"])
+
+
+@app.task(name="beside", max_deliveries=100)
+def beside(number):
+    record("tasks", number)
+
+
+@streams.subscribe("trouble", group="taskmq")
+def misbehave(how: str):
+    reclaims = current_task().reclaims
+    record("trouble", f"{how}:{reclaims}")
+    if how == "exit" and not reclaims:
+        os._exit(1)
+    if how == "hold_gil":
+        ctypes.PyDLL(None).sleep(6)
+    if how == "hang" and not reclaims:
+        ctypes.CDLL(None).sleep(600)
