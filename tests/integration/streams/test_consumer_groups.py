@@ -285,7 +285,7 @@ def test_a_recreated_stream_is_consumed_and_reused_ids_lose_no_dead_letter(make_
 
 
 def test_a_running_worker_recreates_a_deleted_group(subscribed, client, running):
-    app, streams, got = subscribed(start="latest")
+    app, _, got = subscribed(start="latest")
     with running(app):
         wait_for(lambda: client.exists("s"))
         with client.pipeline() as atomically:

@@ -112,3 +112,21 @@ def test_100000_entries_survive_repeated_kills_of_two_workers(start, runs, clien
 def is_drained(client):
     groups = [each for each in client.xinfo_groups("numbers") if each["name"] == b"taskmq"]
     return bool(groups) and (groups[0]["lag"], groups[0]["pending"]) == (0, 0)
+
+
+def test_the_example_and_its_status(client, redis_url):
+    def taskmq(*arguments):
+        return subprocess.check_output(
+            [sys.executable, "-m", "taskmq", *arguments, "--app", "shop:app"],
+            cwd=Path(__file__).parents[3] / "examples" / "streams",
+            env=os.environ | {"TASKMQ_TRANSPORT": redis_url},
+            text=True,
+            timeout=60,
+        )
+
+    client.xadd("orders", {"id": 7, "item": "book"})
+    assert ["orders", "billing", "default", "1", "0", "0"] in map(
+        str.split, taskmq("status").splitlines()
+    )
+    assert "receipt for order 7: book" in taskmq("worker", "--until-idle")
+    assert client.xrange("invoices")[0][1] == {b"payload": b'{"order":7}'}

@@ -11,12 +11,12 @@ from msgspec import Raw
 from msgspec.structs import replace
 
 from taskmq.config import Config
-from taskmq.envelope import Envelope
+from taskmq.envelope import Envelope, load
 from taskmq.model.failures import describe
 from taskmq.transport import DeadLetter, Delivery
 
 from .decoding import UndecodableEntry
-from .entries import ARGUMENT, TRACE_FIELDS, RawEntry, added_at, json_fields
+from .entries import ARGUMENT, TRACE_FIELDS, RawEntry, json_fields
 from .subscription import Subscription
 
 __all__ = ["DeliveryBuilder", "entry_id_of"]
@@ -38,15 +38,14 @@ class DeliveryBuilder:
         self.rejected: list[DeadLetter] = []
         """Entries that cannot run. The caller stores them and empties the list."""
         self._subscription = subscription
+        self._template = _template(self.pattern, subscription.stream)
         self._policy = subscription.handler.policy
 
     def build(
         self, entries: Sequence[RawEntry], lease_until: float, *, reclaims: int = 0, yields: int = 0
     ) -> list[Delivery]:
         """Deliveries for entries that were lost ``reclaims`` times before."""
-        pattern, stream = self.pattern, self._subscription.stream
-        prefix = f"{pattern.task}@"
-        has_rules = self._policy.dedup is not None or self._policy.expires is not None
+        pattern = self.pattern
         blank = Delivery(
             job_id="",
             queue=pattern.queue,
@@ -60,37 +59,50 @@ class DeliveryBuilder:
             lease_until=lease_until,
         )
         deliveries = []
+        template, prefix = self._template, f"{pattern.task}@"
+        has_rules = self._policy.dedup is not None or self._policy.expires is not None
         for (raw_id, raw_fields), token in zip(entries, _tokens, strict=False):
-            entry_id, fields = raw_id.decode(), json_fields(raw_fields)
-            job_id = prefix + entry_id
-            stored = {"stream": stream, "id": entry_id, "fields": fields}
-            kwargs = Raw(_encode({ARGUMENT: stored}))
-            envelope = replace(pattern, id=job_id, kwargs=kwargs, enqueued_at=added_at(entry_id))
-            if "traceparent" in fields:
-                envelope = replace(envelope, trace=_trace(fields))
-            problem = None
-            if has_rules and fields:
-                envelope, problem = self._with_rules(envelope, stored)
-            delivery = replace(blank, job_id=job_id, envelope=_encode(envelope), token=token)
-            if problem is None:
-                deliveries.append(delivery)
+            fields = json_fields(raw_fields)
+            data = template % (raw_id, raw_id, _encode(fields), raw_id.partition(b"-")[0])
+            delivery = replace(blank, job_id=prefix + raw_id.decode(), envelope=data, token=token)
+            if "traceparent" in fields or (has_rules and fields):
+                deliveries += self._completed(delivery, raw_id.decode(), fields)
             else:
-                self.rejected.append(DeadLetter(delivery, problem.reason, describe(problem)))
+                deliveries.append(delivery)
         return deliveries
 
-    def _with_rules(
-        self, envelope: Envelope, stored: dict[str, Any]
-    ) -> tuple[Envelope, UndecodableEntry | None]:
-        """Add the expiry and the dedup key, which depend on the entry."""
-        if self._policy.expires is not None:
-            envelope = replace(envelope, expires_at=envelope.enqueued_at + self._policy.expires)
-        if self._policy.dedup is None:
-            return envelope, None
-        try:
-            key = self._subscription.dedup_key(self._policy.dedup, stored)
-        except Exception as error:
-            return envelope, UndecodableEntry(stored["stream"], stored["id"], error)
-        return replace(envelope, dedup=key), None
+    def _completed(
+        self, delivery: Delivery, entry_id: str, fields: dict[str, Any]
+    ) -> list[Delivery]:
+        """The delivery with its trace, expiry and dedup key; nothing if it is rejected."""
+        policy, stream = self._policy, self._subscription.stream
+        envelope = replace(load(delivery.envelope), trace=_trace(fields))
+        if policy.expires is not None:
+            envelope = replace(envelope, expires_at=envelope.enqueued_at + policy.expires)
+        if policy.dedup is not None:
+            stored = {"stream": stream, "id": entry_id, "fields": fields}
+            try:
+                key = self._subscription.dedup_key(policy.dedup, stored)
+            except Exception as error:
+                problem = UndecodableEntry(stream, entry_id, error)
+                self.rejected.append(DeadLetter(delivery, problem.reason, describe(problem)))
+                return []
+            envelope = replace(envelope, dedup=key)
+        return [replace(delivery, envelope=_encode(envelope))]
+
+
+def _template(pattern: Envelope, stream: str) -> bytes:
+    """An encoded envelope with ``%b`` for the entry's id (twice), its fields and its time in
+    milliseconds. Filling it in is three times as fast as encoding an `Envelope`."""
+    slot = Raw(b"\0")  # JSON text never contains this byte
+    job_id = Raw(_encode(f"{pattern.task}@")[:-1] + b'\0"')
+    entry = {"stream": stream, "id": Raw(b'"\0"'), "fields": slot}
+    slots: dict[str, Any] = {
+        "id": job_id,
+        "kwargs": Raw(_encode({ARGUMENT: entry})),
+        "enqueued_at": Raw(b"\0e-3"),
+    }
+    return _encode(replace(pattern, **slots)).replace(b"%", b"%%").replace(b"\0", b"%b")
 
 
 def _trace(fields: dict[str, Any]) -> dict[str, str]:

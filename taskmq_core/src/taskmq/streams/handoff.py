@@ -109,9 +109,12 @@ def _renamed(store: Transport, jobs: Sequence[Sealed], now: float) -> list[Seale
     renamed = []
     for job, record in zip(jobs, store.get([job.envelope.id for job in jobs]), strict=True):
         outcome = _outcome_part(job.data)
-        if record is not None and _is_continuation(record, job.envelope):
-            if record.dead_reason is None or outcome == _outcome_part(record.envelope):
-                continue
+        if (
+            record is not None
+            and _is_continuation(record, job.envelope)
+            and (record.dead_reason is None or outcome == _outcome_part(record.envelope))
+        ):
+            continue
         # The dedup claim belongs to the old id, and would make the new job a duplicate.
         envelope = replace(job.envelope, id=f"{job.envelope.id}.{now * 1e6:.0f}", dedup=None)
         data = _encode(envelope)

@@ -45,7 +45,7 @@ class EntryEncoder:
         except (TypeError, ValueError, OverflowError, RecursionError) as error:
             raise EncodeError(f"cannot encode an entry for stream {stream!r}: {error}") from None
         fields |= {name: trace[name].encode() for name in TRACE_FIELDS if name in trace}
-        return ["XADD", stream, "*", *(part for pair in fields.items() for part in pair)]
+        return ("XADD", stream, "*", *(part for pair in fields.items() for part in pair))
 
     def _flat(self, payload: Any) -> dict[str, bytes]:
         plain = msgspec.to_builtins(

@@ -15,7 +15,7 @@ from taskmq.transports.redis.options import SCHEMES, parse
 
 __all__ = ["Command", "GroupMissing", "Servers", "StreamServer", "as_dict"]
 
-Command = Sequence[bytes | str]
+Command = tuple[bytes | str, ...]
 
 MAX_CACHED = 1000
 """Streams whose connections are kept. It is bounded because programs can generate stream names."""
@@ -50,16 +50,9 @@ class StreamServer:
         """Run commands atomically, and return their replies."""
         if len(commands) == 1:
             return [self.call(*commands[0])]
-        if self.is_cluster:
-            self.call("XLEN", self.stream)  # follows the slot if it has moved
+        batch = [("MULTI",), *commands, ("EXEC",)]
         try:
-            connection: Any = self.link.subscriber()
-            try:
-                batch = [("MULTI",), *commands, ("EXEC",)]
-                connection.send_packed_command(connection.pack_commands(batch))
-                *_, replies = [connection.read_response(disable_decoding=True) for _ in batch]
-            finally:
-                connection.disconnect()
+            replies = self.link.session(lambda connection: connection.pipeline(batch))[-1]
             for reply in replies:
                 if isinstance(reply, Exception):
                     raise reply

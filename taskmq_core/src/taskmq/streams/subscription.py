@@ -117,7 +117,8 @@ def payload_type(task: FunctionTask[..., Any]) -> Any:
     hint = hints_of(task.__wrapped__).get(name, Any)
     if isinstance(hint, Unresolved):
         raise ConfigError(
-            f"handler {task.name!r}: the annotation of {name!r} cannot be resolved ({hint.reason}); "
-            "define or import the type at module level, above the handler, or pass decoder="
+            f"handler {task.name!r}: the annotation of {name!r} cannot be resolved "
+            f"({hint.reason}); define or import the type at module level, above the handler, or "
+            "pass decoder="
         )
     return hint
