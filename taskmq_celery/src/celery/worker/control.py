@@ -289,11 +289,8 @@ def clock(state: Any, **_: Any) -> dict[str, Any]:
 @inspect_command()
 def active_queues(state: Any, **_: Any) -> list[dict[str, Any]]:
     """The queues that the worker takes jobs from."""
-    if hasattr(state.consumer, "task_consumer"):  # one that a program made
-        consumer = state.consumer.task_consumer
-        queues = consumer.queues if consumer else []
-    else:
-        queues = state.consumer.controller.consumed.values()
+    consumer = state.consumer.task_consumer
+    queues = consumer.queues if consumer else []
     return [dict(queue.as_dict(recurse=True)) for queue in queues]
 
 

@@ -14,6 +14,8 @@ from celery.worker import state
 from celery.worker.reconnecting import NO_RETRY, Tries
 from taskmq_celery.message import MESSAGE
 
+from .task_consumer import QoS
+
 __all__ = ("BrokerLink",)
 
 logger = get_logger("celery.worker.consumer.consumer")
@@ -43,6 +45,10 @@ class BrokerLink:
 
     def prefetch_multiplier(self) -> int | None:
         return self._multiplier
+
+    def prefetch_limit(self, default: int) -> int:
+        qos = self._consumer.qos
+        return qos.limit(default) if isinstance(qos, QoS) else default
 
     def has_revoke_request(self, task_id: str) -> bool:
         return task_id in state.revoked

@@ -33,6 +33,7 @@ from celery.worker.state import (
 from taskmq_celery.configuration.broker_urls import carries_control
 
 from .messages import MessageHandling, dump_body
+from .task_consumer import QoS, TaskConsumer
 
 __all__ = ("Consumer", "dump_body")
 
@@ -117,6 +118,8 @@ class Consumer(MessageHandling):
         self.first_connection_attempt = True
         self._drainer: Thread | None = None
         self._next_beat = 0.0
+        self.task_consumer: Any = TaskConsumer(self)
+        self.qos: Any = QoS(self)
         self.steps: list[Any] = []
         self.blueprint = self.Blueprint(steps=app.steps["consumer"], on_close=self.on_close)
         self.blueprint.apply(self, **{**(worker_options or {}), **kwargs})
@@ -374,6 +377,8 @@ class Consumer(MessageHandling):
         name = queues.aliases[given].name if given in queues.aliases else given
         logger.info("Canceling queue %s", given)
         queues.deselect([name])
+        if isinstance(self.task_consumer, TaskConsumer):
+            self.task_consumer.forget(name)
         controller.consume({k: v for k, v in controller.consumed.items() if k != name})
 
     def call_soon(self, p: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:

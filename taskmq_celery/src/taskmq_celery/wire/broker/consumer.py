@@ -38,6 +38,9 @@ class WorkerLink(Protocol):
     def prefetch_multiplier(self) -> int | None:
         """``None`` or 0 lets the consumer adapt."""
 
+    def prefetch_limit(self, default: int) -> int:
+        """``default``, unless a bootstep has changed the limit."""
+
     def connect(self) -> Any:
         """An open kombu connection; ``None`` if the worker is stopping."""
 
@@ -227,6 +230,7 @@ class QueueConsumer:
             collected = running + 1 - slots if self._unmet and not self._prefetch.finished else 0
             limited = min(len(jobs.deferred), (CELERY_MULTIPLIER - 1) * slots)
             window = slots + self._prefetch.ahead(now, max(collected, limited))
+        window = self.link.prefetch_limit(window)
         scheduled, limit = len(jobs.scheduled), self._app.conf.worker_eta_task_limit
         uncounted = min(scheduled, max(0, limit - window)) if limit else scheduled
         gone = sum([job.is_acked or job.is_orphan for job in jobs.running.values()])
