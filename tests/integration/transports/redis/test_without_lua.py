@@ -16,6 +16,7 @@ from tests.integration.redis_tools import job, open_store, wanted
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, JobState
+from taskmq.codec import Payload
 from taskmq.envelope import Dependency
 from taskmq.errors import ConfigError, SchemaMismatch, TransportError, TransportUnavailable
 from taskmq.model.limits import Limit
@@ -218,7 +219,7 @@ def test_a_held_lock_delays_workers_but_not_producers(url, stores, redis_without
     store.enqueue([job()])
     redis_without_lua_server.cli("SET", "{taskmq}:tx:lock:jobs", "another client")
     assert store.enqueue([job()])[0].created
-    with pytest.raises(TransportUnavailable, match="another client held"):
+    with pytest.raises(TransportUnavailable, match="is busy: other clients held"):
         store.reserve(wanted())
 
 
@@ -242,6 +243,22 @@ def test_round_trips_do_not_grow_with_the_batch(url, stores, monkeypatch):
     store.revoke([chain[0].envelope.id])
     assert len(trips) < 40
     assert store.get([chain[-1].envelope.id])[0].state is JobState.SKIPPED
+
+
+def test_a_step_of_a_wide_join_reads_one_edge(start_service, stores):
+    server = start_service(services.Redis, users=[services.NO_SCRIPTING])
+    store, parts = stores(server.url), [job(result_ttl=0.0) for _ in range(2000)]
+    ids = [part.envelope.id for part in parts]
+    store.enqueue([*parts, job(after=tuple(map(Dependency, ids)), result_ttl=0.0)])
+    first, *others = store.reserve(wanted(2000))
+    server.cli("CONFIG", "RESETSTAT")
+    store.settle([Ack(first, Payload("json", b"1"))])
+    assert "hgetall" not in server.cli("INFO", "commandstats")
+    store.settle([Ack(each, Payload("json", b"1")) for each in reversed(others)])
+    (join,) = store.reserve(wanted())
+    assert list(join.inputs) == ids
+    store.settle([Ack(join)])
+    assert server.cli("KEYS", "*:edges:*") == ""
 
 
 # -- storage ---------------------------------------------------------------------------------

@@ -23,6 +23,9 @@ class Keys:
     def job(self, job_id: str) -> str:
         return f"{self._own}job:{job_id}"
 
+    def edges(self, job_id: str) -> str:
+        return f"{self._own}edges:{job_id}"
+
     def idempotency(self, key: str) -> str:
         return f"{self._own}key:{key}"
 

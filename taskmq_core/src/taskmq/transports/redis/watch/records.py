@@ -30,6 +30,7 @@ class StoredJob(Job, kw_only=True, omit_defaults=True, gc=False):
 
     is_delayed: bool = False
     dependents: list[str] = []  # noqa: RUF012  # msgspec copies the default
+    has_edge_table: bool = False
     failure_ttl: float | None = None
 
     @property

@@ -45,6 +45,10 @@ class ConflictError(Exception):
     """Another client has changed a watched key. Nothing was written."""
 
 
+class LockTimeoutError(Exception):
+    """The lock did not become free in time. Nothing was written."""
+
+
 def chunked(name: str, key: str | None, values: Sequence[bytes | str]) -> list[Command]:
     """Commands that together carry ``values``; pairs stay together."""
     head = (name,) if key is None else (name, key)
@@ -98,7 +102,7 @@ class Transaction:
         while replies[-len(reads) - 1] != token:
             remaining = deadline - time.monotonic()
             if remaining <= 0:
-                raise TimeoutError(f"another client held {lock} for {patience:.1f} s")
+                raise LockTimeoutError(f"other clients held {lock} for {patience:.1f} s")
             # The server runs the rest of this pipeline as soon as BLPOP returns, so waiters get
             # the lock in the order of their arrival.
             wait = f"{max(0.01, min(LOCK_WAIT, remaining / 2)):.3f}"
@@ -181,6 +185,10 @@ class Database:
                     return self._attempt(connection, step, reads, lock_key, lock_ttl)
                 except ConflictError:
                     continue
+                except LockTimeoutError as error:
+                    raise TransportUnavailable(
+                        f"{self.server.where} is busy: {error}; nothing was written"
+                    ) from None
             raise TransportUnavailable(
                 f"{self.server.where}: other clients interrupted a transaction {len(attempts)} "
                 "times; nothing was written"

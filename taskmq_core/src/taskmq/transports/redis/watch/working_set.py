@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Any, cast
 
@@ -13,6 +14,7 @@ from taskmq.transports.memory.lanes import READY_STATES
 from taskmq.transports.memory.store import Key, Store
 
 from .changes import Changes
+from .edges import MAX_INLINE_EDGES, EdgeTable, write_edges
 from .records import StoredJob, decode_job, encode, id_of
 from .transaction import Transaction, chunked
 
@@ -39,6 +41,7 @@ class WorkingSet(Store):
         self.stored: dict[str, bytes | None] = {}
         """Each record that was read, as it was; ``None`` if there is no such job."""
         self._stored_keys: dict[str, Key | None] = {}
+        self._edge_tables: dict[str, EdgeTable] = {}
         self._failure_ttl = failure_ttl
         self._single_reads = 0
         self.jobs = cast("Any", _Jobs(self))
@@ -53,7 +56,10 @@ class WorkingSet(Store):
             if job_id not in self.stored:
                 self.stored[job_id] = data
                 if data is not None:
-                    self.loaded[job_id] = decode_job(job_id, data)
+                    job = self.loaded[job_id] = decode_job(job_id, data)
+                    if job.has_edge_table:
+                        table = EdgeTable(self.transaction, self.transaction.keys.edges(job_id))
+                        self._edge_tables[job_id] = job.edges = cast("Any", table)
 
     def accept_keys(self, names: Sequence[str], values: Sequence[bytes | None]) -> None:
         for name, data in zip(names, values, strict=True):
@@ -80,7 +86,16 @@ class WorkingSet(Store):
         self.load_keys(envelope.key for envelope in envelopes)
 
     def load_dependents(self, jobs: Iterable[StoredJob]) -> None:
-        self.load({job_id for job in jobs for job_id in job.dependents})
+        """Read the jobs that wait for these, and their edges to these."""
+        needs: defaultdict[str, list[str]] = defaultdict(list)
+        for job in jobs:
+            for dependent in job.dependents:
+                needs[dependent].append(job.id)
+        self.load(needs)
+        wanted = [(table, needs[id]) for id, table in self._edge_tables.items() if id in needs]
+        replies = self.transaction.read([("HMGET", table.key, *ids) for table, ids in wanted])
+        for (table, ids), values in zip(wanted, replies, strict=True):
+            table.accept(ids, values)
 
     def load_members(self, members: Iterable[bytes]) -> list[StoredJob]:
         """The jobs of a sorted set's members, in their order."""
@@ -142,6 +157,8 @@ class WorkingSet(Store):
         changes = Changes(self.transaction.keys)
         for job_id, before in self.stored.items():
             job = self.loaded.get(job_id)
+            if job_id in self._edge_tables or (job and len(job.edges) > MAX_INLINE_EDGES):
+                self._save_edges(job_id, job)
             data = None if job is None else encode(job)
             if data != before:
                 changes.put_job(job_id, before, job, data)
@@ -149,6 +166,20 @@ class WorkingSet(Store):
             if (key := self.keys.get(name)) != old:
                 changes.put_key(name, key)
         self.transaction.writes += changes.commands()
+
+    def _save_edges(self, job_id: str, job: StoredJob | None) -> None:
+        """Write the edges that belong in a hash, and take them out of the job."""
+        writes, key = self.transaction.writes, self.transaction.keys.edges(job_id)
+        if job is not None and isinstance(table := cast("object", job.edges), EdgeTable):
+            writes += table.changes()
+            job.edges = {}
+            return
+        writes.append(("DEL", key))
+        if job is not None:
+            job.has_edge_table = len(job.edges) > MAX_INLINE_EDGES
+            if job.has_edge_table:
+                writes += write_edges(key, job.edges)
+                job.edges = {}
 
 
 class _Jobs:
