@@ -12,7 +12,7 @@ from taskmq.testing import TransportWrapper, worker_for
 from taskmq.transport import Reservation
 
 
-@pytest.fixture(params=["memory", "sqlite", "redis", "postgres"])
+@pytest.fixture(params=["memory", "sqlite", "redis", "redis_without_lua", "postgres"])
 def app(request, tmp_path, monkeypatch):
     local = {"memory": "memory://", "sqlite": f"sqlite:///{tmp_path}/jobs.db"}
     url = local.get(request.param) or request.getfixturevalue(f"{request.param}_url")

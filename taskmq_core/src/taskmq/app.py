@@ -135,7 +135,7 @@ class App(QueueOperations, PoolSettings):
         self._configured_sink: EventSink | None = None
         self._configure(config or Config.from_env(), payloads)
         if transport is not None:
-            check_required(self.config.require, self.store_name, transport.capabilities)
+            self._check_required(transport)
         if adopt:
             set_adopter(self)
 
@@ -501,17 +501,21 @@ class App(QueueOperations, PoolSettings):
             return self._eager.open()
         if isinstance(self.config.transport, GivenTransport):
             given: Transport = self.config.transport.instance
-            check_required(self.config.require, self.store_name, given.capabilities)
+            self._check_required(given)
             return given
         transport = None if self.foreign is None else self.foreign.open_transport()
         if transport is None:
             transport = self.plugins.open_transport(self.config.transport, clock=self.clock)
         try:
-            check_required(self.config.require, self.store_name, transport.capabilities)
+            self._check_required(transport)
         except ConfigError:
             transport.close()
             raise
         return transport
+
+    def _check_required(self, transport: Transport) -> None:
+        if self.config.require:  # reading the capabilities may connect
+            check_required(self.config.require, self.store_name, transport.capabilities)
 
     @cached_property
     def outbox(self) -> Outbox | None:
