@@ -31,4 +31,4 @@ def bill(order: Order) -> None:
 @app.task
 def send_receipt(order: Order) -> None:
     """Stands in for sending an email."""
-    print(f"receipt for order {order.id}: {order.item}")
+    print(f"receipt for order {order.id}: {order.item}")  # noqa: T201  # the example's output

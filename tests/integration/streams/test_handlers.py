@@ -105,12 +105,15 @@ def test_a_batch_with_an_unencodable_payload_adds_nothing(make_app, client):
     assert not client.exists("s")
 
 
-@pytest.mark.parametrize("store", ["redis", "sqlite", "memory", "postgres"])
+@pytest.mark.parametrize("store", ["redis", "nolua", "sqlite", "memory", "postgres", "rabbitmq"])
 def test_failures_are_retried_and_then_dead_lettered_on_any_store(
     make_app, client, redis_url, tmp_path, request, store
 ):
     urls = {"redis": redis_url, "sqlite": f"sqlite:///{tmp_path}/q.db", "memory": "memory://"}
-    url = urls.get(store) or request.getfixturevalue("postgres_url")
+    urls["nolua"] = f"{redis_url}?lua=off"
+    url = urls.get(store) or request.getfixturevalue(f"{store}_url")
+    if store == "rabbitmq":
+        url += f"?state={urls['sqlite']}"
     app, streams = make_app(url, url=redis_url)
     runs, fixed = [], []
 

@@ -7,7 +7,9 @@ import pytest
 from tests import services
 from tests.waiting import wait_for
 
+from taskmq import Retry, current_task
 from taskmq.errors import TransportUnavailable
+from taskmq.testing import worker_for
 
 
 class Flight:
@@ -116,3 +118,24 @@ def test_a_slot_moves_under_an_entry_in_flight(make_app, start_service, running)
         flight.end()
         other.end()
     assert (sorted(flight.got), sorted(other.got)) == ([1, 2, 3], [2, 3])
+
+
+def test_retries_and_cleanup_work_across_the_slots_of_a_cluster(make_app, start_service):
+    cluster = start_service(services.RedisCluster)
+    app, streams = make_app(cluster.url)
+    names, got = ["a", "b", "c"], []
+    assert len({cluster.owner(name).port for name in names}) == 3
+
+    def second_try(value: str):
+        if current_task().attempt == 1:
+            raise ValueError(value)
+        got.append(value)
+
+    for name in names:
+        options = {"name": name, "owned": True, "retry": Retry(base=0.01)}
+        streams.subscribe(name, group="g", **options)(second_try)
+        streams.publish_many(name, [name, name])
+    with worker_for(app) as worker:
+        worker.run_until_idle(30)
+    assert sorted(got) == sorted(names * 2)
+    assert [cluster.owner(name).cli("XLEN", name).strip() for name in names] == ["0"] * 3

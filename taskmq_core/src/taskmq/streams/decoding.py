@@ -82,6 +82,8 @@ def payload_decoder(hint: Any, field: str | None, adapters: TypeAdapters) -> Dec
 
     def from_any(stored: dict[str, Any]) -> Any:
         fields = stored["fields"]
+        if len(fields) == 1 and type(text := fields.get(PAYLOAD)) is str:
+            return from_json(text)
         if PAYLOAD in fields and WRAPPER_FIELDS.issuperset(fields):
             return from_field(stored)
         return from_text(

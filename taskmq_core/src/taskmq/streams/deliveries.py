@@ -93,7 +93,7 @@ class DeliveryBuilder:
 
 def _template(pattern: Envelope, stream: str) -> bytes:
     """An encoded envelope with ``%b`` for the entry's id (twice), its fields and its time in
-    milliseconds. Filling it in is three times as fast as encoding an `Envelope`."""
+    milliseconds. Filling it in is faster than encoding an `Envelope`."""
     slot = Raw(b"\0")  # JSON text never contains this byte
     job_id = Raw(_encode(f"{pattern.task}@")[:-1] + b'\0"')
     entry = {"stream": stream, "id": Raw(b'"\0"'), "fields": slot}

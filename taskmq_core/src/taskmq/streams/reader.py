@@ -8,7 +8,8 @@ import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from itertools import islice
+from itertools import islice, repeat
+from operator import attrgetter, itemgetter
 
 from taskmq.app import App
 from taskmq.clock import SystemClock
@@ -130,11 +131,12 @@ class Reader:
                 entries = self.group.read(consumer, room)
                 if len(entries) < room:
                     self.drained.set()
-                taken += (fresh := self._builder.build(entries, lease_until, yields=yields))
+                fresh = self._builder.build(entries, lease_until, yields=yields)
+                taken += fresh
                 complete = len(fresh) == len(entries)
-                ids = [each[0] for each in entries] if complete else map(entry_id_of, fresh)
-                for delivery, entry_id in zip(fresh, ids, strict=True):
-                    self.held[delivery.token] = consumer, entry_id
+                ids = map(itemgetter(0), entries) if complete else map(entry_id_of, fresh)
+                tokens = map(attrgetter("token"), fresh)
+                self.held.update(zip(tokens, zip(repeat(consumer), ids), strict=True))
         return taken
 
     def _sweep(self, me: bytes, lease: float, count: int, store: Transport) -> Iterator[Delivery]:
