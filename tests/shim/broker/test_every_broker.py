@@ -28,7 +28,7 @@ def test_backlog_stays_in_the_broker_and_a_killed_worker_loses_nothing(site):
     assert not (site.program.folder / "state").exists()
 
 
-@pytest.mark.parametrize("site", ["rabbit", "sqs", "files"], indirect=True)
+@pytest.mark.parametrize("site", ["rabbit", "sqs", "files", "no_lua"], indirect=True)
 def test_only_the_task_that_kills_its_worker_is_capped(site):
     site.send("note", "tomorrow", countdown=86_400)
     culprit = site.send("crash")
@@ -72,14 +72,14 @@ def test_revoke_reaches_later_workers_and_terminate_running_tasks(site, redis_ur
     wait_for(lambda: "Discarding revoked task" in worker.output)
 
 
-@pytest.mark.parametrize("site", ["rabbit", "files"], indirect=True)
+@pytest.mark.parametrize("site", ["rabbit", "files", "no_lua"], indirect=True)
 def test_requeueing_is_not_counted_as_a_crash(site):
     site.send("requeue", 8)
     site.worker()
     assert site.notes(8) == ["requeue"] * 8
 
 
-@pytest.mark.parametrize("site", ["rabbit", "sql"], indirect=True)
+@pytest.mark.parametrize("site", ["rabbit", "sql", "no_lua"], indirect=True)
 def test_two_beats_send_each_run_once(site):
     entry = "{'tick': {'task': 'note', 'args': [0], 'schedule': 0.2}}"
     code = (

@@ -121,6 +121,11 @@ def test_priorities_and_a_graceful_stop(no_lua):
     assert no_lua.notes(5) == ["first", "first done", "3", "6", "9"]
 
 
+def test_waiting_for_replies_survives_kombus_lock(no_lua, no_lua_server):
+    assert no_lua.app.control.ping(timeout=0.1) == []
+    assert no_lua_server.cli("EXISTS", "unacked_mutex").strip() == "1"
+
+
 def test_an_outage_chooses_no_mode(no_lua_server):
     with client(no_lua_server.url, task_publish_retry=False) as app:
         no_lua_server.stop()

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from kombu.utils.imports import symbol_by_name
 
-from .redis_bindings import allow_bindings_without_lua
+from .kombu_without_lua import tolerate_denied_scripts
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -131,7 +131,7 @@ class Connected:
             connection_url(url), transport_options=options, **login, **place, **times, **kwargs
         )
         if connection.transport_cls in REDIS_TRANSPORTS:
-            allow_bindings_without_lua()
+            tolerate_denied_scripts()
         if connection.ssl is True and connection.transport_cls in REDIS_TRANSPORTS:
             # kombu ignores a bare True for Redis, and would send the password in clear text.
             login["ssl"] = {"ssl_cert_reqs": "required"}
