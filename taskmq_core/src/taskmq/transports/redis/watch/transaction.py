@@ -175,7 +175,8 @@ class Database:
         With ``try_unlocked``, the first attempts take no lock: ``reads`` must watch what they read.
         """
         ttl = LOCK_TTL + size * LOCK_TTL_PER_JOB
-        attempts: list[tuple[str | None, float]] = [(None, 0.0)] * UNLOCKED_ATTEMPTS * try_unlocked
+        unlocked = range(UNLOCKED_ATTEMPTS if try_unlocked else 0)
+        attempts: list[tuple[str | None, float]] = [(None, 0.0) for _ in unlocked]
         key = self.keys.lock(lock)
         attempts += [(key, min(ttl * 4**n, max(ttl, MAX_LOCK_TTL))) for n in range(LOCKED_ATTEMPTS)]
 

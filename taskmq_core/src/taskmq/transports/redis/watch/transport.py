@@ -113,7 +113,7 @@ class WatchTransport:
         return list(map(lease_status, jobs, deliveries))
 
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
-        return [job and job.record() for job in query.get(self._database, job_ids)]
+        return [job.record() if job else None for job in query.get(self._database, job_ids)]
 
     def find(self, filter: JobFilter) -> list[JobRecord]:
         return query.find(self._database, filter)
