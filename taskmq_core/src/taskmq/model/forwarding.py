@@ -28,6 +28,7 @@ from taskmq.transport import (
     Settled,
     Settlement,
     Transport,
+    known_capabilities,
     reopen_specs,
 )
 
@@ -43,6 +44,12 @@ class ForwardingTransport:
     @property
     def capabilities(self) -> Capabilities:
         return self.inner.capabilities
+
+    @property
+    def known_capabilities(self) -> Capabilities:
+        """See `taskmq.transport.known_capabilities`. A subclass's own capabilities come first."""
+        is_forwarded = type(self).capabilities is ForwardingTransport.capabilities
+        return known_capabilities(self.inner) if is_forwarded else self.capabilities
 
     def reopen_specs(self) -> list[ReopenSpec]:
         return reopen_specs(self.inner)
