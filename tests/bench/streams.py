@@ -1,10 +1,10 @@
 """Drain a Redis stream with taskmq, FastStream and bare redis-py loops, in one run.
 
-    python -m tests.bench.streams [--entries 200000] [--rounds 3]
+    python -m tests.bench.streams [--entries 100000] [--rounds 3]
 
 Each consumer is one process that reads JSON entries through a consumer group, calls a handler with
 the decoded value, and acknowledges afterwards. The clock runs from the end of a warm-up to the last
-handler call. The slow consumers get a tenth of the entries.
+handler call. The slow consumers get a twentieth of the entries.
 """
 
 import argparse
@@ -46,7 +46,7 @@ def measure(name, url, client, count):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--entries", type=int, default=200_000)
+    parser.add_argument("--entries", type=int, default=100_000)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--only", nargs="+", choices=NAMES, default=NAMES)
     arguments = parser.parse_args()
@@ -55,7 +55,7 @@ def main():
         fill(client, arguments.entries)
         for _ in range(arguments.rounds):
             for name, reports in runs.items():
-                count = arguments.entries // (10 if name in SLOW else 1)
+                count = arguments.entries // (20 if name in SLOW else 1)
                 reports.append(measure(name, server.url, client, count))
     medians = {
         name: {key: statistics.median(each[key] for each in reports) for key in reports[0]}

@@ -7,14 +7,18 @@ from dataclasses import dataclass
 import pydantic
 import pytest
 from prometheus_client import CollectorRegistry
+from starlette.testclient import TestClient
 from tests.waiting import wait_for
 
+from celery import Celery
 from taskmq import ConfigError, Retry, current_task
 from taskmq.cli.status import Snapshot
 from taskmq.errors import EncodeError, ReleaseJob, TransportError
 from taskmq.observability.store_metrics import StoreCollector
-from taskmq.streams import Entry, current_entry
+from taskmq.streams import Entry, Streams, current_entry
 from taskmq.testing import FakeClock, worker_for
+from taskmq.web import create_app
+from taskmq_celery.native.app import EngineApp
 
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 AT_ONCE = Retry(max_attempts=3, base=0.001, jitter=False)
@@ -265,3 +269,24 @@ def test_a_worker_does_not_start_without_a_usable_stream(make_app, client, redis
         streams.subscribe("s", group="g", name="h")(lambda value: None)
         with worker_for(app) as worker, pytest.raises(error, match=message):
             worker.run_until_idle()
+
+
+def test_the_dashboard_shows_the_backlog_and_dead_letters_of_a_stream(make_app):
+    app, streams = make_app()
+    streams.subscribe("s", group="g", name="h", queue="events")(lambda _: 1 / 0)
+    job_id = "h@" + streams.publish("s", "<b>")
+    drain(app)
+    streams.publish_many("s", [1, 2])
+    with TestClient(create_app(app), base_url="http://localhost", client=("127.0.0.1", 1)) as web:
+        (queue,) = [one for one in web.get("/api/queues").json()["queues"] if one["ready"]]
+        assert (queue["ready"], queue["dead"]) == (2, 1)
+        assert [job["id"] for job in web.get("/api/jobs").json()["jobs"]] == [job_id]
+        assert "&lt;b&gt;" in web.get(f"/jobs/{job_id}").text
+
+
+def test_a_celery_app_is_refused(redis_url):
+    celery_app = Celery(broker=redis_url, set_as_current=False)
+    with pytest.raises(ConfigError, match=r"takes a taskmq\.App"):
+        Streams(celery_app)
+    with pytest.raises(ConfigError, match="a Celery app cannot subscribe"):
+        Streams(EngineApp(celery_app)).subscribe("s", group="g", name="h")(lambda _: None)

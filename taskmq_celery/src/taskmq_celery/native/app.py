@@ -65,6 +65,13 @@ class EngineApp(App):
     def store_name(self) -> str:
         return engine_for(self.celery_app).store_name
 
+    def wrap_transport(self, wrapper: object) -> None:
+        """Refused: the Celery app's worker would never read the added source."""
+        raise ConfigError(
+            "a Celery app cannot subscribe to streams: declare the handlers on a taskmq.App and "
+            "run `taskmq worker` for it"
+        )
+
     def add_sink(self, sink: EventSink) -> None:
         """An `OtelEventSink` traces Celery's tasks as well as the native ones."""
         otel = sys.modules.get("taskmq.observability.otel")

@@ -38,10 +38,14 @@ class Streams:
     """
 
     def __init__(self, app: App, url: str | None = None) -> None:
+        given: object = app
+        if not isinstance(given, App):
+            raise ConfigError(f"Streams() takes a taskmq.App, got {given!r}")
         self._app = app
         self._url = url
         self._servers = Servers()
         self._subscriptions: list[Subscription] = []
+        self._is_attached = False
 
     def subscribe(
         self,
@@ -77,13 +81,16 @@ class Streams:
 
         def register(function: Callable[..., Any]) -> FunctionTask[..., Any]:
             self._check_unused(stream, group)
+            if not self._is_attached:
+                self._app.wrap_transport(self._wrap)
+                self._is_attached = True
             task: Any = self._app.task(**options)(function)
             decode = self._decoder(task, field) if decoder is None else entry_decoder(decoder)
             task.__class__ = type(type(task).__name__, (Handler, type(task)), {})
             task.decode, task.stream = decode, stream
             task.find_injected(self._app)  # discards the cached converter
             server = partial(self._server, stream)
-            self._add(Subscription(task, stream, group, position, owned, server))
+            self._subscriptions.append(Subscription(task, stream, group, position, owned, server))
             return cast("Handler", task)
 
         return cast("TaskDecorator", register)
@@ -104,11 +111,6 @@ class Streams:
                 f"handler {task.name!r}: entries cannot be converted to its annotation ({error}); "
                 "pass decoder="
             ) from None
-
-    def _add(self, subscription: Subscription) -> None:
-        self._subscriptions.append(subscription)
-        if len(self._subscriptions) == 1:
-            self._app.wrap_transport(self._wrap)
 
     def _wrap(self, store: Transport) -> Transport:
         wrapper = store if isinstance(store, StreamTransport) else StreamTransport(store, self._app)

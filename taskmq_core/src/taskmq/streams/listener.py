@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from taskmq.errors import TransportError
 from taskmq.transport import Listener
 
-from .reader import MIN_BACKOFF, SWEEP_INTERVAL, Reader
+from .reader import MIN_BACKOFF, Reader
+from .reclaiming import SWEEP_INTERVAL
 
 __all__ = ["StreamListener"]
 

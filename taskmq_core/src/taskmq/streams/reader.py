@@ -8,30 +8,27 @@ import time
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
-from itertools import islice, repeat
+from itertools import repeat
 from operator import attrgetter, itemgetter
 
 from taskmq.app import App
-from taskmq.clock import SystemClock
-from taskmq.errors import PayloadLost, TransportError, TransportUnavailable, WorkerLost
-from taskmq.model.failures import describe
+from taskmq.errors import TransportError
 from taskmq.records import Dropped, WorkerRecord
-from taskmq.transport import DeadLetter, Delivery, Nack, Reservation, Settlement, Transport
+from taskmq.transport import Delivery, Nack, Reservation, Settlement, Transport
 
 from . import cleanup
-from .consumers import RELEASED, Consumer, consumer_name, consumers_of, heartbeat, remove_if_empty
+from .consumers import consumer_name, consumers_of, heartbeat
 from .deliveries import DeliveryBuilder, entry_id_of
-from .group import ConsumerGroup, Pending
-from .handoff import already_stored, store_outcomes
+from .group import ConsumerGroup
+from .handoff import store_outcomes
+from .reclaiming import Reclaimer
 from .server import GroupMissing
 from .subscription import Subscription
 
-__all__ = ["SWEEP_INTERVAL", "Reader"]
+__all__ = ["MIN_BACKOFF", "Reader"]
 
 logger = logging.getLogger("taskmq.streams")
 
-SWEEP_INTERVAL = 1.0
-"""Seconds between two searches for abandoned entries."""
 MIN_BACKOFF, MAX_BACKOFF = 0.25, 10.0
 """Seconds for which a stream is skipped after an error. Slow failures are retried less often."""
 
@@ -59,16 +56,17 @@ class Reader:
         self._siblings = siblings
         self._clock = app.clock
         self._consumers: dict[str, bytes] = {}
-        self._active_at: dict[bytes, float] = {}  # by the app's clock
         self._has_group = False
         self._start = subscription.start
-        self._sweep_at = self._retry_at = self._failed_at = 0.0
-        self._may_script = True
+        self._retry_at = 0.0
+        self._reclaimer = Reclaimer(
+            subscription, self.group, self._builder, app.clock, self.unacked.append
+        )
 
     @property
     def is_idle(self) -> bool:
         """Whether a read would probably find nothing."""
-        return self.drained.is_set() and time.monotonic() < self._sweep_at
+        return self.drained.is_set() and time.monotonic() < self._reclaimer.due_at
 
     @property
     def is_available(self) -> bool:
@@ -85,7 +83,7 @@ class Reader:
         except TransportError as error:
             if not self._retry_at:
                 logger.warning("cannot consume a stream, retrying until it recovers: %s", error)
-            self._failed_at = now = time.monotonic()
+            self._reclaimer.failed_at = now = time.monotonic()
             self._retry_at = now + min(MAX_BACKOFF, max(MIN_BACKOFF, 5 * (now - began)))
         else:
             if self._retry_at and self.is_available:
@@ -117,14 +115,15 @@ class Reader:
         consumer = self._consumers.get(wanted.worker)
         if consumer is None:
             consumer = self._consumers[wanted.worker] = consumer_name(wanted.worker, wanted.lease)
-            self._sweep_at = 0.0
-        self._active_at[consumer] = now = self._clock.now()
+            self._reclaimer.due_at = 0.0
+        self._reclaimer.active_at[consumer] = now = self._clock.now()
         lease_until = now + wanted.lease
         with self._tolerating_outage():
             if not self._has_group:
                 self.join()
-            if time.monotonic() >= self._sweep_at:
-                for delivery in self._sweep(consumer, wanted.lease, count, store):
+            if time.monotonic() >= self._reclaimer.due_at:
+                held = [*(entry_id for _, entry_id in self.held.values()), *self.unacked]
+                for delivery in self._reclaimer.sweep(consumer, wanted.lease, count, held, store):
                     taken.append(delivery)
                     self.held[delivery.token] = consumer, entry_id_of(delivery)
             if (room := count - len(taken)) > 0:
@@ -138,78 +137,6 @@ class Reader:
                 tokens = map(attrgetter("token"), fresh)
                 self.held.update(zip(tokens, zip(repeat(consumer), ids), strict=True))
         return taken
-
-    def _sweep(self, me: bytes, lease: float, count: int, store: Transport) -> Iterator[Delivery]:
-        """Claim abandoned entries until none is left, or ``count`` of them can run."""
-        busy = {entry_id for _, entry_id in self.held.values()}.union(self.unacked)
-        busy.update(entry_id_of(letter.delivery) for letter in self._builder.rejected)
-        consumers = consumers_of(self.group.server, self.group.name)
-        for consumer in consumers:
-            if not consumer.pending or not self._is_claimable(consumer, me, lease):
-                continue
-            pending = self.group.pending(consumer.name)
-            if consumer.name == me:  # the reply to a read was lost
-                pending = (each for each in pending if each.id not in busy)
-            while page := list(islice(pending, count)):
-                claimed = self._claim(me, page, lease, store)
-                yield from claimed
-                if (count := count - len(claimed)) <= 0:
-                    return
-        self._sweep_at = time.monotonic() + min(SWEEP_INTERVAL, lease / 2)
-        self._remove_empty(consumers, lease)
-        if self.subscription.owned:
-            cleanup.trim(self.group.server)
-
-    def _is_claimable(self, consumer: Consumer, me: bytes, lease: float) -> bool:
-        if consumer.name in (me, RELEASED.encode()):
-            return True
-        if consumer.name in self._active_at and not isinstance(self._clock, SystemClock):
-            # A test moves the app's clock to end the leases of a worker that it has crashed.
-            return self._clock.now() >= self._active_at[consumer.name] + (consumer.lease or lease)
-        # After an outage or a failover, live workers need time to send a heartbeat.
-        settled = not self._failed_at or time.monotonic() - self._failed_at > lease / 2
-        return settled and consumer.is_dead(lease)
-
-    def _claim(
-        self, me: bytes, page: Sequence[Pending], lease: float, store: Transport
-    ) -> list[Delivery]:
-        entries, deleted = self.group.claim(me, page)
-        builder, lease_until = self._builder, self._clock.now() + lease
-        for delivery in builder.build([(each, []) for each in deleted], lease_until):
-            gone = PayloadLost(
-                f"entry {entry_id_of(delivery).decode()} was deleted or trimmed from stream "
-                f"{self.subscription.stream!r} before it was acknowledged"
-            )
-            builder.rejected.append(DeadLetter(delivery, "entry_deleted", describe(gone)))
-        counts = {each.id: each.deliveries for each in page}
-        claimed = [
-            delivery
-            for entry in entries
-            for delivery in builder.build([entry], lease_until, reclaims=counts[entry[0]])
-        ]
-        ceiling = 1 if builder.pattern.ack == "on_receipt" else builder.pattern.max_deliveries
-        runnable = []
-        for delivery, is_stored in zip(claimed, already_stored(store, claimed), strict=True):
-            if is_stored:
-                self.unacked.append(entry_id_of(delivery))
-            elif delivery.reclaims >= ceiling:
-                lost = WorkerLost(f"the entry was lost by {delivery.reclaims} workers")
-                builder.rejected.append(DeadLetter(delivery, "worker_lost", describe(lost)))
-            else:
-                runnable.append(delivery)
-        return runnable
-
-    def _remove_empty(self, consumers: Sequence[Consumer], lease: float) -> None:
-        for consumer in consumers:
-            is_ours = consumer.process is not None or consumer.name == RELEASED.encode()
-            if self._may_script and is_ours and not consumer.pending and consumer.is_dead(lease):
-                try:
-                    remove_if_empty(self.group.server, self.group.name, consumer.name)
-                except (GroupMissing, TransportUnavailable):
-                    raise
-                except TransportError as error:
-                    logger.info("empty consumers of lost workers are not removed: %s", error)
-                    self._may_script = False
 
     def store_rejected(self, store: Transport) -> list[Dropped]:
         """Write dead letters for the entries that cannot run, and report those written."""
@@ -236,7 +163,7 @@ class Reader:
         return None
 
     def beat(self, consumer: bytes) -> None:
-        self._active_at[consumer] = self._clock.now()
+        self._reclaimer.active_at[consumer] = self._clock.now()
         if self.is_available:
             with self._tolerating_outage():
                 heartbeat(self.group.server, self.group.name, consumer)
@@ -246,7 +173,8 @@ class Reader:
         if self.unacked and self.is_available:
             with self._tolerating_outage():
                 self.group.ack(self.unacked)
-                done, self.unacked = self.unacked, []
+                done = self.unacked.copy()
+                self.unacked.clear()
                 if self.subscription.owned:
                     cleanup.delete_acknowledged(self.group.server, done)
 
@@ -256,7 +184,7 @@ class Reader:
         for each in settlements:
             count = each.delivery.reclaims + isinstance(each, Nack)
             by_count[count].append(entry_id_of(each.delivery))
-        self._sweep_at = 0.0
+        self._reclaimer.due_at = 0.0
         if self.is_available:  # otherwise a later sweep finds them under this consumer
             with self._tolerating_outage():
                 for count, ids in by_count.items():
@@ -267,7 +195,7 @@ class Reader:
         consumer = self._consumers.pop(worker, None)
         if consumer is None:
             return
-        self._active_at.pop(consumer, None)
+        self._reclaimer.active_at.pop(consumer, None)
         self._retry_at = 0.0
         self.flush()
         if self.is_available:
@@ -286,5 +214,5 @@ class Reader:
                     self.group.release([each.id for each in self.group.pending(consumer.name)])
                     self.group.remove_stopped(consumer.name)
                     count += consumer.pending
-                    self._sweep_at = 0.0
+                    self._reclaimer.due_at = 0.0
         return count
