@@ -354,3 +354,14 @@ def test_tasks_and_entries_of_one_priority_take_turns(subscribed, client):
     fill(client, 10)
     app.task(name="job")(lambda: None).submit_many([()] * 10)
     assert [reserve(app, 1)[0].job_id.startswith("h@") for _ in range(6)] == [False, True] * 3
+
+
+def test_a_task_and_a_pause_are_noticed_during_a_flood_of_entries(subscribed, client):
+    app, _, _ = subscribed()
+    fill(client, 5000)
+    reserve(app, 2)
+    job = app.task(name="job", priority=1)(lambda: None).delay()
+    wait_for(lambda: job.id in [each.job_id for each in reserve(app, 2)])
+    app.pause("default")
+    wait_for(lambda: not reserve(app, 2))
+    assert pending(client) < 4000

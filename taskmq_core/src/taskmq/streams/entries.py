@@ -53,8 +53,10 @@ def current_entry() -> Entry:
 def json_fields(raw: Sequence[bytes]) -> dict[str, Any]:
     """Fields as text. A value that is not UTF-8 becomes ``{"base64": ...}``."""
     try:
+        if len(raw) == 2:  # the usual entry
+            return {raw[0].decode(): raw[1].decode()}
         texts = map(bytes.decode, raw)
-        return dict(zip(texts, texts))  # noqa: B905  # one iterator; the keyword costs 0.2 µs
+        return dict(zip(texts, texts))  # noqa: B905  # one iterator, and strict= is slow
     except UnicodeDecodeError:
         names = [name.decode(errors="backslashreplace") for name in raw[::2]]
         return dict(zip(names, map(_json_value, raw[1::2]), strict=True))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
@@ -49,6 +50,8 @@ __all__ = ["StreamTransport"]
 T = TypeVar("T")
 
 HELPER = "taskmq.streams.consumers:HelperHeartbeat"
+STORE_INTERVAL = 0.02
+"""Seconds for which an empty store is not asked again while streams fill every reservation."""
 
 
 class StreamTransport(ForwardingTransport):
@@ -65,6 +68,8 @@ class StreamTransport(ForwardingTransport):
         self._registered: set[str] = set()
         self._turns: Turns[Reader | None] = Turns()  # None is the store
         self._store_priority: int | None = None
+        self._skip_store_until = 0.0
+        self._paused: Collection[str] = ()
         self._lock = threading.RLock()
 
     def add(self, subscriptions: Sequence[Subscription], servers: Servers) -> None:
@@ -137,10 +142,32 @@ class StreamTransport(ForwardingTransport):
     def _reserve(
         self, jobs: Sequence[Settlement], wanted: Reservation, readers: Sequence[Reader]
     ) -> Exchange:
-        """Fill a reservation from the sources that may have work. If that gives nothing, the idle
-        ones are read too, so that an empty answer is certain."""
         self._turns.next_round()
         active = [reader for reader in readers if not reader.is_idle]
+        total = Exchange()
+        if not jobs and time.monotonic() < self._skip_store_until:
+            for source in filter(None, self._order(active)):
+                total = self._fill(total, source, wanted)
+            if len(total.deliveries) < wanted.limit:
+                self._skip_store_until = 0.0
+                total = replace(total, next_due_at=self._app.clock.now())
+        if not total.deliveries and not total.dropped:
+            total = self._from_all(jobs, wanted, readers, active)
+            is_flooded = sum(each.token < 0 for each in total.deliveries) >= wanted.limit > 1
+            if is_flooded and self._store_priority is None:
+                self._skip_store_until = time.monotonic() + STORE_INTERVAL
+        ranked = sorted(total.deliveries, key=attrgetter("priority"), reverse=True)
+        return replace(total, deliveries=ranked)
+
+    def _from_all(
+        self,
+        jobs: Sequence[Settlement],
+        wanted: Reservation,
+        readers: Sequence[Reader],
+        active: Sequence[Reader],
+    ) -> Exchange:
+        """Read the sources that may have work. If that gives nothing, read the idle ones too, so
+        that an empty answer is certain."""
         store_leads = self._order(active)[0] is None
         # The store is called first, so that its error leaves no entry taken.
         total = self._from_store(jobs, wanted if store_leads else replace(wanted, limit=0))
@@ -148,24 +175,21 @@ class StreamTransport(ForwardingTransport):
             self._turns.serve(None)
         sources = [each for each in self._order(active) if each is not None or not store_leads]
         with suppress(TransportError):  # the next exchange raises it, with nothing at stake
-            paused = {each.queue for each in self.inner.paused()} if active else None
+            if active or not total.deliveries:
+                self._paused = {each.queue for each in self.inner.paused()}
             for source in sources:
-                total = self._fill(total, source, wanted, paused or ())
-            if not total.deliveries and len(active) < len(readers):
-                paused = {each.queue for each in self.inner.paused()}
+                total = self._fill(total, source, wanted)
+            if not total.deliveries:
                 for reader in readers:
                     if reader not in active:
-                        total = self._fill(total, reader, wanted, paused)
-        ranked = sorted(total.deliveries, key=attrgetter("priority"), reverse=True)
-        return replace(total, deliveries=ranked)
+                        total = self._fill(total, reader, wanted)
+        return total
 
     def _order(self, readers: Sequence[Reader]) -> list[Reader | None]:
         priorities: dict[Reader | None, int] = {reader: reader.priority for reader in readers}
         return self._turns.order({None: self._store_priority or 0, **priorities})
 
-    def _fill(
-        self, total: Exchange, source: Reader | None, wanted: Reservation, paused: Collection[str]
-    ) -> Exchange:
+    def _fill(self, total: Exchange, source: Reader | None, wanted: Reservation) -> Exchange:
         left = remainder(wanted, total)
         if left.limit < 1:
             return total
@@ -176,7 +200,7 @@ class StreamTransport(ForwardingTransport):
             more = self._from_store((), left)
             return combined(replace(total, waiting_priority=None), more)
         count = min(left.limit, left.quotas.get(source.queue, left.limit))
-        if count < 1 or source.queue in paused:
+        if count < 1 or source.queue in self._paused:
             return total
         deliveries = source.take(wanted, count, yields, self.inner)
         dropped = source.store_rejected(self.inner)
