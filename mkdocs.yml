@@ -51,6 +51,7 @@ nav:
       - howto/dead-letters.md
       - howto/schedules.md
       - howto/workflows.md
+      - howto/streams.md
       - howto/async.md
       - howto/control.md
       - howto/dashboard.md
@@ -93,6 +94,7 @@ nav:
       - explanation/pool-matrix.md
       - explanation/processes.md
       - explanation/promises.md
+      - explanation/stream-guarantees.md
       - explanation/scaling.md
       - explanation/schedules-celery.md
       - explanation/schedules-dst.md
@@ -119,3 +121,5 @@ nav:
       - adr/0016-stepwise-canvases.md
       - adr/0017-native-tasks-in-a-celery-app.md
       - adr/0018-outbox.md
+      - adr/0019-redis-streams.md
+      - adr/0020-redis-without-lua.md

@@ -26,7 +26,6 @@ from celery.utils.functional import maybe_list
 from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
 from celery.utils.serialization import jsonify, strtobool
-from taskmq.records import JobRecord
 from taskmq_celery.control import revocation
 from taskmq_celery.control.revocation import revoke_stamped, revoked_ids
 from taskmq_celery.execution.dropped_tasks import report_unknown_revoked
@@ -358,7 +357,7 @@ def _is_directed(state: Any) -> bool:
     return getattr(state, "is_directed", False) is True
 
 
-def _is_this_workers(state: Any) -> Callable[[JobRecord], bool]:
+def _is_this_workers(state: Any) -> Callable[[Any], bool]:
     """Matches the jobs that this worker holds, and delayed ones, which it lists as scheduled."""
     held = [*_inspection(state).reserved(), *(each.job for each in _inspection(state).active())]
     job_ids, now = {job.delivery.job_id for job in held}, time.time()
