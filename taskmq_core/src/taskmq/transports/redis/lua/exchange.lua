@@ -55,10 +55,10 @@ local names = respect_pauses(wanted.queues)
 answer.dropped = {}
 local is_untidy = Tidy.is_due(names) and Tidy.run(names, answer.dropped)
 if is_loaded(Gates) then Gates.refill() end
-local messages = ARGS.lists and Inbound.take(wanted)
+local messages, wrapped = {}, {}
+if ARGS.lists then messages, wrapped = Inbound.take(wanted) end
 local leased, is_unfinished
 leased, answer.lines, is_unfinished = Reserve.run(wanted, answer.dropped)
-for _, job in ipairs(messages or {}) do leased[#leased + 1] = job end
 answer.waiting = Reserve.top()
 answer.due = next_due(names)
 if is_unfinished or is_untidy then answer.due = NOW end
@@ -74,5 +74,8 @@ for index, job in ipairs(leased) do
   end
 end
 local envelopes = Store.fields('envelopes', ids)
+for index, job in ipairs(messages) do
+  answer.deliveries[#ids + index], envelopes[#ids + index] = delivery(job), wrapped[index]
+end
 commit()
 return {cmsgpack.pack(answer), envelopes, handed}

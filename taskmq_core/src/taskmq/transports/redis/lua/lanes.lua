@@ -82,7 +82,7 @@ function Lanes.place(job, is_quiet)
     end
     Signals.ended(id)
   elseif not is_quiet then
-    Signals.changed(queue)
+    if Lanes.is_ready(job) then Signals.readied(queue) else Signals.changed(queue) end
   end
 end
 

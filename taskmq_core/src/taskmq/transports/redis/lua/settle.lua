@@ -26,6 +26,9 @@ function APPLY.ack(job, settlement)
   if batch then
     store(settlement)
     Dependencies.join(job, ids_of(batch))
+  elseif job.list and job.result_ttl <= 0 and not job.feeds and not job.limits then
+    Endings.forget(job)  -- a message that leaves no record
+    return Signals.ended(job.id)
   end
   Endings.succeed(job, result)
 end

@@ -6,6 +6,7 @@
 
 local watched = {}  -- by queue: when something was due before
 local changed = {}  -- by queue: what its message says
+local readied = {}
 
 -- The highest ready priority of a queue, or nil.
 function Signals.top(queue)
@@ -41,10 +42,18 @@ function Signals.changed(queue)
   changed[queue] = ''
 end
 
+-- A queue has a new ready job. Listeners are not told if this step also hands it out.
+function Signals.readied(queue)
+  readied[queue] = true
+end
+
 function Signals.ended(id)
   call('PUBLISH', PREFIX .. 'job:' .. id, '')
 end
 
 function Signals.send()
+  for queue in pairs(readied) do
+    if watched[queue] == nil or Signals.top(queue) then changed[queue] = '' end
+  end
   for queue, word in pairs(changed) do call('PUBLISH', PREFIX .. 'queue:' .. queue, word) end
 end
