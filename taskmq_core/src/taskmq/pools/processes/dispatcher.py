@@ -23,6 +23,8 @@ LONG_JOB = 0.005
 it."""
 MAX_BYTES = 256 * 1024
 """Limit for the deliveries in a child's pipe. A single delivery may be larger."""
+MIN_SLACK, MAX_SLACK = 0.0005, 0.002
+"""Bounds in seconds of a pause in reading reports. A shorter pause saves nothing."""
 
 
 class Dispatcher:
@@ -77,6 +79,13 @@ class Dispatcher:
         child.give(works)
         if self._max_jobs is not None and child.dispatched >= self._max_jobs:
             child.retiring = True  # its successor may start meanwhile
+
+    def slack(self) -> float:
+        """Seconds for which no child needs attention: half the work that waits in the shortest
+        pipe. Reading reports in batches saves a thread switch for each job."""
+        waiting = min((len(c.outstanding) for c in self._children.values()), default=0) - 1
+        slack = waiting * (self.runtimes.mean or 0.0) / 2
+        return min(slack, MAX_SLACK) if slack >= MIN_SLACK else 0.0
 
     def rebalance(self, slots: int) -> None:
         """Move deliveries that wait behind a long job to an idle child."""

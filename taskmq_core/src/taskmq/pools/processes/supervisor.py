@@ -196,7 +196,8 @@ class Supervisor:
     def _run(self) -> None:
         try:
             while not self._is_over():
-                self._round()
+                if pause := self._round():
+                    time.sleep(pause)
         except Exception as error:
             logger.critical("the processes pool failed: %s", error)
             self._fail(error)
@@ -206,7 +207,8 @@ class Supervisor:
     def _is_over(self) -> bool:
         return self._stopping and not self._children
 
-    def _round(self) -> None:
+    def _round(self) -> float:
+        """Handle what has happened; return the seconds for which reports may accumulate."""
         ready = self._selector.select(self._timeout())
         with self.lock:
             for key, mask in ready:
@@ -226,7 +228,9 @@ class Supervisor:
                 self._dispatcher.dispatch(self.slots)
                 self._dispatcher.rebalance(self.slots)
             self._flush()
+            pause = self._dispatcher.slack()
         self._publish()
+        return pause
 
     def _publish(self) -> None:
         """Pass on events and outcomes. The lock is not held, because receivers may call back."""
