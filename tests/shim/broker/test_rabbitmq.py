@@ -44,6 +44,18 @@ def test_eta_tasks_do_not_use_up_the_prefetch_limit(rabbit, settings):
     wait_for(lambda: rabbit.depth() == 24, "the return of unstarted tasks while one still runs")
 
 
+def test_batched_acks_never_cover_a_task_that_is_still_held(rabbit):
+    for number in range(200):
+        rabbit.send("note", number)
+        if number == 100:
+            rabbit.send("note", "later", countdown=3600)
+    worker = rabbit.worker()
+    rabbit.notes(200)
+    worker.send(signal.SIGTERM)
+    worker.process.wait()
+    assert wait_for(rabbit.depth) == 1
+
+
 def test_rate_limited_tasks_stay_in_the_broker(rabbit):
     rabbit.configure("task_annotations={'note': {'rate_limit': '5/s'}}")
     for number in range(200):

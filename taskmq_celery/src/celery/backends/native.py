@@ -69,10 +69,18 @@ class NativeBackend(StoreChords):
 
     # -- tasks that travel as messages -------------------------------------------------------
 
+    _kombu_wire: tuple[int, Wire] | None = None
+
     @property
     def _wire(self) -> Wire:
+        revision = self.app.conf.revision
+        if self._kombu_wire is not None and self._kombu_wire[0] == revision:
+            return self._kombu_wire[1]
         with properly_configured():
-            return wire_of(self.app)
+            wire = wire_of(self.app)
+        if wire.broker == "kombu":  # On Redis, it also depends on the queues.
+            self._kombu_wire = revision, wire
+        return wire
 
     def needs_outcome(self, request: Any) -> bool:
         """Whether the tracer has to report this run, beside the engine's record."""

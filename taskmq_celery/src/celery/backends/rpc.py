@@ -23,6 +23,7 @@ from taskmq_celery.results import records
 
 from .native import NativeBackend
 from .replies import Inbox, inbox_for
+from .reply_sender import close_reply_sender, reply_sender
 
 __all__ = ("BacklogLimitExceeded", "RPCBackend")
 
@@ -111,6 +112,7 @@ class RPCBackend(NativeBackend):
     def close(self) -> None:
         for inbox in list(self._inboxes.values()):
             inbox.close()
+        close_reply_sender(self.app)
 
     # -- in the worker -----------------------------------------------------------------------
 
@@ -153,18 +155,23 @@ class RPCBackend(NativeBackend):
 
     def _send_reply(self, meta: Meta, request: Any) -> None:
         queue, correlation_id = self.destination_for(meta["task_id"], request)
-        with self.app.producer_or_acquire() as producer:
-            producer.publish(
-                meta,
-                routing_key=queue,
-                exchange=self.exchange,
-                declare=self.on_reply_declare(meta["task_id"]),
-                correlation_id=correlation_id,
-                delivery_mode=self.delivery_mode,
-                serializer=self.serializer,
-                retry_policy=self.retry_policy,
-                retry=True,
-            )
+        options = {
+            "routing_key": queue,
+            "exchange": self.exchange,
+            "declare": self.on_reply_declare(meta["task_id"]),
+            "correlation_id": correlation_id,
+            "delivery_mode": self.delivery_mode,
+            "serializer": self.serializer,
+        }
+
+        def publish(producer: Any, **more: Any) -> None:
+            producer.publish(meta, **options, **more)
+
+        is_plain = self.app._confirms_publishes and not (self.persistent or options["declare"])
+        sender = reply_sender(self.app) if is_plain else None
+        for unsent in [publish] if sender is None else sender.send(publish):
+            with self.app.producer_or_acquire() as producer:
+                unsent(producer, retry_policy=self.retry_policy, retry=True)
 
     # -- in the caller -----------------------------------------------------------------------
 
@@ -200,11 +207,15 @@ class RPCBackend(NativeBackend):
 
     def _finished(self, task_ids: Iterable[str]) -> dict[str, Meta]:
         ids = list(task_ids)
-        found = super()._finished(ids) if self._has_store else records.ended_among(self.app, ids)
-        for reply in map(self._inbox.latest, ids if self._wire.tasks else ()):
-            if reply is not None and self._is_ready(reply):
-                task_id = reply["task_id"]
-                found[task_id] = {**found.get(task_id, {}), **self.meta_from_decoded(dict(reply))}
+        latest = map(self._inbox.latest, ids if self._wire.tasks else ())
+        replies = {each["task_id"]: each for each in latest if each and self._is_ready(each)}
+        if self._has_store:
+            found = super()._finished(ids)
+        else:
+            unanswered = [each for each in ids if each not in replies]
+            found = records.ended_among(self.app, unanswered) if unanswered else {}
+        for task_id, reply in replies.items():
+            found[task_id] = {**found.get(task_id, {}), **self.meta_from_decoded(dict(reply))}
         return found
 
     def _watch(

@@ -24,6 +24,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import takewhile
 from typing import Any
 
 from amqp.exceptions import AMQPError, AMQPNotImplementedError, MessageNacked, NotFound
@@ -102,6 +103,8 @@ class RabbitMQDriver(Driver):
         self._queues: dict[str, Any] = {}
         self._consumers: dict[str, _Consumer] = {}
         self._arrived: list[Fetched] = []
+        self._open_tags: dict[int, None] = {}
+        """The channel's unsettled delivery tags, in ascending order."""
         self._holding: dict[str, str] = {}
         self._copies: set[Fetched] = set()
         self._channel_limit: int | None = None
@@ -187,6 +190,7 @@ class RabbitMQDriver(Driver):
         info = raw.delivery_info
         if info["exchange"] == DELIVERY_EXCHANGE:  # a retry takes the original route
             info["exchange"], info["routing_key"] = original_route(self.app.amqp.queues[queue])
+        self._open_tags[raw.delivery_tag] = None
         handle = _Handle(raw.delivery_tag, consumer)
         fetched = Fetched.from_kombu(queue, self._channel.message_to_python(raw), handle)
         consumer.unacked.add(fetched)
@@ -251,7 +255,9 @@ class RabbitMQDriver(Driver):
                 self._channel.basic_reject(raw.delivery_tag, requeue=False)
                 continue
             handle = fetched.handle
+            self._open_tags[raw.delivery_tag] = None
             self._channel.basic_ack(handle.tag)
+            self._open_tags.pop(handle.tag, None)
             if handle.consumer is not None:
                 handle.consumer.unacked.discard(fetched)
             handle.tag, handle.consumer = raw.delivery_tag, None
@@ -293,8 +299,14 @@ class RabbitMQDriver(Driver):
     # -- settling
 
     def ack(self, messages: Sequence[Fetched]) -> None:
+        """One command acknowledges those that no other unsettled message precedes."""
+        tags = {fetched.handle.tag for fetched in messages}
+        oldest = list(takewhile(tags.__contains__, self._open_tags))
+        if oldest:
+            self._channel.basic_ack(oldest[-1], multiple=True)
+        for tag in tags.difference(oldest):
+            self._channel.basic_ack(tag)
         for fetched in messages:
-            self._channel.basic_ack(fetched.handle.tag)
             self._forget(fetched)
 
     def ack_before_start(self, messages: Sequence[Fetched]) -> None:
@@ -326,6 +338,7 @@ class RabbitMQDriver(Driver):
 
     def _forget(self, fetched: Fetched) -> None:
         handle = fetched.handle
+        self._open_tags.pop(handle.tag, None)
         if handle.consumer is not None:
             handle.consumer.unacked.discard(fetched)
         self._copies.discard(fetched)
