@@ -7,6 +7,7 @@ import logging
 import os
 import sys
 import threading
+import time
 import warnings
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping
@@ -430,6 +431,8 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         )
         sent = self.amqp.publish(name, args, kwargs, options)
         result.ignored = sent.ignored
+        if sent.is_message:
+            result._published_at = time.monotonic()
         if sent.id != task_id:  # a header says so
             result.id = sent.id
         if add_to_parent and parent is not None:

@@ -89,6 +89,8 @@ class Sent(NamedTuple):
     id: str
     ignored: bool
     """Whether nobody wants the result."""
+    is_message: bool = False
+    """Whether it waits in the broker, so that the engine has no record of it yet."""
 
 
 def publish(app: Celery, name: str, args: Any, kwargs: Any, options: dict[str, Any]) -> Sent:
@@ -101,17 +103,17 @@ def publish(app: Celery, name: str, args: Any, kwargs: Any, options: dict[str, A
     is_unobserved = is_alone and not (is_observed() or in_steps())
     with properly_configured():
         if is_unobserved and push_from_template(app, name, args, kwargs, options):
-            return Sent(options["task_id"], bool(options.get("ignore_result")))
-        wire = wire_of(app)
-        if is_alone and _travels_as_step(app, wire, options):
+            return Sent(options["task_id"], bool(options.get("ignore_result")), True)
+        wire = wire_of(app) if is_alone else None
+        if wire and _travels_as_step(app, wire, options):
             send_step(app, name, *build_message(app, name, args, kwargs, options))
             return Sent(options["task_id"], bool(options.get("ignore_result")))
-        if is_alone and _travels_as_message(wire, options):
+        if wire and _travels_as_message(wire, options):
             built, routing = build_message(app, name, args, kwargs, options)
             send_message(app, name, built, routing, options.get("producer"))
             if is_unobserved and wire.broker == "redis" and wire.tasks:
                 keep_template(app, name, options, built, routing)
-            return Sent(options["task_id"], bool(options.get("ignore_result")))
+            return Sent(options["task_id"], bool(options.get("ignore_result")), True)
     if is_unobserved:
         sent = _publish_like_others(app, name, args, kwargs, options)
         if sent is not None:
@@ -254,9 +256,11 @@ def _new_graph(
 
 
 def _start_of(app: Celery) -> Callable[..., str]:
+    maybe_signature = symbol_by_name("celery.canvas:maybe_signature")
+
     def start(graph: Graph, signature: Any, place: Place) -> str:
         """Call the task as its user would: what it publishes goes into the graph."""
-        task = symbol_by_name("celery.canvas:maybe_signature")(dict(signature), app=app)
+        task = maybe_signature(dict(signature), app=app)
         token = _collecting.set(graph)
         try:
             result = task.apply_async(add_to_parent=False, **place.options())

@@ -250,7 +250,7 @@ class _chord(Signature):  # noqa: N801  # Celery's name
         if isinstance(tasks, group):
             tasks = tasks.clone()
         elif is_concrete(tasks):
-            tasks = [maybe_signature(each, clone=True) for each in tasks]
+            tasks = list(tasks)  # The new chord copies each.
         made = type(self).from_dict(
             {
                 "kwargs": {

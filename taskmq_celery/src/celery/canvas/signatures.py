@@ -248,7 +248,7 @@ class Signature(dict[str, Any]):
                 "task": self["task"],
                 "args": tuple(args),
                 "kwargs": dict(kwargs),
-                "options": deepcopy(options),
+                "options": deepcopy(options) if options else {},
                 "subtask_type": self["subtask_type"],
                 "immutable": self.get("immutable", False),
             },

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -26,6 +27,9 @@ if TYPE_CHECKING:
 
 __all__ = ("AsyncResult", "result_from_tuple")
 
+JUST_PUBLISHED = 0.005
+"""Seconds after a publish in which a waiting caller asks only the result backend."""
+
 
 class AsyncResult(Relatives, Subscriptable):
     """The result of a task that was called, by its id. Every look asks the backend, until the task
@@ -38,6 +42,7 @@ class AsyncResult(Relatives, Subscriptable):
     app: Any = None
     backend: Any = None
     id: Any = None
+    _published_at = -math.inf
 
     TimeoutError = TimeoutError
 
@@ -121,10 +126,12 @@ class AsyncResult(Relatives, Subscriptable):
         if disable_sync_subtasks:
             assert_will_not_block()
         behind = follow_parents and propagate and self.parent is not None
+        in_engine = self._cache is None and on_message is None and self._runs_here()
         if behind:
-            self._maybe_reraise_parent_error()
+            if not in_engine:  # There, a parent's failure ends this task too.
+                self._maybe_reraise_parent_error()
             on_interval = _both(on_interval, self._maybe_reraise_parent_error)
-        if self._cache is None and on_message is None and self._runs_here():
+        if in_engine:
             started = time.monotonic()
             meta = wait(
                 self.app, self.id, timeout=timeout, interval=interval, on_interval=on_interval
@@ -135,6 +142,8 @@ class AsyncResult(Relatives, Subscriptable):
             if timeout is not None:  # it may be ignored there, and told of by the program
                 timeout = max(0.0, timeout - (time.monotonic() - started))
         if self._cache is None:
+            if behind and in_engine:
+                self._maybe_reraise_parent_error()
             self.backend.add_pending_result(self)
             if _asks_engine(self.backend):
                 on_interval = _both(on_interval, self._engine_poller(on_message))
@@ -153,7 +162,7 @@ class AsyncResult(Relatives, Subscriptable):
                 if behind:
                     self._maybe_reraise_parent_error()
                 raise
-        if behind:
+        if behind and self._cache["status"] != states.SUCCESS:
             self._maybe_reraise_parent_error()  # it is why this one did not run
         return self.maybe_throw(propagate=propagate, callback=callback)
 
@@ -164,7 +173,11 @@ class AsyncResult(Relatives, Subscriptable):
         records in this process (`then`), this one has to let them come."""
         if not _asks_engine(self.backend) or any(self.backend._pending_results):
             return False
-        return are_held(self.app, [self.id])
+        return not self._is_just_published() and are_held(self.app, [self.id])
+
+    def _is_just_published(self) -> bool:
+        """Whether its message is so new that the engine has nothing to tell."""
+        return time.monotonic() - self._published_at < JUST_PUBLISHED
 
     def _engine_poller(self, on_message: Callable[..., Any] | None) -> Callable[[], None]:
         """What looks there once in a while: no record may ever come of a task that was revoked."""
@@ -242,6 +255,8 @@ class AsyncResult(Relatives, Subscriptable):
         return found
 
     def _iter_meta(self, **kwargs: Any) -> Iterator[dict[str, Any]]:
+        if self._cache is None and self._is_just_published():
+            return iter([self._maybe_set_cache(self.backend.get_task_meta(self.id))])
         return iter([self._get_task_meta()])
 
     def _maybe_set_cache(self, meta: Any) -> Any:

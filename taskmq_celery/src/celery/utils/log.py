@@ -7,6 +7,7 @@ import logging
 import multiprocessing
 import sys
 import threading
+import time
 import traceback
 from collections.abc import Iterable, Iterator
 from typing import Any
@@ -152,12 +153,23 @@ class ColorFormatter(logging.Formatter):
         "ERROR": COLORS["red"],
         "CRITICAL": COLORS["magenta"],
     }
+    _last_second = (-1, "")
 
     def __init__(
         self, fmt: str | None = None, use_color: bool = True, datefmt: str | None = None
     ) -> None:
         super().__init__(fmt, datefmt)
         self.use_color = use_color
+
+    def formatTime(self, record: logging.LogRecord, datefmt: str | None = None) -> str:  # noqa: N802  # logging's name
+        """The standard text, with the part before the milliseconds computed once per second."""
+        if datefmt or not self.default_msec_format:
+            return super().formatTime(record, datefmt)
+        second, text = int(record.created), self._last_second
+        if text[0] != second:
+            moment = self.converter(record.created)
+            text = self._last_second = second, time.strftime(self.default_time_format, moment)
+        return self.default_msec_format % (text[1], record.msecs)
 
     def format(self, record: logging.LogRecord) -> str:
         text = super().format(record)

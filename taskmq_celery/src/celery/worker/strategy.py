@@ -147,10 +147,7 @@ def _texts(job: Any) -> dict[str, str]:
 
 
 def _event_fields(job: Any) -> dict[str, Any]:
-    request = job.request
-    names = ("root_id", "parent_id", "retries", "eta", "expires")
-    known = {name: request.get(name) for name in names}
-    return {"uuid": job.id, "name": job.name, **_texts(job), **known}
+    return {"uuid": job.id, "name": job.name, **_texts(job), **job.summary}
 
 
 def _request(consumer: Any, job: Any, task: Any) -> Any:

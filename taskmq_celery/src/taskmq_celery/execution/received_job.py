@@ -16,12 +16,13 @@ __all__ = ["ANNOUNCED_HEADER", "ReceivedJob"]
 
 ANNOUNCED_HEADER = "taskmq_announced"
 """On a delivery whose task was already reported as received, while it waited in the worker."""
+SUMMARY = ("root_id", "parent_id", "eta", "expires")
 
 
 class ReceivedJob:
     """A job as a worker was handed it. What is in it is decoded when it is asked for."""
 
-    __slots__ = ("_app", "_envelope", "_eta", "_worker", "delivery")
+    __slots__ = ("_app", "_envelope", "_eta", "_headers", "_worker", "delivery")
 
     def __init__(
         self,
@@ -38,6 +39,7 @@ class ReceivedJob:
         self._envelope = envelope
         self._eta = eta
         self._worker = worker
+        self._headers: Any = None
 
     @property
     def id(self) -> str:
@@ -93,10 +95,28 @@ class ReceivedJob:
         return request_dict(self._app.celery_conf, self._envelope, self.delivery, self._worker)
 
     @property
+    def summary(self) -> dict[str, Any]:
+        """The fields of `request` that ``task-received`` reports, without building all of it."""
+        if MESSAGE in self._envelope.headers and self.delivery.attempt == 1:
+            fields = self._message_headers
+            retries = int(fields.get("retries") or 0)
+        else:
+            fields = self.request
+            retries = fields["retries"]
+        return {**{name: fields.get(name) for name in SUMMARY}, "retries": retries}
+
+    @property
+    def _message_headers(self) -> dict[str, Any]:
+        if self._headers is None:
+            self._headers = message_parts(self._envelope)[0]
+        headers: dict[str, Any] = self._headers
+        return headers
+
+    @property
     def argument_reprs(self) -> tuple[str | None, str | None]:
         """The caller's ``argsrepr`` and ``kwargsrepr``, without building the whole request."""
         headers = self._envelope.headers
-        shown = message_parts(self._envelope)[0] if MESSAGE in headers else headers.get(REPRS, {})
+        shown = self._message_headers if MESSAGE in headers else headers.get(REPRS, {})
         return shown.get("argsrepr"), shown.get("kwargsrepr")
 
     @property

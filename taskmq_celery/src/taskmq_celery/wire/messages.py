@@ -10,7 +10,8 @@ from __future__ import annotations
 import base64
 import datetime
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 import msgspec
@@ -18,6 +19,7 @@ from kombu import serialization
 from kombu.exceptions import ContentDisallowed
 from kombu.utils import json as kombu_json
 
+from taskmq.codec import FINITE
 from taskmq.envelope import VERSION, Envelope, Sealed
 from taskmq.errors import DecodeError
 from taskmq_celery.codec import JsonCodec, content_types
@@ -27,11 +29,12 @@ from taskmq_celery.message import BODY, ID, MESSAGE, limits
 __all__ = ["EMBEDDED", "Body", "BrokerMessage", "MalformedMessage", "MessageReader", "decode_body"]
 
 JSON = "application/json"
+STRING = frozenset({str})
 EMBEDDED = ("callbacks", "errbacks", "chain", "chord")
 """The parts of a canvas that travel in a message's body."""
 
 _split_body = msgspec.json.Decoder(tuple[msgspec.Raw, msgspec.Raw, msgspec.Raw]).decode
-_encode_envelope = msgspec.json.Encoder().encode
+_encode_plain = msgspec.json.Encoder().encode
 _encode_text = kombu_json.JSONEncoder(separators=(",", ":")).encode
 
 
@@ -48,6 +51,8 @@ class BrokerMessage(NamedTuple):
     headers: Mapping[str, Any]
     properties: Mapping[str, Any]
     delivery_info: Mapping[str, Any]
+    is_plain: bool = False
+    """Whether headers and properties were read from strict JSON without tagged values."""
 
     @classmethod
     def from_kombu(cls, message: Any) -> BrokerMessage:
@@ -89,7 +94,7 @@ class MessageReader:
         self._load_settings()
         try:
             envelope = self._envelope(message, queue, job_id)
-            return Sealed(envelope, _encode_envelope(envelope))
+            return Sealed(envelope, _encode_plain(envelope))
         except MalformedMessage:
             raise
         except ContentDisallowed as error:
@@ -209,7 +214,24 @@ def _metadata(message: BrokerMessage, headers: Mapping[str, Any], embed: msgspec
         "priority": properties.get("priority"),
         "redelivered": bool(info.get("redelivered")),
     }
-    return f"{_encode_text([headers, properties, delivery_info])[:-1]},{bytes(embed).decode()}]"
+    fields = [headers, properties, delivery_info]
+    if (message.is_plain and headers is message.headers) or _is_plain(fields):
+        with suppress(ValueError):  # half of a surrogate pair
+            return _encode_plain([*fields, embed]).decode()
+    return f"{_encode_text(fields)[:-1]},{bytes(embed).decode()}]"
+
+
+def _is_plain(values: Iterable[Any]) -> bool:
+    """Whether every JSON encoder writes these values alike."""
+    for value in values:
+        kind = type(value)
+        if kind in FINITE:
+            continue
+        if not (kind is list or (kind is dict and STRING.issuperset(map(type, value)))):
+            return False
+        if not _is_plain(value.values() if kind is dict else value):
+            return False
+    return True
 
 
 def _timestamp(when: Any) -> float | None:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import base64
+from typing import Any
 
+import msgspec
 from kombu.compression import decompress
 
 from taskmq_celery.codec import JsonCodec
@@ -12,12 +14,13 @@ from taskmq_celery.wire.messages import BrokerMessage, MalformedMessage
 __all__ = ["parse_payload"]
 
 _decode = JsonCodec().decode
+_decode_plain = msgspec.json.Decoder().decode
 
 
 def parse_payload(payload: bytes) -> BrokerMessage:
     """The message in one list item. Raises `MalformedMessage`."""
     try:
-        fields = _decode(payload)
+        fields, is_plain = _fields(payload)
         headers, properties = fields.get("headers") or {}, fields.get("properties") or {}
         is_base64 = properties.get("body_encoding") == "base64"
         body = base64.b64decode(fields["body"]) if is_base64 else fields["body"].encode()
@@ -32,4 +35,14 @@ def parse_payload(payload: bytes) -> BrokerMessage:
         headers,
         properties,
         properties.get("delivery_info") or {},
+        is_plain,
     )
+
+
+def _fields(payload: bytes) -> tuple[Any, bool]:
+    if b'__"' not in payload:  # Tags of kombu and wrappers of ours are keys that end so.
+        try:
+            return _decode_plain(payload), True
+        except ValueError:
+            pass
+    return _decode(payload), False
