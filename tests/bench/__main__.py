@@ -1,5 +1,6 @@
 """How fast the engine is, beside others if you like.
 
+python -m tests.bench everyday                          a Celery program, beside real Celery
 python -m tests.bench                                   the engine on every store, a few minutes
 python -m tests.bench --store redis --only drain --pool solo --pool threads --processes 1,2
 python -m tests.bench --peers celery,huey --contestant native --contestant shim
@@ -8,6 +9,7 @@ python -m tests.bench --json runs.json --markdown table.md --plot bench.png
 python -m tests.bench --from runs.json --plot bench.png  draw what was measured earlier
 python -m tests.bench memory --help                     whether a worker's memory stays flat
 python -m tests.bench scaling --help                    what grows with depth, queues, workers, ...
+python -m tests.bench saturation --help                 server CPU per job, by workers and store
 python -m tests.bench.workflows --help                  what a node costs beside a plain job
 
 Every run is a process of its own on an empty store, and its workers are processes too. Contestants
@@ -28,13 +30,19 @@ from dataclasses import asdict
 from importlib.util import find_spec
 from pathlib import Path
 
-from . import memory, scaling, targets
+from . import memory, saturation, scaling, targets
 from .environments import ENTRANTS, OURS, PEERS
+from .everyday import rounds as everyday
 from .report import markdown, number, plot, rows_of
 from .rounds import JOBS, Manner, Plan, Run, plan_of, run_all
 from .stores import STORES
 
-OTHERS = {"memory": memory.main, "scaling": scaling.main}
+OTHERS = {
+    "everyday": everyday.main,
+    "memory": memory.main,
+    "saturation": saturation.main,
+    "scaling": scaling.main,
+}
 """Programs of their own, by their name on the command line."""
 POOLS = ("threads", "solo", "processes", "asyncio")
 

@@ -12,7 +12,7 @@ TOP = Path(__file__).parents[2]
 CACHE = TOP / ".cache" / "bench"
 OURS = ("native", "shim", "limit", "wake")
 GRAPHS = ("chain", "fan_out")
-RUNNING = ("drain", "latency", "urgent", "round_trip", *GRAPHS, "idle")
+RUNNING = ("drain", "drain_results", "latency", "urgent", "round_trip", *GRAPHS, "idle")
 """The workloads that need a worker."""
 
 
@@ -53,9 +53,14 @@ ENTRANTS = {
         lacks=("urgent",),
     ),
     "huey": Entrant(
-        "huey_app", ("sqlite", "redis"), ("huey==3.5.4", "redis", "hiredis"), lacks=("urgent",)
+        "huey_app",
+        ("sqlite", "redis"),
+        ("huey==3.5.4", "redis", "hiredis"),
+        lacks=("urgent", "drain_results"),
     ),
-    "rq": Entrant("rq_app", ("redis",), ("rq==3.0.0", "hiredis"), lacks=("urgent", *GRAPHS)),
+    "rq": Entrant(
+        "rq_app", ("redis",), ("rq==3.0.0", "hiredis"), lacks=("urgent", "drain_results", *GRAPHS)
+    ),
     "taskiq": Entrant("taskiq_app", ("redis",), TASKIQ, lacks=("urgent", *GRAPHS)),
     "taskiq-uvloop": Entrant(
         "taskiq_app", ("redis",), (*TASKIQ, "uvloop"), lacks=("urgent", *GRAPHS)
@@ -64,7 +69,7 @@ ENTRANTS = {
         "saq_app",
         ("redis", "postgres"),
         ("saq[redis,postgres,hiredis]==0.26.4", "psycopg[binary]"),
-        lacks=("urgent", *GRAPHS),
+        lacks=("urgent", "drain_results", *GRAPHS),
     ),
     "pgqueuer": Entrant(
         "pgqueuer_app",
@@ -76,9 +81,11 @@ ENTRANTS = {
         "procrastinate_app",
         ("postgres",),
         ("procrastinate==3.10.0", "psycopg[binary]"),
-        lacks=("urgent", "round_trip", *GRAPHS),
+        lacks=("urgent", "drain_results", "round_trip", *GRAPHS),
     ),
-    "taskito": Entrant("taskito_app", ("sqlite",), ("taskito==0.22.0",), lacks=("urgent", *GRAPHS)),
+    "taskito": Entrant(
+        "taskito_app", ("sqlite",), ("taskito==0.22.0",), lacks=("urgent", "drain_results", *GRAPHS)
+    ),
 }
 PEERS = tuple(name for name in ENTRANTS if name not in OURS)
 

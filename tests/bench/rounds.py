@@ -20,6 +20,7 @@ JOBS = {
     "enqueue": 5_000,
     "bulk": 20_000,
     "drain": 10_000,
+    "drain_results": 10_000,
     "latency": 50,
     "urgent": 50,
     "round_trip": 200,

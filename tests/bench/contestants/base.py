@@ -9,7 +9,7 @@ import struct
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
@@ -44,6 +44,11 @@ class Order:
     probe: tuple[str, ...] = ()
     """A command that prints how many commands the store has been sent."""
 
+    @property
+    def job(self) -> Callable[[int], int | None]:
+        """What `Contestant.submit` has run."""
+        return mark_and_return if self.workload == "drain_results" else mark
+
     @classmethod
     def current(cls) -> Order:
         fields = json.loads(os.environ[VARIABLE])
@@ -60,6 +65,12 @@ def mark(number: int) -> None:
     """The job: 16 bytes in one write to a file in memory, about a microsecond. It says which job
     ran and when, for the lost and the repeated to be counted."""
     os.write(_marks(), RECORD.pack(number, time.monotonic()))
+
+
+def mark_and_return(number: int) -> int:
+    """The job where results are stored."""
+    mark(number)
+    return number
 
 
 def echo(number: int) -> int:

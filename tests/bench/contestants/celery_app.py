@@ -6,13 +6,13 @@ from typing import Any
 
 import celery
 
-from .base import Contestant, Order, count, echo, increment, mark
+from .base import Contestant, Order, count, echo, increment
 
 TIMEOUT = 60.0
 POOLS = {"processes": "prefork"}
 
 order = Order.current()
-WITH_RESULTS = order.workload in ("round_trip", "chain", "fan_out")
+WITH_RESULTS = order.workload in ("drain_results", "round_trip", "chain", "fan_out")
 BROKER = order.url.partition("?")[0]
 
 
@@ -29,7 +29,7 @@ def make_app() -> Any:
 app = make_app()
 
 
-marks = app.task(mark, name="mark")
+marks = app.task(order.job, name="mark")
 echoes = app.task(echo, name="echo")
 increments = app.task(increment, name="increment")
 counts = app.task(count, name="count")

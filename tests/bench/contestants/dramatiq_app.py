@@ -14,12 +14,12 @@ from dramatiq.rate_limits.backends import (  # type: ignore[import-not-found]  #
 from dramatiq.results import Results  # type: ignore[import-not-found]  # likewise
 from dramatiq.results.backends import RedisBackend  # type: ignore[import-not-found]  # likewise
 
-from .base import Contestant, Order, echo, increment, mark
+from .base import Contestant, Order, echo, increment
 
 TIMEOUT = 60_000
 
 order = Order.current()
-WITH_RESULTS = order.workload in ("round_trip", "chain", "fan_out")
+WITH_RESULTS = order.workload in ("drain_results", "round_trip", "chain", "fan_out")
 kept = {"store_results": True} if WITH_RESULTS else {}
 if order.store == "redis":
     broker = RedisBroker(url=order.url)
@@ -35,7 +35,7 @@ def count(number: int) -> int:
     return number
 
 
-marks = dramatiq.actor(mark)
+marks = dramatiq.actor(order.job, **(kept if order.workload == "drain_results" else {}))
 echoes = dramatiq.actor(echo, **kept)
 increments = dramatiq.actor(increment, **kept)
 counts = dramatiq.actor(count, **kept)

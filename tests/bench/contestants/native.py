@@ -32,8 +32,9 @@ def make_app(order: Order) -> App:
             publish_timeout=TIMEOUT,
         )
     )
-    body = mark_async if order.pool == "asyncio" else mark
-    app.task(name="mark", store_result=False)(body)
+    keeps = order.workload == "drain_results"
+    body = mark_async if order.pool == "asyncio" and not keeps else order.job
+    app.task(name="mark", store_result=keeps)(body)
     app.task(name="echo")(echo)
     app.task(name="increment")(increment)
     app.task(name="count")(count)

@@ -9,7 +9,7 @@ from taskiq_redis import (  # type: ignore[import-not-found]  # in an environmen
     RedisStreamBroker,
 )
 
-from .base import Contestant, Order, echo, mark
+from .base import Contestant, Order, echo
 
 BULK = 100
 TIMEOUT = 60
@@ -17,14 +17,15 @@ CHECK_EVERY = 0.002
 """Seconds. It polls for results, five times a second unless told otherwise."""
 
 order = Order.current()
+job = order.job
 broker = RedisStreamBroker(order.url, queue_name="bench", consumer_id="0")
-if order.workload == "round_trip":
+if order.workload in ("drain_results", "round_trip"):
     broker = broker.with_result_backend(RedisAsyncResultBackend(order.url, result_ex_time=600))
 
 
 @broker.task(task_name="mark")  # type: ignore[untyped-decorator]  # of a library without types here
-async def mark_one(number: int) -> None:
-    mark(number)
+async def mark_one(number: int) -> int | None:
+    return job(number)
 
 
 @broker.task(task_name="echo")  # type: ignore[untyped-decorator]  # likewise

@@ -59,6 +59,11 @@ def drain(queue: Contestant, order: Order) -> Figures:
     }
 
 
+def drain_results(queue: Contestant, order: Order) -> Figures:
+    """`drain`, with each job's result stored. pgqueuer has no results: it logs each job's end."""
+    return drain(queue, order)
+
+
 def latency(queue: Contestant, order: Order) -> Figures:
     """A worker asleep: from the call of submit to the first line of the job."""
     marks, called = Marks(order.marks), []
@@ -126,7 +131,18 @@ def idle(queue: Contestant, order: Order) -> Figures:
 
 WORKLOADS: dict[str, Callable[[Contestant, Order], Figures]] = {
     each.__name__: each
-    for each in (enqueue, bulk, drain, latency, urgent, round_trip, chain, fan_out, idle)
+    for each in (
+        enqueue,
+        bulk,
+        drain,
+        drain_results,
+        latency,
+        urgent,
+        round_trip,
+        chain,
+        fan_out,
+        idle,
+    )
 }
 
 
