@@ -123,3 +123,4 @@ nav:
       - adr/0018-outbox.md
       - adr/0019-redis-streams.md
       - adr/0020-redis-without-lua.md
+      - adr/0021-batched-result-writes.md

@@ -231,6 +231,16 @@ def test_a_task_of_celerys_programs_costs_no_more_than_it_did(redis_url: str) ->
     assert (sent <= 80, ran <= 135) == (True, True), (sent, ran)
 
 
+def test_a_celery_task_with_a_stored_result(redis_url: str, redis_server: services.Redis) -> None:
+    """Python calls and Redis commands per task, as ``tests.bench everyday`` configures it."""
+    redis_server.cli("CONFIG", "RESETSTAT")
+    main, ran = measured_apart(redis_url, JOBS, "with_results")
+    asked = calls_of(redis_server)
+    assert (main <= 34, ran <= 200) == (True, True), (main, ran, asked)
+    assert asked["eval"] + asked["evalsha"] < 20
+    assert sum(asked.values()) / JOBS < 5.6  # LPUSH, RPOP, SET and two PUBLISH
+
+
 def test_a_task_of_celerys_programs_is_sent_in_one_round_trip(
     redis_url: str, redis_server: services.Redis
 ) -> None:

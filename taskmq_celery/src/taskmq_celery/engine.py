@@ -11,6 +11,7 @@ import logging
 import os
 import signal
 from collections.abc import Sequence
+from functools import cached_property
 from importlib import import_module
 from typing import Any, NamedTuple
 from weakref import WeakSet, WeakValueDictionary
@@ -216,6 +217,14 @@ class CeleryEngine(taskmq.App):
         super().load()
         self._celery_app.finalize(auto=True)
         self._register_all()
+
+    @cached_property
+    def result_writer(self) -> Any:
+        """The transport's `wire.redis.result_writer.ResultWriter`, if it has one."""
+        layer: Any = self.capabilities and self.transport
+        while layer is not None and not hasattr(layer, "shares_server"):
+            layer = getattr(layer, "inner", None)
+        return layer
 
     def _register_all(self) -> None:
         for name in list(self._celery_app._tasks):

@@ -65,26 +65,28 @@ def publish_retry(app: Any, request: Any, retry: Any) -> None:
         retry.is_published = True
 
 
-def record(backend: Any, method: str, task_id: str, *args: Any, **kwargs: Any) -> None:
-    """Write to the backend where a failure loses no work: it is logged."""
+def record(backend: Any, method: str, task_id: str, *args: Any, **kwargs: Any) -> bool:
+    """Write to the backend where a failure loses no work: it is logged, and false is returned."""
     try:
         getattr(backend, method)(task_id, *args, **kwargs)
     except EncodeError:
         raise
     except Exception:
         logger.exception("Task %s: the result backend failed in %s", task_id, method)
+        return False
+    return True
 
 
-def record_success(backend: Any, request: Any, task_id: str, value: Any, *, store: bool) -> None:
-    """Raises `Reject` if the message has to be requeued; any other error fails the task."""
+def record_success(backend: Any, request: Any, task_id: str, value: Any, *, store: bool) -> bool:
+    """Return whether the backend was written. Raises `Reject` if the message has to be requeued;
+    any other error fails the task."""
     seen = _for_backend(backend, request)
     if _is_read_by_chord(backend, request):
         seen, store = Context(vars(seen), ignore_result=False), True
     write = partial(backend.mark_as_done, task_id, value, seen, store)
     if _is_only_record(backend, request):
-        _write_with_retries(request, write, can_stall=bool(request.chord))
-    else:
-        record(backend, "mark_as_done", *write.args)
+        return _write_with_retries(request, write, can_stall=bool(request.chord))
+    return record(backend, "mark_as_done", *write.args)
 
 
 def record_failure(
@@ -124,7 +126,7 @@ def send_failure(task: Any, request: Any, exc: BaseException, einfo: Any = None)
     signals.task_failure.send(task, exception=exc, traceback=exc.__traceback__, einfo=einfo, **call)
 
 
-def _write_with_retries(request: Any, write: Callable[[], Any], *, can_stall: bool) -> None:
+def _write_with_retries(request: Any, write: Callable[[], Any], *, can_stall: bool) -> bool:
     """A result alone does not justify running the task, and its successors, again and again."""
     try:
         requeue_on_outage(request, write)
@@ -132,6 +134,8 @@ def _write_with_retries(request: Any, write: Callable[[], Any], *, can_stall: bo
         if can_stall:
             raise
         logger.exception("Task %s: the result backend is unavailable; no result stored", request.id)
+        return False
+    return True
 
 
 def _is_only_record(backend: Any, request: Any) -> bool:

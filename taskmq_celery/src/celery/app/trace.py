@@ -13,9 +13,8 @@ Around the body, in this order: ``task_prerun``, ``before_start``; the body; the
 * `Ignore` and `Reject`: the log line;
 
 and ``task_postrun`` last of all. What the tracer gives back becomes one settlement in the engine
-(`taskmq_celery.execution.run_job`);
-a result backend that is not the engine's own store is written to from
-here, before the settlement: a task that is acknowledged has its record.
+(`taskmq_celery.execution.run_job`). A result backend that is not the engine's own store is written
+before that settlement, from here or in a batch (`celery.app.batched_results`).
 """
 
 from __future__ import annotations
@@ -39,6 +38,7 @@ from kombu.utils.encoding import safe_repr
 
 from celery import signals
 from celery._state import _task_stack, get_current_app
+from celery.app.batched_results import batch_result, has_result_observers, note_written
 from celery.app.callbacks import call_errbacks as _call_errbacks
 from celery.app.callbacks import follow_up, leave_successors
 from celery.app.coroutines import run_coroutine
@@ -74,6 +74,7 @@ from celery.utils.log import get_logger
 from celery.utils.nodenames import gethostname
 from celery.utils.objects import mro_lookup
 from celery.utils.saferepr import saferepr
+from taskmq_celery.execution.request_state import RESULT_SLOT
 
 __all__ = (
     "TraceInfo",
@@ -413,11 +414,10 @@ class _Tracer:
                 retval = run_coroutine(self.app, retval)
             runtime = self.monotonic() - started
             check = context.get("_check_result")
-            if check is not None:
-                check(retval)
+            encoded = None if check is None else check(retval)
             self._follow_up(context, uuid, retval)
             if is_reported(task.backend, context):
-                self._record_success(context, uuid, retval)
+                self._record_success(context, uuid, retval, encoded)
             elif context.get("_children"):
                 _keep_children(task, context)
         except Reject as exc:
@@ -444,13 +444,22 @@ class _Tracer:
             send_success(sender=task, result=retval, runtime=runtime)
         return None, retval, runtime, self._log_success(context, retval, runtime)
 
-    def _record_success(self, context: Any, uuid: str, retval: Any) -> None:
+    def _record_success(self, context: Any, uuid: str, retval: Any, encoded: Any) -> None:
         backend = self.task.backend
         if self.eager:
             record(backend, "mark_as_done", uuid, retval, context, self._stores(context))
-        else:
-            store = not _is_ignored(self.task, context)
-            record_success(backend, context, uuid, retval, store=store)
+            return
+        store = not _is_ignored(self.task, context)
+        slot = context.get(RESULT_SLOT) if store else None
+        is_observed = self.has_on_success or self.has_after_return
+        if (
+            slot is not None
+            and not (is_observed or has_result_observers(self.task))
+            and batch_result(slot, backend, context, retval, encoded)
+        ):
+            return
+        if record_success(backend, context, uuid, retval, store=store) and slot is not None:
+            note_written(slot, backend, context)
 
     def _on_error(self, context: Any, state: str, exc: BaseException) -> Any:
         leave_successors(context)

@@ -30,6 +30,8 @@ __all__ = ("Groups", "WorkerDispatcher", "WorkerEvents")
 
 PATIENCE = 2.0
 """Longest time in seconds that the end of a process waits for its last events."""
+RESULT_WAIT, RESULT_POLL = 0.5, 0.01
+"""Seconds that an event waits for its task's result at most, and between two checks."""
 
 
 class Groups(MutableSet[str]):
@@ -77,6 +79,9 @@ class WorkerDispatcher(EventDispatcher):
     `send` never waits and never fails. A broker that is away is waited for; what cannot be kept
     meanwhile is counted and logged.
     """
+
+    unwritten: tuple[Any, bytes, float] | None = None
+    """The backend and key of the latest result that was left to a batch, and a deadline."""
 
     def __init__(
         self, app: Any, hostname: str, groups: Iterable[str], folder: Path | None = None
@@ -149,7 +154,20 @@ class WorkerDispatcher(EventDispatcher):
             with contextlib.suppress(Exception):  # it may be what has failed
                 self.connection.release()
 
+    def _wait_for_results(self) -> None:
+        """A monitor may read a task's result as soon as it hears of the success.
+
+        A process's results are written in order, so the last one stands for all.
+        """
+        unwritten = self.unwritten
+        if unwritten is not None:
+            backend, key, until = unwritten
+            with contextlib.suppress(Exception):  # The events matter more than their timing.
+                while time.monotonic() < until and not backend.client.exists(key):
+                    time.sleep(RESULT_POLL)
+
     def _send_batch(self, batch: Sequence[Told]) -> None:
+        self._wait_for_results()
         if self.producer is None:
             # Nobody is there in time to answer the broker's heartbeats.
             self.connection = self.app.connection_for_write(heartbeat=0)
@@ -226,6 +244,11 @@ class WorkerEvents:
         """Have an event sent: `sends_events_for` has been asked."""
         if self.dispatcher is not None:
             self.dispatcher.tell(type, fields)
+
+    def hold_for(self, backend: Any, key: bytes) -> None:
+        """Hold the next events back until the backend has this key."""
+        if self.dispatcher is not None:
+            self.dispatcher.unwritten = backend, key, time.monotonic() + RESULT_WAIT
 
     def ended(self, uuid: str, answer: Any, *, acked: bool = False) -> None:
         """Tell how a run ended: ``answer`` is what the tracer gave."""

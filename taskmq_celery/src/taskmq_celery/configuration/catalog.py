@@ -289,6 +289,7 @@ WITHOUT_DEFAULT = frozenset(
         "gcs_threadpool_maxsize",
         "taskmq_dead_letter_expires",
         "taskmq_metrics",
+        "taskmq_recent_successes",
         "taskmq_stepwise",
         "taskmq_wire",
     }

@@ -6,10 +6,10 @@ engine.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
-__all__ = ["RUN_STATE_KEYS", "as_given"]
+__all__ = ["RUN_STATE_KEYS", "ResultSlot", "as_given"]
 
 PENDING_RETRY = "_pending_retry"
 """The key of the retries that the body has asked for without raising them."""
@@ -22,6 +22,8 @@ FROM_MESSAGE = "_from_message"
 """The key that is true if the task came in a Celery message, which carries its canvas."""
 SUCCESSORS = "_successors"
 """The key of a `successors.Successors`, while the body of a native job runs."""
+RESULT_SLOT = "_result_slot"
+"""The key of a `ResultSlot`, if the worker can store results with its settlements."""
 RUN_STATE_KEYS = frozenset(
     {
         PENDING_RETRY,
@@ -32,9 +34,22 @@ RUN_STATE_KEYS = frozenset(
         CHECK_RESULT,
         PREVIOUS_RESULT,
         FROM_MESSAGE,
+        RESULT_SLOT,
+        SUCCESSORS,
     }
-    | {SUCCESSORS}
 )
+
+
+class ResultSlot:
+    """Where the tracer leaves a `backend_record.BackendRecord` for the job's settlement."""
+
+    __slots__ = ("may_wait", "record", "shares_server")
+
+    def __init__(self, shares_server: Callable[[Mapping[str, Any]], bool], may_wait: bool) -> None:
+        self.shares_server = shares_server
+        self.may_wait = may_wait
+        """Whether the result may be written after the tracer has returned."""
+        self.record: Any = None
 
 
 def as_given(request: Mapping[str, Any], args: Any) -> Any:

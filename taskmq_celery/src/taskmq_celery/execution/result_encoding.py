@@ -28,13 +28,15 @@ class ResultEncoder:
         self._is_wanted = envelope.feeds or (envelope.store_result and not ignored)
         self._checked: Payload | None = None
 
-    def check(self, value: Any) -> None:
-        """Fail the task before it is reported as a success, if its value cannot be stored.
+    def check(self, value: Any) -> Payload | None:
+        """Fail the task before it is reported as a success, if its value cannot be stored. Returns
+        the encoded value, if it had to be encoded for that.
 
         Raises `kombu.exceptions.EncodeError`, as Celery does.
         """
         if self._is_wanted and type(value) not in SCALARS:
             self._checked = self.encode(value, [])
+        return self._checked
 
     def encode(self, value: Any, children: list[Any]) -> Payload | None:
         """The value with the results of the tasks that it called. Raises like `check`."""

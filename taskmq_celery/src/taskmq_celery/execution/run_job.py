@@ -29,6 +29,7 @@ from kombu.exceptions import EncodeError
 
 from taskmq import TaskContext, errors
 from taskmq.call import Call, Extension, Options, Replacement
+from taskmq.codec import Payload
 from taskmq.errors import RejectJob, RetryJob
 from taskmq.model.ids import new_id
 from taskmq.states import JobState
@@ -46,9 +47,19 @@ from taskmq_celery.message import (
 )
 from taskmq_celery.wire.mode import wire_of
 
+from . import backend_record
 from .received_job import ReceivedJob
 from .request_fields import request_dict
-from .request_state import CHECK_RESULT, GROWTH, PENDING_RETRY, PREVIOUS_RESULT, SUCCESSORS, TRAIL
+from .request_state import (
+    CHECK_RESULT,
+    GROWTH,
+    PENDING_RETRY,
+    PREVIOUS_RESULT,
+    RESULT_SLOT,
+    SUCCESSORS,
+    TRAIL,
+    ResultSlot,
+)
 from .result_encoding import ResultEncoder
 from .successors import Successors
 
@@ -101,6 +112,7 @@ def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dic
     if celery_task.Request != REQUEST:
         job = ReceivedJob(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
         own = import_module(TASK_REPORTING).own_request(celery_task, job, ctx.worker)
+    slot = request[RESULT_SLOT] = _result_slot(ctx, is_observed=own is not None)
     if told:
         eventer.tell("task-started", uuid=request["id"])
     try:
@@ -112,7 +124,10 @@ def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dic
         import_module(TASK_REPORTING).report_soft_limit(
             celery_task, job, ctx.worker, ctx.envelope.timeout
         )
+    record = None if slot is None else slot.record
     if told:
+        if record is not None and record.value:
+            eventer.hold_for(celery_task.backend, record.key)
         eventer.ended(request["id"], answer, acked=celery_task.acks_late is False)
     if own is not None:
         import_module(TASK_REPORTING).report_outcome(own, answer)
@@ -125,7 +140,9 @@ def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dic
     if outcome is None:
         if answer.runtime is None:  # something around the body failed
             raise _exception_in(answer.retval)
-        return _extended(ctx, growth, encoder, done[0] if done else answer.retval)
+        children = [result.as_tuple() for result in growth.trail]
+        kept = encoder.encode(done[0] if done else answer.retval, children)
+        return _extended(ctx, growth, kept if record is None else backend_record.pack(record, kept))
     if outcome.state == "REJECTED":
         raise _rejection(ctx, outcome.retval)
     if outcome.state == "IGNORED":
@@ -134,6 +151,16 @@ def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dic
             return Replacement((), NO_JOB_ID)
         return _replacement(ctx, celery_task, graph)
     raise outcome.retval
+
+
+def _result_slot(ctx: TaskContext, *, is_observed: bool) -> ResultSlot | None:
+    """With one slot, a task can rely on the stored result of the task before it."""
+    engine, envelope = ctx.app, ctx.envelope
+    writer = getattr(engine, "result_writer", None)
+    if writer is None or engine.offload is not None or not envelope.store_result:
+        return None
+    is_parallel = engine.config.concurrency > 1 and engine.config.pool != "solo"
+    return ResultSlot(writer.shares_server, is_parallel and not is_observed)
 
 
 def _reached_soft_limit(ctx: TaskContext, answer: Any) -> bool:
@@ -149,11 +176,8 @@ def _replacement(ctx: TaskContext, celery_task: Any, graph: Any) -> Replacement:
     return Replacement(tuple(calls), graph.end.job)
 
 
-def _extended(
-    ctx: TaskContext, growth: WorkflowAdditions, encoder: ResultEncoder, value: Any
-) -> Any:
-    """The value of a task, with what it has called."""
-    kept = encoder.encode(value, [result.as_tuple() for result in growth.trail])
+def _extended(ctx: TaskContext, growth: WorkflowAdditions, kept: Payload | None) -> Any:
+    """The result of a task, with the jobs that it has added to its workflow."""
     if not growth.members and not growth.calls:
         return kept
     members = (_member_call(ctx, member) for member in growth.members)

@@ -27,6 +27,7 @@ from taskmq.transport import (
 )
 from taskmq.transports.redis.inbound import InboundStore, wrapped_message
 from taskmq_celery.control.revocation import REVOKED_HEADER
+from taskmq_celery.execution.backend_record import NO_RECORD
 from taskmq_celery.message import ID, KEY, MESSAGE
 from taskmq_celery.wire.forwarding import ForwardingTransport, with_fields
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
@@ -177,7 +178,10 @@ class Intake(ForwardingTransport):
 
 
 def _leaves_no_record(settlement: Settlement) -> bool:
-    """Whether a message's result is ignored, or comes from a later message with the same id."""
+    """Whether a message's result is ignored, is in the result backend, or comes from a later
+    message with the same id."""
+    if isinstance(settlement, Ack) and settlement.result is NO_RECORD:
+        return True
     is_continued = isinstance(settlement, Delegate) and not settlement.jobs
     if not is_continued and not (isinstance(settlement, Ack) and settlement.result is None):
         return False

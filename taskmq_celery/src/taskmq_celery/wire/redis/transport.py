@@ -21,6 +21,7 @@ from taskmq_celery.wire.priorities import priority_step
 from . import revocations
 from .backlog import Backlog
 from .intake import Intake
+from .result_writer import ResultWriter, recent_successes
 from .settings import list_layout, store_options
 from .unprefixed import with_unprefixed_store
 
@@ -63,9 +64,8 @@ class RedisWire(ForwardingTransport):
     def __init__(self, app: Any, options: Options) -> None:
         self.store = InboundStore(options, SystemClock(), list_layout(app))
         reader = MessageReader(app)
-        super().__init__(
-            with_unprefixed_store(Intake(app, self.store, reader), self.store, options)
-        )
+        jobs = with_unprefixed_store(Intake(app, self.store, reader), self.store, options)
+        super().__init__(ResultWriter(jobs, self.store, options, recent_successes(app.conf)))
         self.backlog = Backlog(app, self.store, self.inner, reader)
 
     def pusher(self, queue: str, priority: Any) -> Callable[[bytes], bool]:

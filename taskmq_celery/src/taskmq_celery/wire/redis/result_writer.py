@@ -1,0 +1,149 @@
+"""Write task results to a Redis result backend in batches, just before their jobs are settled.
+
+This applies when the backend is on the broker's server, so the two fail together. The process that
+runs a task encodes the backend's record and passes it on in the settlement. See docs/adr/0021.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections import deque
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from typing import Any
+
+from taskmq.codec import Payload
+from taskmq.errors import ConfigError, TransportError, TransportUnavailable
+from taskmq.transport import Ack, Exchange, Reservation, Settlement, Transport
+from taskmq.transports.redis.inbound import InboundStore
+from taskmq.transports.redis.options import Options
+from taskmq_celery.execution.backend_record import CARRIER, NO_RECORD, BackendRecord, unpack
+from taskmq_celery.wire.forwarding import ForwardingTransport
+
+__all__ = ["ResultWriter", "recent_successes"]
+
+logger = logging.getLogger("celery.app.trace")
+
+RECENT_SUCCESSES = 100
+"""How many records of succeeded tasks a worker keeps by default, for the dashboard."""
+RECORDS_PER_SECOND = 20.0
+"""Above this rate, those records are a sample."""
+FORGOTTEN_TOGETHER = 20
+WRITE_RESULTS = """
+local selected
+for first = 1, #ARGV, 4 do
+  local db, key, value, expires = unpack(ARGV, first, first + 3)
+  if db ~= selected then redis.call('SELECT', db) selected = db end
+  if expires ~= '0' then redis.call('SET', key, value, 'EX', expires)
+  else redis.call('SET', key, value) end
+  redis.call('PUBLISH', key, value)
+end
+"""
+
+
+def recent_successes(conf: Any) -> int | None:
+    """The setting ``taskmq_recent_successes``; ``None`` for all. Raises `ConfigError`."""
+    value = conf.get("taskmq_recent_successes", RECENT_SUCCESSES)
+    if value == "all":
+        return None
+    if type(value) is not int or value < 0:
+        raise ConfigError(f"taskmq_recent_successes must be a count or 'all', got {value!r}")
+    return value
+
+
+class ResultWriter(ForwardingTransport):
+    """Stores the backend records that settlements carry, and drops the jobs' duplicate records.
+
+    ``recent`` is the number of succeeded jobs to keep nevertheless; ``None`` keeps all.
+    """
+
+    def __init__(
+        self, inner: Transport, store: InboundStore, options: Options, recent: int | None
+    ) -> None:
+        super().__init__(inner)
+        self._store, self._options = store, options
+        self._recent = None if recent is None else _RecentSuccesses(recent)
+
+    def shares_server(self, parameters: Mapping[str, Any]) -> bool:
+        """Whether a redis-py client with these parameters reaches this server as the same user."""
+        own = self._options
+        if own.cluster or own.service or own.alternates or "credential_provider" in parameters:
+            return False
+        if own.unix_socket is not None:
+            is_same = parameters.get("path") == own.unix_socket
+        else:
+            is_same = own.addresses == ((parameters.get("host"), int(parameters.get("port") or 0)),)
+        login = parameters.get("username") or None, parameters.get("password") or None
+        return is_same and login == (own.username, own.password)
+
+    def exchange(
+        self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
+    ) -> Exchange:
+        carried = {
+            index: (each, *unpack(each.result))
+            for index, each in enumerate(settlements)
+            if type(each) is Ack and each.result is not None and each.result.codec == CARRIER
+        }
+        if not carried:
+            return self.inner.exchange(settlements, reservation)
+        is_written = self._write([record for _, record, _ in carried.values() if record.value])
+        sent = list(settlements)
+        for index, (ack, record, result) in carried.items():
+            is_duplicate = record.is_from_message and (is_written or not record.value)
+            sent[index] = self._settlement(ack, result, is_duplicate=is_duplicate)
+        answer = self.inner.exchange(sent, reservation)
+        if self._recent is not None and (old := self._recent.take_surplus()):
+            with suppress(TransportError):  # They also expire.
+                self._store.forget(old)
+        return answer
+
+    def _settlement(self, ack: Ack, result: Payload | None, *, is_duplicate: bool) -> Ack:
+        may_drop = is_duplicate and not ack.spawn
+        if may_drop and self._recent and not self._recent.admit(ack.delivery.job_id):
+            result = NO_RECORD
+        return Ack(ack.delivery, result, ack.spawn)
+
+    def _write(self, records: Sequence[BackendRecord]) -> bool:
+        """Whether the backend has the records. After an outage the worker settles them again."""
+        if not records:
+            return True
+        arguments: list[bytes] = []
+        for each in records:
+            arguments += b"%d" % each.db, each.key, each.value, b"%d" % each.expires
+        try:
+            self._store.command("EVAL", WRITE_RESULTS, "0", *arguments)
+        except TransportUnavailable:
+            raise
+        except TransportError as error:
+            logger.error(
+                "The result backend refused %d results; they are kept with their jobs: %s",
+                *(len(records), error),
+            )
+            return False
+        return True
+
+
+class _RecentSuccesses:
+    """Chooses the succeeded jobs that keep a record: the latest ones, at a bounded rate."""
+
+    def __init__(self, size: int) -> None:
+        self._size = size
+        self._ids: deque[str] = deque()
+        self._tokens, self._refilled_at = float(size), time.monotonic()
+
+    def admit(self, job_id: str) -> bool:
+        now = time.monotonic()
+        refill = (now - self._refilled_at) * RECORDS_PER_SECOND
+        self._tokens, self._refilled_at = min(self._size, self._tokens + refill), now
+        if self._tokens < 1:
+            return False
+        self._tokens -= 1
+        self._ids.append(job_id)
+        return True
+
+    def take_surplus(self) -> list[str]:
+        surplus = len(self._ids) - self._size
+        return (
+            [self._ids.popleft() for _ in range(surplus)] if surplus >= FORGOTTEN_TOGETHER else []
+        )
