@@ -135,9 +135,14 @@ class Proxy:
     async def _stop(self) -> None:
         await self._stop_listening()
         await self._reset()
+        await _run_pending_callbacks()
 
     async def _stop_listening(self) -> None:
         if self._listener is not None:
+            # asyncio leaks a connection that it has accepted but not set up when the server closes.
+            for listening in self._listener.sockets:
+                self._loop.remove_reader(listening.fileno())
+            await _run_pending_callbacks()
             self._listener.close()
             self._listener = None
 
@@ -183,7 +188,13 @@ class Proxy:
         link = _Link(reader, writer)
         self._links.add(link)
         link.task = asyncio.ensure_future(self._serve(link))
-        link.task.add_done_callback(lambda _: self._links.discard(link))
+        link.task.add_done_callback(lambda _: self._forget(link))
+
+    def _forget(self, link: _Link) -> None:
+        # A task that is cancelled before its first step never enters `_serve`.
+        if link.task.cancelled():
+            link.reset()
+        self._links.discard(link)
 
     async def _serve(self, link: _Link) -> None:
         """Forward until both sides have finished; any trouble of one side resets the other too."""
@@ -194,9 +205,6 @@ class Proxy:
                 await self._forward_both(link)
         except OSError:
             link.reset()
-        except asyncio.CancelledError:
-            link.reset()
-            raise
         else:
             link.close()
 
@@ -238,6 +246,12 @@ class Proxy:
                 link.allowance[way] = allowance - len(data)
                 if allowance <= len(data):
                     raise ConnectionResetError
+
+
+async def _run_pending_callbacks() -> None:
+    """Give the loop the few iterations that it needs to set up or close a transport."""
+    for _ in range(5):
+        await asyncio.sleep(0)
 
 
 class _Link:
