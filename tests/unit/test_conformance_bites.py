@@ -289,6 +289,8 @@ class ReplayReusesTokens(MemoryTransport):
 
     def replay(self, job_ids: Sequence[str], envelopes: Mapping[str, Sealed]) -> list[bool]:
         self._store._token = 0
+        for job in self._store.jobs.values():
+            job.token = 0
         return super().replay(job_ids, envelopes)
 
 
