@@ -126,8 +126,9 @@ class Program:
             capture_output=True,
             text=True,
             timeout=PATIENCE,
-            check=True,
+            check=False,
         )
+        assert done.returncode == 0, f"the client failed:\n{done.stderr}"
         return json.loads(done.stdout.splitlines()[-1])
 
     def worker(self, *options: str, app: str = "proj", **environment: str) -> WorkerProcess:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from functools import partial
+from traceback import format_exception, walk_stack
+from types import TracebackType
 from typing import Any
 
 from billiard.einfo import ExceptionInfo
@@ -25,14 +28,18 @@ __all__ = (
     "exception_info",
     "is_from_message",
     "is_reported",
+    "is_result_ignored",
     "publish_retry",
     "record",
     "record_failure",
+    "record_retry",
     "record_success",
     "send_failure",
 )
 
-logger = get_logger("celery.app.trace")
+TRACER_MODULE = "celery.app.trace"
+
+logger = get_logger(TRACER_MODULE)
 
 
 def is_from_message(request: Any) -> bool:
@@ -53,16 +60,43 @@ def continue_canvas(request: Any, publish: Callable[[], Any]) -> Any:
     return requeue_on_outage(request, publish) if is_only_copy else publish()
 
 
-def publish_retry(app: Any, request: Any, retry: Any) -> None:
+def is_result_ignored(task: Any, request: Any) -> bool:
+    """The message's ``ignore_result`` if it has one, or else the task's."""
+    in_message = None if request is None else vars(request).get("ignore_result")
+    return bool(task.ignore_result if in_message is None else in_message)
+
+
+def publish_retry(task: Any, request: Any, retry: Any) -> None:
     """If the app has publish hooks, publish a retry through them now, in the task's context."""
     growth = vars(request).get(GROWTH)
-    if (growth is not None and growth.is_in_workflow) or not has_publish_hooks(app):
+    if (growth is not None and growth.is_in_workflow) or not has_publish_hooks(task.app):
         return
     if growth is not None or is_step(request):
         retry.next_attempt = capture_step(request.id, retry.sig.apply_async)
-    else:
-        requeue_on_outage(request, retry.sig.apply_async)
-        retry.is_published = True
+        return
+    # Once the message is out, a write of RETRY could replace the next attempt's outcome.
+    store = task.store_errors_even_if_ignored or not is_result_ignored(task, request)
+    record_retry(task.backend, request, retry, _traceback_text(retry), store=bool(store))
+    requeue_on_outage(request, retry.sig.apply_async)
+    retry.is_published = True
+
+
+def _traceback_text(retry: Any) -> str:
+    """The traceback of a `Retry` that has not been raised yet, from the tracer to the caller."""
+    trace = None
+    for frame, line in walk_stack(sys._getframe(2)):
+        trace = TracebackType(trace, frame, frame.f_lasti, line)
+        if frame.f_globals.get("__name__") == TRACER_MODULE:
+            break
+    retry.__context__ = sys.exc_info()[1]
+    return "".join(format_exception(type(retry), retry, trace))
+
+
+def record_retry(backend: Any, request: Any, retry: Any, traceback: str, *, store: bool) -> None:
+    """Store the state RETRY, unless the next attempt has been published already."""
+    if is_reported(backend, request) and not getattr(retry, "is_published", False):
+        arguments = request.id, retry.exc, traceback
+        record(backend, "mark_as_retry", *arguments, request=request, store_result=store)
 
 
 def record(backend: Any, method: str, task_id: str, *args: Any, **kwargs: Any) -> bool:

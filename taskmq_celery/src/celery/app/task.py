@@ -467,7 +467,7 @@ class Task(Subscriptable):
         when = self.app.amqp.moment(eta) or countdown
         retry = Retry(exc=exc, when=when, is_eager=request.is_eager, sig=signature)
         if PENDING_RETRY in vars(request):  # in a worker
-            symbol_by_name("celery.app.outcomes:publish_retry")(self.app, request, retry)
+            symbol_by_name("celery.app.outcomes:publish_retry")(self, request, retry)
             vars(request)[PENDING_RETRY].append(retry)  # counts even if the body catches it
         if throw:
             raise retry

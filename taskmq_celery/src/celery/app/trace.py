@@ -59,8 +59,10 @@ from celery.app.log_policies import (
 from celery.app.outcomes import (
     is_from_message,
     is_reported,
+    is_result_ignored,
     record,
     record_failure,
+    record_retry,
     record_success,
     send_failure,
 )
@@ -128,7 +130,7 @@ class TraceInfo:
         self, task: Any, req: Any, eager: bool = False, call_errbacks: bool = True
     ) -> Any:
         """Tell hooks, signals and the log; gives the ``ExceptionInfo``."""
-        if _is_ignored(task, req):
+        if is_result_ignored(task, req):
             store = bool(task.store_errors_even_if_ignored)
         else:
             store = not eager or bool(task.store_eager_result)
@@ -146,9 +148,7 @@ class TraceInfo:
         kind, _, trace = sys.exc_info()
         try:
             einfo = ExceptionInfo((kind, self.retval, trace))
-            if is_reported(task.backend, req):
-                told = req.id, self.retval.exc, einfo.traceback
-                record(task.backend, "mark_as_retry", *told, request=req, store_result=store_errors)
+            record_retry(task.backend, req, self.retval, einfo.traceback, store=store_errors)
             task.on_retry(self.retval.exc, req.id, req.args, req.kwargs, einfo)
             signals.task_retry.send(sender=task, request=req, reason=self.retval, einfo=einfo)
             name = get_task_name(req, task.name)
@@ -202,12 +202,6 @@ class TraceInfo:
         logger.log(
             policy.severity, policy.format, context, exc_info=exc_info, extra={"data": context}
         )
-
-
-def _is_ignored(task: Any, req: Any) -> bool:
-    """Whether nobody wants the result: the message says it, or else the task."""
-    said = None if req is None else vars(req).get("ignore_result")
-    return bool(task.ignore_result if said is None else said)
 
 
 def _keep_children(task: Any, req: Any) -> None:
@@ -449,7 +443,7 @@ class _Tracer:
         if self.eager:
             record(backend, "mark_as_done", uuid, retval, context, self._stores(context))
             return
-        store = not _is_ignored(self.task, context)
+        store = not is_result_ignored(self.task, context)
         slot = context.get(RESULT_SLOT) if store else None
         is_observed = self.has_on_success or self.has_after_return
         if (
@@ -481,7 +475,7 @@ class _Tracer:
         """Whether the result of a run that succeeds is to be stored."""
         task = self.task
         stored = task.store_eager_result if self.eager else is_reported(task.backend, context)
-        return bool(stored) and not _is_ignored(task, context)
+        return bool(stored) and not is_result_ignored(task, context)
 
     def _log_success(self, context: Any, retval: Any, runtime: float) -> str:
         text = saferepr(retval, self.task.resultrepr_maxsize)

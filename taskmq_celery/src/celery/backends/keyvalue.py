@@ -116,7 +116,7 @@ class KeyValueRecords(Records):
         meta["task_id"] = bytes_to_str(task_id)
         info = getattr(request, "delivery_info", None)
         first = isinstance(info, Mapping) and info.get("redelivered") is False
-        # A retry that was published before this write may have succeeded already.
+        # Another delivery or attempt of this task may have succeeded already.
         if (not first or state == states.RETRY) and self._get_task_meta_for(task_id)[
             "status"
         ] == states.SUCCESS:
