@@ -189,9 +189,17 @@ class CeleryEngine(taskmq.App):
         error: Exception = NativeSoftTimeLimit() if is_native else SoftTimeLimitExceeded()
         return error
 
-    def __init__(self, app: Any, config: taskmq.Config, transport: taskmq.Transport | None) -> None:
+    def __init__(
+        self,
+        app: Any,
+        config: taskmq.Config,
+        transport: taskmq.Transport | None,
+        result_writer: Any = None,
+    ) -> None:
         super().__init__(config, transport=transport)
         self._celery_app = app
+        self.result_writer = result_writer
+        """The `wire.redis.result_writer.ResultWriter` inside the transport, if there is one."""
         self.drafts: dict[str, Any] = {}
         """Of calls, by the name of their task: see `celery.app.drafts`."""
         self.templates: dict[str, Any] = {}
@@ -219,12 +227,9 @@ class CeleryEngine(taskmq.App):
         self._register_all()
 
     @cached_property
-    def result_writer(self) -> Any:
-        """The transport's `wire.redis.result_writer.ResultWriter`, if it has one."""
-        layer: Any = self.capabilities and self.transport
-        while layer is not None and not hasattr(layer, "shares_server"):
-            layer = getattr(layer, "inner", None)
-        return layer
+    def runs_in_parallel(self) -> bool:
+        """Whether a worker can start a task before the previous one is settled."""
+        return self.config.concurrency > 1 and self.config.pool != "solo"
 
     def _register_all(self) -> None:
         for name in list(self._celery_app._tasks):
@@ -281,7 +286,9 @@ def engine_for(app: Any, **changes: Any) -> CeleryEngine:
     engine: CeleryEngine = built.engine
     if changes:
         transport = WorkerPolicy.around(app, engine.transport)
-        engine = CeleryEngine(app, engine.config.replace(**changes), transport)
+        engine = CeleryEngine(
+            app, engine.config.replace(**changes), transport, engine.result_writer
+        )
         built.workers.add(engine)
     return engine
 
@@ -343,17 +350,21 @@ def _build(app: Any, before: _Built | None) -> _Built:
     wire = wire_of(app)
     is_provisional = is_redis(conf) and known(conf) == "unknown"
     config, connection = native_config(conf), connection_settings(conf, wire)
-    transport, workers = None, WeakSet[CeleryEngine]()
+    transport, writer, workers = None, None, WeakSet[CeleryEngine]()
     if before is not None and before.pid == os.getpid():
         if before.connection == connection:
             # The store stays: what is in memory must not go with a changed setting.
             transport, workers = before.engine.transport, before.workers
+            writer = before.engine.result_writer
         elif not before.workers:
             before.engine.close()
     in_memory = config.transport.startswith("memory://")
     if in_memory and transport is None:
         transport = _memories.get((os.getpid(), config.transport))
-    engine = CeleryEngine(app, config, transport or open_transport(app, wire))
+    if transport is None:
+        transport = open_transport(app, wire)
+        writer = getattr(transport, "result_writer", None)
+    engine = CeleryEngine(app, config, transport, writer)
     opened = engine.transport  # opens the store, while no other thread can
     if in_memory:
         _memories[os.getpid(), config.transport] = opened

@@ -46,6 +46,26 @@ def on_task_success(sender, **_):
 def on_task_postrun(task_id, **_):
     look("task_postrun", task_id)
 """
+LATE_PATCH = """
+import gc
+import wrapt
+from celery.backends.redis import RedisBackend
+
+def spy(store, instance, args, kwargs):
+    note(f"stored {args[0]}")
+    return store(*args, **kwargs)
+
+@app.task(name="patch")
+def patch(how):
+    store = RedisBackend.store_result
+    if how == "wrapt":
+        wrapt.wrap_function_wrapper(RedisBackend, "store_result", spy)
+    elif how == "class":
+        RedisBackend.store_result = lambda self, *a, **k: spy(store.__get__(self), self, a, k)
+    else:
+        for each in [found for found in gc.get_objects() if type(found) is RedisBackend]:
+            each.store_result = lambda *a, _of=each, **k: spy(store.__get__(_of), _of, a, k)
+"""
 
 
 def calls(client, command):
@@ -97,6 +117,19 @@ def test_hooks_and_receivers_find_the_stored_result(site, pool):
         site.app().send_task(name)
     site.worker("-c", "2", "-P", pool)
     assert set(site.notes(40)) == {f"{name} 1" for name in names}
+
+
+@pytest.mark.parametrize("patch", ["instance", "class", "wrapt"])
+def test_a_backend_that_is_patched_after_its_first_task_is_called(site, patch):
+    site.tasks(LATE_PATCH)
+    app = site.app()
+    site.worker("-c", "2", "-P", "threads")
+    for result in send(app, 10):
+        result.get(PATIENCE)
+    app.send_task("patch", [patch]).get(PATIENCE)
+    last = app.send_task("mark", ["last"])
+    last.get(PATIENCE)
+    assert f"stored {last.id}" in site.notes(11)
 
 
 def test_with_one_slot_a_task_finds_the_result_of_the_one_before(site):

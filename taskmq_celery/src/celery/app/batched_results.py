@@ -7,6 +7,8 @@ hook or receiver that runs after that point, the result is still written at once
 from __future__ import annotations
 
 import sys
+from operator import attrgetter
+from types import MethodType
 from typing import Any
 
 from kombu.utils.encoding import ensure_bytes
@@ -22,7 +24,7 @@ __all__ = ("batch_result", "has_result_observers", "note_written")
 
 LARGEST = 64 * 1024
 """Bytes. A larger record gains nothing from a batch."""
-WRITE_PATH = (
+_write_path = attrgetter(
     "mark_as_done",
     "store_result",
     "_store_result",
@@ -64,6 +66,10 @@ def batch_result(slot: ResultSlot, backend: Any, request: Any, value: Any, encod
         return False
     if request.delivery_info.get("redelivered") is not False:  # It must not overwrite a success.
         return False
+    if encoded is not None and len(encoded.data) > LARGEST:
+        return False
+    if type(value) is str and len(value) > LARGEST:
+        return False
     data, expires = _encode_record(backend, request, value, encoded), backend.expires or 0
     if len(data) > LARGEST or not isinstance(expires, int):
         return False
@@ -91,17 +97,19 @@ def note_written(slot: ResultSlot, backend: Any, request: Any) -> None:
 
 def _is_shared(slot: ResultSlot, backend: Any) -> bool:
     """Whether this is the unmodified Redis backend, on the broker's server."""
-    known = vars(backend).get("_shares_server")
-    if known is None:
-        is_redis = type(backend) is getattr(sys.modules.get(REDIS_BACKEND), "RedisBackend", None)
-        known = backend._shares_server = (
-            is_redis and slot.shares_server(backend.connparams) and _is_unpatched(backend)
-        )
-    return bool(known)
+    if type(backend) is not getattr(sys.modules.get(REDIS_BACKEND), "RedisBackend", None):
+        return False
+    methods = _write_path(backend)
+    state = methods, tuple(map(type, methods))  # A wrapt proxy equals the method that it wraps.
+    checked, answer = vars(backend).get("_shares_server", (None, False))
+    if state != checked:
+        answer = slot.shares_server(backend.connparams) and all(map(_is_unpatched, methods))
+        backend._shares_server = state, answer
+    return bool(answer)
 
 
-def _is_unpatched(backend: Any) -> bool:
-    functions = [getattr(getattr(backend, name), "__func__", None) for name in WRITE_PATH]
-    homes = [getattr(each, "__globals__", {}).get("__name__", "") for each in functions]
-    is_wrapped = any(hasattr(each, "__wrapped__") for each in functions)
-    return not is_wrapped and all(home.startswith(OWN_MODULES) for home in homes)
+def _is_unpatched(method: Any) -> bool:
+    if type(method) is not MethodType or hasattr(method.__func__, "__wrapped__"):
+        return False
+    module: str = getattr(method.__func__, "__globals__", {}).get("__name__", "")
+    return module.startswith(OWN_MODULES)

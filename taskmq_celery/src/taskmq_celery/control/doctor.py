@@ -12,7 +12,7 @@ from taskmq.support.urls import without_passwords
 from taskmq_celery.configuration.checks import PREFORK_ONLY, check_settings, unused_settings
 from taskmq_celery.configuration.engine_config import is_wanted
 from taskmq_celery.engine import engine_for
-from taskmq_celery.wire.mode import first_url, is_redis, wire_of
+from taskmq_celery.wire.mode import first_url, is_redis_without_lua, wire_of
 from taskmq_celery.wire.opening import PACKAGES
 from taskmq_celery.wire.policy import at_most_once_tasks
 
@@ -55,7 +55,7 @@ def _run(app: Any, subject: str, check: Check) -> list[Finding]:
 def _settings(app: Any) -> Iterator[Finding]:
     conf, wire = app.conf, wire_of(app)
     check_settings(conf)
-    if wire.broker == "kombu" and is_redis(conf):
+    if is_redis_without_lua(conf):
         yield Finding("ok", "lua", "not used: workers claim messages with LMOVE, under a lease")
     if wire.canvases:
         yield Finding("ok", "wire", "tasks, canvases and retries travel as Celery messages")

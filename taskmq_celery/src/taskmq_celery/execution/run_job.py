@@ -155,12 +155,11 @@ def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dic
 
 def _result_slot(ctx: TaskContext, *, is_observed: bool) -> ResultSlot | None:
     """With one slot, a task can rely on the stored result of the task before it."""
-    engine, envelope = ctx.app, ctx.envelope
+    engine: Any = ctx.app
     writer = getattr(engine, "result_writer", None)
-    if writer is None or engine.offload is not None or not envelope.store_result:
+    if writer is None or engine.offload is not None or not ctx.envelope.store_result:
         return None
-    is_parallel = engine.config.concurrency > 1 and engine.config.pool != "solo"
-    return ResultSlot(writer.shares_server, is_parallel and not is_observed)
+    return ResultSlot(writer.shares_server, engine.runs_in_parallel and not is_observed)
 
 
 def _reached_soft_limit(ctx: TaskContext, answer: Any) -> bool:

@@ -17,7 +17,7 @@ from taskmq.schedule import Schedule
 from taskmq_celery.codec import JsonCodec
 from taskmq_celery.configuration.engine_config import is_wanted
 from taskmq_celery.engine import engine_for
-from taskmq_celery.wire.mode import is_redis, wire_of
+from taskmq_celery.wire.mode import is_plain_broker, wire_of
 
 from .celery_methods import add_celery_methods
 from .counterpart import counterpart_of, register_counterpart
@@ -165,8 +165,7 @@ class EngineApp(App):
     def _store_natively(
         self, calls: Sequence[Call[R]], connection: object | None
     ) -> list[Result[R]]:
-        wire = wire_of(self.celery_app)
-        if wire.broker == "kombu" and wire.tasks and not is_redis(self.celery_app.conf):
+        if wire_of(self.celery_app).tasks and is_plain_broker(self.celery_app.conf):
             raise ConfigError(
                 f"{calls[0].task.name}: workflows, keys, limits and connection= need a job store "
                 'beside this broker. Set broker_transport_options={"state": "postgresql://..."}'

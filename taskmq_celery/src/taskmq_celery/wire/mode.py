@@ -13,7 +13,17 @@ from taskmq import ConfigError
 
 from .scripting import detect, known
 
-__all__ = ["Wire", "broker_kind", "first_url", "is_redis", "is_signed", "named_store", "wire_of"]
+__all__ = [
+    "Wire",
+    "broker_kind",
+    "first_url",
+    "is_plain_broker",
+    "is_redis",
+    "is_redis_without_lua",
+    "is_signed",
+    "named_store",
+    "wire_of",
+]
 
 BrokerKind = Literal["store", "redis", "kombu"]
 
@@ -104,6 +114,16 @@ def broker_kind(conf: Any) -> BrokerKind:
 def is_redis(conf: Any) -> bool:
     """Whether the broker is Redis with kombu's lists, with or without Lua."""
     return _kind_of_url(conf) == "redis"
+
+
+def is_redis_without_lua(conf: Any) -> bool:
+    """Whether `wire_of` has found the broker to be a Redis that runs no Lua."""
+    return is_redis(conf) and known(conf) == "denied"
+
+
+def is_plain_broker(conf: Any) -> bool:
+    """Whether the broker cannot hold a job store, as with RabbitMQ or SQS."""
+    return _kind_of_url(conf) == "kombu"
 
 
 def _kind_of_url(conf: Any) -> BrokerKind:

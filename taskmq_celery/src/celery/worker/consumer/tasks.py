@@ -6,7 +6,7 @@ from typing import Any
 
 from celery import bootsteps
 from taskmq_celery.engine import engine_for
-from taskmq_celery.wire.mode import broker_kind, is_redis
+from taskmq_celery.wire.mode import broker_kind, is_plain_broker
 
 from .broker_link import BrokerLink
 from .mingle import Mingle
@@ -24,7 +24,7 @@ class Tasks(bootsteps.StartStopStep):
     def __init__(self, c: Any, **kwargs: Any) -> None:
         super().__init__(c, **kwargs)
         c.strategies = c.Strategies()
-        if broker_kind(c.app.conf) == "kombu" and not is_redis(c.app.conf):
+        if is_plain_broker(c.app.conf):
             c.app._confirm_publishes()
 
     def start(self, c: Any) -> None:

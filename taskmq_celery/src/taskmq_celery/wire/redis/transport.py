@@ -65,7 +65,8 @@ class RedisWire(ForwardingTransport):
         self.store = InboundStore(options, SystemClock(), list_layout(app))
         reader = MessageReader(app)
         jobs = with_unprefixed_store(Intake(app, self.store, reader), self.store, options)
-        super().__init__(ResultWriter(jobs, self.store, options, recent_successes(app.conf)))
+        self.result_writer = ResultWriter(jobs, self.store, options, recent_successes(app.conf))
+        super().__init__(self.result_writer)
         self.backlog = Backlog(app, self.store, self.inner, reader)
 
     def pusher(self, queue: str, priority: Any) -> Callable[[bytes], bool]:
