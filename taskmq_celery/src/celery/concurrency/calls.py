@@ -15,6 +15,7 @@ import socket
 import sys
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
+from multiprocessing import util
 from multiprocessing.connection import Connection
 from queue import SimpleQueue
 from time import monotonic
@@ -185,6 +186,7 @@ def _serve_births(parent: socket.socket, begin: Callable[[], Any], end: Callable
             return
         if os.fork() == 0:
             parent.close()
+            util._run_after_forkers()  # type: ignore[attr-defined]  # It has no public name.
             connection = Connection(descriptors[0])
             _in_child(lambda: _do_calls(connection, begin, end))  # noqa: B023  # never returns
         os.close(descriptors[0])

@@ -125,6 +125,7 @@ def process_initializer(app: Any, hostname: str) -> None:
     global _process_hostname
     _process_hostname = hostname
     app.set_current()
+    app.on_after_fork.send(sender=app)
     app.loader.init_worker_process()
     signals.worker_process_init.send(sender=hostname)
 

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import os
 import signal
+import sys
 import threading
 from typing import Any
 
 from taskmq.context import active_context
 
-__all__ = ["reset_signals_in_forks"]
+__all__ = ["reset_signals_in_forks", "run_after_fork_hooks"]
 
 NAMES = ("SIGHUP", "SIGINT", "SIGIO", "SIGQUIT", "SIGTERM")
 
@@ -58,3 +59,9 @@ def reset_signals_in_forks(*, tasks_only: bool) -> None:
     numbers = [getattr(signal, name) for name in NAMES if hasattr(signal, name)]
     _forks.handlers = {number: signal.getsignal(number) for number in numbers}
     _forks.tasks_only = tasks_only
+
+
+def run_after_fork_hooks() -> None:
+    """Call what was given to ``multiprocessing.util.register_after_fork``, as its children do."""
+    if (util := sys.modules.get("multiprocessing.util")) is not None:
+        util._run_after_forkers()  # It has no public name.

@@ -7,6 +7,7 @@ read as long as it is plain data, or ``pickle`` is accepted.
 from __future__ import annotations
 
 import io
+import multiprocessing
 import pickle
 import time
 from collections.abc import Callable, Iterator
@@ -130,6 +131,8 @@ class DatabaseBackend(BaseBackend):
         self.task_cls.configure(schema=schemas.get("task"), name=names.get("task"))
         self.taskset_cls.configure(schema=schemas.get("group"), name=names.get("group"))
         self.session_manager = SessionManager(self._callback(engine_callback))
+        # A child builds its own backend after the fork, too late for the manager's hook.
+        self.session_manager.forked = multiprocessing.current_process().name != "MainProcess"
         if conf.get("database_create_tables_at_setup", True):
             self._create_tables()
 

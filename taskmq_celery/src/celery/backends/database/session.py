@@ -46,6 +46,7 @@ class SessionManager:
 
     def _after_fork(self) -> None:
         self.forked = True
+        self._engines, self._sessions = {}, {}
 
     def get_engine(self, dburi: str, **kwargs: Any) -> Any:
         """The engine of a database; with a pool of connections in a child process only."""

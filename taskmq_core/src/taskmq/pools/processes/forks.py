@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 from typing import NoReturn
 
+from taskmq.pools.forking import run_after_fork_hooks
+
 from .child import Child
 from .child_settings import ChildSettings
 from .forkserver import Fds, Fork
@@ -19,6 +21,7 @@ def forking(settings: ChildSettings) -> Fork:
 
     def live(fds: Fds) -> NoReturn:
         die_with_parent(parent)
+        run_after_fork_hooks()
         Child(fds, settings).run()
 
     return Fork(live)
