@@ -17,7 +17,7 @@ from celery import states
 from celery._state import get_current_task, task_join_will_block
 from celery.app.outcomes import is_from_message
 from celery.app.reply_queues import is_shim_caller
-from celery.result.polling import engine_wakeups, pauses
+from celery.result.polling import FIRST_PAUSE, engine_wakeups, pauses
 from celery.utils.log import get_logger
 from taskmq_celery.results import records
 
@@ -30,6 +30,9 @@ __all__ = ("BacklogLimitExceeded", "RPCBackend")
 logger = get_logger(__name__)
 
 Meta = dict[str, Any]
+
+PATIENT = 1.0
+"""Seconds. With a shorter timeout, ``get`` first fetches the replies that are queued."""
 
 
 class BacklogLimitExceeded(Exception):
@@ -232,11 +235,15 @@ class RPCBackend(NativeBackend):
         left = set(task_ids)
         arrived: deque[Meta] = deque()
         expects_replies = self.replies_by_message or on_message is not None
+        # Waiting also yields the replies that are queued, and saves a fetch's round trip.
+        least_wait = FIRST_PAUSE if timeout is None or timeout >= PATIENT else 0.0
         with self._inbox.listening(arrived.append), engine_wakeups(self.app, left) as sleep:
             for pause in pauses(timeout, interval, on_interval):
-                if not expects_replies:
+                if expects_replies:
+                    self._receive(arrived, self._awaited(left), pause or least_wait, on_message)
+                else:
                     sleep(pause)
-                self._receive(arrived, set(left), pause if expects_replies else 0, on_message)
+                    self._receive(arrived, set(left), 0, on_message)
                 finished = self._finished(left)
                 if finished and on_message is not None:  # progress that preceded the record
                     self._receive(arrived, set(), 0, on_message)
@@ -247,6 +254,11 @@ class RPCBackend(NativeBackend):
                     yield task_id, meta
                 if not left:
                     return
+
+    def _awaited(self, task_ids: set[str]) -> set[str]:
+        """All of these tasks, unless the caller has a final reply to pass on first."""
+        replies = map(self._inbox.latest, task_ids)
+        return set() if any(each and self._is_ready(each) for each in replies) else set(task_ids)
 
     def _receive(
         self,

@@ -13,7 +13,7 @@ from celery.exceptions import TimeoutError
 from taskmq_celery.engine import engine_for, translated
 from taskmq_celery.wire.mode import broker_kind
 
-__all__ = ("engine_wakeups", "pauses", "poll")
+__all__ = ("FIRST_PAUSE", "engine_wakeups", "pauses", "poll")
 
 FIRST_PAUSE, GROWTH, DEFAULT_INTERVAL = 0.005, 1.5, 0.5
 
