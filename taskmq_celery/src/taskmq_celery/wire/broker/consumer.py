@@ -92,13 +92,19 @@ class QueueConsumer:
                     deliveries = dispatcher.hand_out(driver, wanted) if wanted else []
                 except Exception as error:
                     self._error = error
-                driver.wake()
+                # Starting a held job leaves the limit as it is, and a wake-up would delay the job.
+                is_start = deliveries and not settlements and self._has_free_slots()
+                if not (driver.is_pushed and is_start):
+                    driver.wake()
             self._unmet = wanted.limit - len(deliveries) if wanted else 0
             if wanted is None:
                 return Exchange()
             dropped, dispatcher.dropped = dispatcher.dropped, []
             due_at = dispatcher.jobs.next_due_at()
         return Exchange(deliveries=deliveries, dropped=dropped, next_due_at=due_at)
+
+    def _has_free_slots(self) -> bool:
+        return len(self.dispatcher.jobs.by_id) < self.link.slots()
 
     def revoke(self, task_ids: Collection[str], status: LeaseStatus) -> set[str]:
         with self.lock:
@@ -139,7 +145,7 @@ class QueueConsumer:
                 self.started.set()
                 if has_news:
                     self._notify()
-                else:
+                if not has_news or (driver.is_pushed and self._has_free_slots()):
                     driver.wait(TICK)
             with self.lock:
                 self._subscribe(driver, ())

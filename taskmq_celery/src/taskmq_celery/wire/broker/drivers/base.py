@@ -67,6 +67,8 @@ class Driver(ABC):
 
     revocation_interval: ClassVar[float | None] = None
     """Seconds between reads of `REVOKED_QUEUE`; ``None`` if workers cannot share a queue so."""
+    is_pushed: ClassVar[bool] = False
+    """The broker sends messages up to a limit, so a fetch is needed only when that changes."""
     counts_prefetch: ClassVar[bool] = False
     """Whether `crashes` also counts deliveries that never started."""
     outlives_connection: ClassVar[bool] = False

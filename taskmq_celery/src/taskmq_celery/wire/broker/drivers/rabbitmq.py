@@ -94,6 +94,7 @@ class RabbitMQDriver(Driver):
     """See the module."""
 
     revocation_interval = 2.0
+    is_pushed = True
 
     def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
         super().__init__(app, connection, learned)
@@ -197,7 +198,7 @@ class RabbitMQDriver(Driver):
         self._arrived.append(fetched)
 
     def wait(self, timeout: float) -> None:
-        for key, _ in self._selector.select(timeout):
+        for key, _ in self._selector.select(0 if self._arrived else timeout):
             if key.fileobj is self._wake_reader:
                 self._wake_reader.recv(4096)
 
