@@ -97,7 +97,8 @@ def throughput(count):
         if SETUP == "redis":
             increment.delay(0).get(timeout=PATIENCE)
             figures["Redis per finished task (bytes)"] = data_bytes() / count
-        repeats = 5 if SETUP == "django-db" else 200  # Celery polls it twice a second.
+        is_polled = SETUP in ("django-db", "sqlalchemy")  # twice a second, by Celery
+        repeats = 5 if is_polled else 200
         figures["round trip (ms)"] = latency(lambda: increment.delay(1), 2, repeats)
         if SETUP in ("redis", "otel"):
             members, steps = [increment.s(0)] * 500, [increment.s()] * 49

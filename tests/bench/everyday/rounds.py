@@ -5,6 +5,7 @@ python -m tests.bench everyday [--setup redis] [--rounds 3] [--tasks 4000]
 redis      Redis as broker and result backend, 1 KB of arguments
 rabbitmq   RabbitMQ with rpc:// results
 django-db  Redis, with django-celery-results on PostgreSQL
+sqlalchemy Redis, with Celery's database backend on PostgreSQL
 otel       like redis, with OpenTelemetry's Celery instrumentation
 mixed      like redis; tasks of 1 ms to 1 s keep 16 processes 80 % busy
 """
@@ -27,10 +28,10 @@ from tests.bench.contestants.base import NOT_INHERITED
 from tests.bench.environments import TOP, environment
 from tests.bench.report import number
 
-SETUPS = ("redis", "rabbitmq", "django-db", "otel", "mixed")
+SETUPS = ("redis", "rabbitmq", "django-db", "sqlalchemy", "otel", "mixed")
 REAL_CELERY = (
     *("celery[redis]==5.7.0", "hiredis", "django-celery-results", "psycopg[binary]"),
-    *("opentelemetry-instrumentation-celery", "opentelemetry-sdk"),
+    *("opentelemetry-instrumentation-celery", "opentelemetry-sdk", "sqlalchemy"),
 )
 Figures = dict[str, float]
 
@@ -49,6 +50,9 @@ def servers(setup: str) -> Iterator[dict[str, str]]:
             url = urlsplit(stack.enter_context(services.Postgres()).create_database("bench"))
             database = f"NAME=bench HOST={url.hostname} PORT={url.port} USER={url.username}"
             variables |= {"BENCH_BACKEND": "django-db", "BENCH_DATABASE": database}
+        if setup == "sqlalchemy":
+            url = urlsplit(stack.enter_context(services.Postgres()).create_database("bench"))
+            variables["BENCH_BACKEND"] = url._replace(scheme="db+postgresql+psycopg").geturl()
         yield variables
 
 
