@@ -8,6 +8,7 @@ Prints how many functions of Python are called, by ``delay`` and by the run of t
 
 from __future__ import annotations
 
+import gc
 import json
 import logging
 import os
@@ -31,11 +32,13 @@ def functions_of(work: Callable[[], object]) -> int:
         nonlocal functions
         functions += event == "call"
 
+    gc.disable()  # A collection would add the finalizers of what earlier tests left behind.
     sys.setprofile(count)
     try:
         work()
     finally:
         sys.setprofile(None)
+        gc.enable()
     return functions
 
 

@@ -253,3 +253,19 @@ def test_a_task_of_celerys_programs_is_sent_in_one_round_trip(
         asked = calls_of(redis_server)
     assert asked["lpush"] == JOBS
     assert sum(asked.values()) < JOBS + 10  # opening the engine's connection
+
+
+def test_finalizers_of_earlier_garbage_are_not_counted():
+    class Cycle:
+        def __init__(self):
+            self.itself = self
+
+        def __del__(self):
+            pass
+
+    def allocate():
+        return list(map(list, [()] * 10_000))
+
+    for _ in range(100):
+        Cycle()
+    assert functions_of(allocate) == 1
