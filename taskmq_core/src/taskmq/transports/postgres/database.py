@@ -41,11 +41,17 @@ SECONDS_TO_MAKE = 60.0
 """For a schema that is missing, whoever waits for it."""
 
 
-def _use_read_committed(connection: Connection, options: Options) -> None:
-    """Our functions take a lock and then read, so each statement must see the latest commits."""
+def _configure_session(connection: Connection, options: Options) -> None:
+    """Our functions take a lock and then read, so each statement must see the latest commits.
+
+    A statement that is prepared while a table is empty must not keep a sequential scan.
+    """
     connection.call_timeout = left(options.timeout)
     if not options.pooler:
-        connection.execute("SET default_transaction_isolation = 'read committed'")
+        connection.execute(
+            "SET default_transaction_isolation = 'read committed';"
+            " SET enable_seqscan = off; SET jit = off"
+        )
         return
     # Behind a pooler a setting would stay in a session that others get.
     default = connection.execute("SHOW default_transaction_isolation").fetchall()
@@ -172,7 +178,7 @@ class Database:
             self._discard(connection)
         connection = connect(self.options)
         try:
-            _use_read_committed(connection, self.options)
+            _configure_session(connection, self.options)
             self._check(connection)
         except BaseException:
             connection.close()

@@ -64,7 +64,8 @@ HOLDERS = """
 SELECT job.id, job.token, cancel_requested::int
 FROM unnest(%s::text[], %s::bigint[]) AS g (id, token)
 JOIN taskmq.jobs AS job
-    ON seq = g.token >> 20 AND job.token = g.token AND job.id = g.id AND state = 'RUNNING'
+    ON seq = ANY (ARRAY[g.token >> 20]) AND job.token = g.token AND job.id || '' = g.id
+    AND state = 'RUNNING'
 """
 EXTEND = "SELECT * FROM taskmq.extend(%s::float8, %s::float8, %s::text[], %s::bigint[])"
 
@@ -85,7 +86,8 @@ def find(database: Database, wanted: JobFilter) -> list[JobRecord]:
     given = list(_conditions(wanted))
     where = " AND ".join(["true", *(condition for condition, _ in given)])
     values = [value for _, of_one in given for value in of_one]
-    query = f"{RECORD} WHERE {where} ORDER BY seq LIMIT %s"
+    order = "seq + 0" if wanted.ids else "seq"  # see sql/functions/base.sql
+    query = f"{RECORD} WHERE {where} ORDER BY {order} LIMIT %s"
     return [_record(row) for row in database.call(query, (*values, wanted.limit))]
 
 
@@ -99,7 +101,7 @@ def _conditions(wanted: JobFilter) -> Iterator[tuple[str, Sequence[object]]]:
         members, values = MEMBERS, [wanted.workflow]
         if wanted.after is not None:
             members, values = f"{MEMBERS} AND members.seq > {PLACE}", [*values, wanted.after]
-        yield f"seq IN ({members})", values
+        yield f"seq = ANY (ARRAY({members}))", values
     for column in ("queue", "task", "key"):
         value = getattr(wanted, column)
         if value is not None:

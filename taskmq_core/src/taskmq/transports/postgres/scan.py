@@ -15,7 +15,7 @@ FLOOR = "SELECT seq FROM taskmq.jobs WHERE seq < %s::bigint ORDER BY seq DESC LI
 INDEXED: dict[JobState | None, str] = {
     JobState.FAILED: "phase <= 1 AND phase = 1",
     JobState.WAITING: "phase <= 1 AND phase = 0",
-    JobState.RUNNING: "seq IN (SELECT unnest(seqs) FROM taskmq.handouts)",
+    JobState.RUNNING: "seq = ANY (ARRAY(SELECT unnest(seqs) FROM taskmq.handouts))",
 }
 """States that an index serves, without a window."""
 

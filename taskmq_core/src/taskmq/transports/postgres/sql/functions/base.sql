@@ -1,8 +1,12 @@
 -- Who may run beside whom, and who is told.
 --
--- Functions that programs call have planner settings with them: the statistics of a table of jobs are
--- always wrong (empty a second ago, a million rows now), and each statement here is meant to go by
--- index.
+-- The statistics of a queue are often wrong: it was empty at the last vacuum and has a million rows
+-- now. To a planner that expects no rows, reading a whole index costs no more than one look-up. So the
+-- entry functions turn off sequential scans, and statements leave the planner only the right index:
+--   key = ANY (ARRAY[x])   a join that cannot be merged, so no full scan in key order is considered
+--   OFFSET 0               a subquery that runs once per outer row, and is not turned into a join
+--   phase + 0, id || ''    a filter or an order for which no index can be chosen
+-- tests/integration/transports/postgres/test_stale_statistics.py counts the rows that are read.
 
 -- The time: what the caller says it is, or else the server's own.
 CREATE OR REPLACE FUNCTION taskmq.instant(p_now double precision)

@@ -49,7 +49,7 @@ BEGIN
     RETURN QUERY
         SELECT 'job', id, queue, priority::integer, token, attempt, deliveries, reclaims, yields,
             parked_at, envelope, NULL
-        FROM taskmq.jobs JOIN unnest(p_seqs) WITH ORDINALITY AS a (place, n) ON seq = place
+        FROM taskmq.jobs JOIN unnest(p_seqs) WITH ORDINALITY AS a (place, n) ON seq = ANY (ARRAY[place])
         ORDER BY n;
 END $$;
 
@@ -127,10 +127,10 @@ BEGIN
             WHERE phase = 2 AND queue = p_queue AND (p_level IS NULL OR priority = p_level)
             ORDER BY priority DESC, rank, seq LIMIT 200);
         UPDATE taskmq.jobs SET phase = -1, gate = 'held workflow:' || workflow
-        WHERE seq IN (
+        WHERE seq = ANY (ARRAY(
             SELECT seq FROM taskmq.jobs
-            WHERE seq = ANY (v_seqs) AND phase = 2 AND workflow = ANY (p_stopped)
-            AND limits IS NULL AND rank = 0 FOR UPDATE SKIP LOCKED);
+            WHERE seq = ANY (v_seqs) AND phase + 0 = 2 AND workflow = ANY (p_stopped)
+            AND limits IS NULL AND rank = 0 FOR UPDATE SKIP LOCKED));
         GET DIAGNOSTICS v_count = ROW_COUNT;
         held := held + v_count;
         EXIT WHEN v_count = 0 OR held >= 5000;
@@ -211,8 +211,8 @@ BEGIN
         FOR r IN
             SELECT j.seq, j.queue, j.priority, j.limits, j.rank, j.workflow, array_position(p_queues, j.queue) AS i
             FROM (SELECT name, min(n) AS n FROM unnest(p_names) WITH ORDINALITY AS g (name, n) GROUP BY name) AS named
-            JOIN taskmq.jobs AS j ON j.id = named.name
-            WHERE j.phase = 2 AND j.queue = ANY (p_queues) AND (j.expires_at IS NULL OR j.expires_at > p_now)
+            JOIN taskmq.jobs AS j ON j.id = ANY (ARRAY[named.name])
+            WHERE j.phase + 0 = 2 AND j.queue = ANY (p_queues) AND (j.expires_at IS NULL OR j.expires_at > p_now)
             ORDER BY named.n FOR UPDATE OF j SKIP LOCKED
         LOOP
             EXIT WHEN v_is_stale OR cardinality(seqs) >= p_count OR held >= 5000;

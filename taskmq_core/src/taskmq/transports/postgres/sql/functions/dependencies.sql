@@ -4,6 +4,13 @@
 -- which sees what others did meanwhile: two members of a fan-in can be settled at the same time. Steps
 -- that go on to the dependents of dependents are made alone.
 
+-- The dependencies of some jobs. The primary key also has the child; the order and the condition on
+-- `met`, which is always true, rule out a full scan of it.
+CREATE OR REPLACE FUNCTION taskmq.edges_of(p_children bigint[])
+RETURNS SETOF taskmq.edges LANGUAGE sql STABLE AS $$
+    SELECT * FROM taskmq.edges WHERE child = ANY (p_children) AND met >= 0 ORDER BY child OFFSET 0
+$$;
+
 -- Jobs that will not run again need no longer what they were handed.
 CREATE OR REPLACE FUNCTION taskmq.let_go(p_children bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -23,10 +30,10 @@ BEGIN
     END IF;
     DELETE FROM taskmq.inputs
     WHERE parent = ANY (v_parents)
-    AND NOT EXISTS (SELECT 1 FROM taskmq.edges WHERE edges.parent = inputs.parent);
+    AND NOT EXISTS (SELECT 1 FROM taskmq.edges WHERE edges.parent = inputs.parent OFFSET 0);
     DELETE FROM taskmq.losses
     WHERE parent = ANY (v_parents)
-    AND NOT EXISTS (SELECT 1 FROM taskmq.edges WHERE edges.parent = losses.parent);
+    AND NOT EXISTS (SELECT 1 FROM taskmq.edges WHERE edges.parent = losses.parent OFFSET 0);
 END $$;
 
 -- What a job has handed over: its result, while that is kept, or what was put aside.
@@ -65,7 +72,7 @@ BEGIN
         FROM (
             SELECT child, count(*)::integer AS number FROM unnest(p_children) AS c (child) GROUP BY child
         ) AS fed
-        WHERE seq = fed.child AND state IN ('WAITING', 'SKIPPED')
+        WHERE seq = ANY (ARRAY[fed.child]) AND state IN ('WAITING', 'SKIPPED')
         RETURNING jobs.seq, jobs.queue, jobs.phase, jobs.pending
     )
     SELECT array_agg(DISTINCT queue) FILTER (WHERE phase <> 0), array_agg(seq) FILTER (WHERE phase = 0)
@@ -100,14 +107,14 @@ BEGIN
             UPDATE taskmq.jobs SET
                 phase = 5, state = 'SKIPPED', finished_at = p_now, purge_at = p_now + result_ttl
             WHERE seq = ANY (v_undecided) AND run_if = 'failed'
-            AND NOT EXISTS (SELECT 1 FROM taskmq.edges WHERE child = jobs.seq AND met = 2)
+            AND NOT EXISTS (SELECT 1 FROM taskmq.edges_of(ARRAY[jobs.seq]) WHERE met = 2 OFFSET 0)
             RETURNING id
         )
         SELECT array_agg(id) INTO v_unneeded FROM skipped;
         queues := queues || taskmq.queue_met(v_undecided, p_now);
         SELECT array_agg(seq), array_agg(id), array_agg(seq) FILTER (WHERE result_ttl <= 0)
         INTO v_forwarded, v_parents, v_forgotten
-        FROM taskmq.jobs WHERE seq = ANY (v_undecided) AND delegated_to IS NOT NULL AND phase = 0;
+        FROM taskmq.jobs WHERE seq = ANY (v_undecided) AND delegated_to IS NOT NULL AND phase + 0 = 0;
         IF v_forwarded IS NOT NULL THEN
             PERFORM taskmq.need_alone();
             UPDATE taskmq.jobs SET
@@ -120,7 +127,7 @@ BEGIN
             SELECT jobs.id, handed.codec, handed.data
             FROM taskmq.jobs, LATERAL taskmq.handed(jobs.delegated_to) AS handed
             WHERE jobs.seq = ANY (v_forwarded) AND handed.codec IS NOT NULL
-            AND EXISTS (SELECT 1 FROM taskmq.edges WHERE edges.parent = jobs.id AND met = 0)
+            AND EXISTS (SELECT 1 FROM taskmq.edges WHERE edges.parent = jobs.id AND met = 0 OFFSET 0)
             ON CONFLICT (parent) DO NOTHING;
             ended := ended || v_parents;
             INSERT INTO taskmq.finished (due_at, seqs)
@@ -146,7 +153,7 @@ RETURNS text[] LANGUAGE sql AS $$
             state = 'QUEUED',
             phase = CASE WHEN visible_at > p_now THEN 3 ELSE 2 END,
             visible_at = greatest(visible_at, p_now)
-        WHERE seq = ANY (p_children) AND phase = 0 AND pending = 0 AND delegated_to IS NULL
+        WHERE seq = ANY (p_children) AND phase + 0 = 0 AND pending = 0 AND delegated_to IS NULL
         RETURNING queue
     )
     SELECT array_agg(DISTINCT queue) FROM moved
@@ -179,8 +186,7 @@ BEGIN
                     SELECT edges.child FROM taskmq.edges
                     WHERE edges.parent = lost.id AND edges.met = 0 OFFSET 0
                 ) AS edge
-                -- Not by phase, which would lead to the index of all that waits.
-                JOIN taskmq.jobs AS child ON child.seq = edge.child
+                JOIN taskmq.jobs AS child ON child.seq = ANY (ARRAY[edge.child])
                     AND child.state = 'WAITING' AND child.run_if IS NULL
             )
             SELECT seq FROM lost WHERE seq IS NOT NULL
@@ -189,7 +195,7 @@ BEGIN
         WITH skipped AS (
             UPDATE taskmq.jobs SET
                 phase = 5, state = 'SKIPPED', finished_at = p_now, purge_at = p_now + result_ttl
-            WHERE phase = 0 AND seq = ANY (v_children)
+            WHERE seq = ANY (v_children) AND phase + 0 = 0
             RETURNING id
         )
         SELECT array_agg(id) INTO v_new FROM skipped;
@@ -202,7 +208,7 @@ BEGIN
         WHERE parent = ANY (v_lost) AND met = 0
         AND EXISTS (
             SELECT 1 FROM taskmq.jobs
-            WHERE seq = edges.child AND state = 'WAITING' AND run_if IS NOT NULL
+            WHERE seq = edges.child AND state = 'WAITING' AND run_if IS NOT NULL OFFSET 0
         )
         RETURNING child, parent
     )
@@ -274,7 +280,8 @@ BEGIN
     open := '{}';
     FOR r IN
         SELECT seq, id, phase, limits, queue, priority FROM taskmq.jobs
-        WHERE id = ANY (p_ids) AND phase NOT IN (1, 5) AND state <> 'SUCCEEDED' ORDER BY seq FOR UPDATE
+        WHERE id = ANY (p_ids) AND phase NOT IN (1, 5) AND state <> 'SUCCEEDED'
+        ORDER BY seq + 0 FOR UPDATE
     LOOP
         open := open || r.id;
         IF r.phase = 4 THEN
@@ -287,11 +294,13 @@ BEGIN
             lanes := lanes || taskmq.leave(r.limits, r.queue, r.priority);
         END IF;
     END LOOP;
-    UPDATE taskmq.jobs SET
-        cancel_requested = greatest(cancel_requested, p_how),
-        revoked_by = CASE WHEN revoked_at IS NULL THEN p_by ELSE revoked_by END,
-        revoked_at = coalesce(revoked_at, p_now)
-    WHERE seq = ANY (v_running);
+    IF cardinality(v_running) > 0 THEN
+        UPDATE taskmq.jobs SET
+            cancel_requested = greatest(cancel_requested, p_how),
+            revoked_by = CASE WHEN revoked_at IS NULL THEN p_by ELSE revoked_by END,
+            revoked_at = coalesce(revoked_at, p_now)
+        WHERE seq = ANY (v_running);
+    END IF;
     IF cardinality(v_others) > 0 THEN
         UPDATE taskmq.jobs SET
             phase = 5, state = 'REVOKED', finished_at = p_now, purge_at = p_now + result_ttl,
@@ -316,7 +325,7 @@ BEGIN
         FROM (
             SELECT id, queue, priority, visible_at FROM taskmq.jobs
             WHERE seq = ANY (ARRAY(
-                SELECT DISTINCT child FROM taskmq.edges WHERE parent = ANY (p_ended) AND met > 0
+                SELECT child FROM taskmq.edges WHERE parent = ANY (p_ended) AND met > 0
             ))
             AND phase IN (2, 3) AND visible_at >= p_now
             LIMIT 1000
@@ -334,25 +343,25 @@ BEGIN
         WITH awaited AS (
             UPDATE taskmq.edges SET met = 0
             WHERE parent = ANY (v_level) AND met = 2
-            AND EXISTS (SELECT 1 FROM taskmq.jobs WHERE seq = edges.child AND state = 'WAITING')
+            AND EXISTS (SELECT 1 FROM taskmq.jobs WHERE seq = edges.child AND state = 'WAITING' OFFSET 0)
             RETURNING child
         )
         UPDATE taskmq.jobs SET pending = pending + number
         FROM (SELECT child, count(*) AS number FROM awaited GROUP BY child) AS counted
-        WHERE seq = child;
+        WHERE seq = ANY (ARRAY[child]);
         WITH restored AS (
             UPDATE taskmq.jobs SET phase = 0, state = 'WAITING', finished_at = NULL, purge_at = NULL
             WHERE phase = 5 AND state = 'SKIPPED' AND run_if IS NULL
             AND seq = ANY (ARRAY(
                 SELECT child FROM taskmq.edges WHERE met = 0 AND parent = ANY (v_level)
             ))
-            -- Counted for each, by index: a join would go through all edges for every level.
-            AND 0 = (
-                SELECT count(*)
-                FROM taskmq.edges AS other
-                LEFT JOIN taskmq.jobs AS parent ON parent.id = other.parent
-                WHERE other.child = jobs.seq AND other.met = 0
+            AND NOT EXISTS (
+                SELECT 1
+                FROM taskmq.edges_of(ARRAY[jobs.seq]) AS other
+                LEFT JOIN taskmq.jobs AS parent ON parent.id = ANY (ARRAY[other.parent])
+                WHERE other.met = 0
                 AND (parent.id IS NULL OR parent.state IN ('FAILED', 'EXPIRED', 'REVOKED', 'SKIPPED'))
+                OFFSET 0
             )
             RETURNING id
         )

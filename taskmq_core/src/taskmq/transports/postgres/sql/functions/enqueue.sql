@@ -217,7 +217,7 @@ BEGIN
     IF v_any_key OR v_any_capacity THEN
         SELECT array_agg(n ORDER BY n), array_agg(id ORDER BY n) INTO v_new, v_new_ids
         FROM (SELECT id, min(n)::integer AS n FROM unnest(p_ids) WITH ORDINALITY AS g (id, n) GROUP BY id) AS given
-        WHERE NOT EXISTS (SELECT 1 FROM taskmq.jobs WHERE jobs.id = given.id);
+        WHERE NOT EXISTS (SELECT 1 FROM taskmq.jobs WHERE jobs.id = given.id OFFSET 0);
     ELSE
         -- Nothing else can stand in the way: who can be stored is new.
         v_new_ids := coalesce(taskmq.insert_jobs(p_now, p_ids, p_shape, p_shapes, p_ends, p_data), p_ids);
@@ -270,11 +270,11 @@ BEGIN
         );
     END IF;
     IF v_stored IS NOT NULL THEN
-        PERFORM 1 FROM taskmq.jobs WHERE id = ANY (v_stored) ORDER BY seq FOR SHARE;
+        PERFORM 1 FROM taskmq.jobs WHERE id = ANY (v_stored) ORDER BY seq + 0 FOR SHARE;
         SELECT child, parent INTO r
         FROM unnest(v_children, v_parents) AS e (child, parent)
         WHERE NOT EXISTS (SELECT 1 FROM unnest(v_new_ids) AS own (id) WHERE own.id = parent)
-        AND NOT EXISTS (SELECT 1 FROM taskmq.jobs WHERE jobs.id = parent)
+        AND NOT EXISTS (SELECT 1 FROM taskmq.jobs WHERE jobs.id = parent OFFSET 0)
         ORDER BY child LIMIT 1;
         IF FOUND THEN
             RAISE EXCEPTION 'taskmq: unknown dependency' USING ERRCODE = 'TQ002',
@@ -356,7 +356,7 @@ BEGIN
             state = CASE WHEN unmet > 0 THEN 'WAITING' WHEN run_if = 'failed' THEN 'SKIPPED' ELSE state END,
             purge_at = CASE WHEN unmet = 0 AND run_if = 'failed' THEN p_now + result_ttl END,
             finished_at = CASE WHEN unmet = 0 AND run_if = 'failed' THEN p_now END
-        FROM counted WHERE seq = child;
+        FROM counted WHERE seq = ANY (ARRAY[child]);
         IF v_stored IS NOT NULL THEN
             INSERT INTO taskmq.inputs (parent, codec, data)
             SELECT jobs.id, jobs.result_codec, jobs.result
@@ -367,7 +367,8 @@ BEGIN
         END IF;
         v_lost := ARRAY(
             SELECT id FROM taskmq.jobs
-            WHERE id = ANY (v_stored) AND state IN ('FAILED', 'EXPIRED', 'REVOKED', 'SKIPPED')
+            WHERE v_stored IS NOT NULL AND id = ANY (v_stored)
+            AND state IN ('FAILED', 'EXPIRED', 'REVOKED', 'SKIPPED')
             UNION ALL
             SELECT id FROM taskmq.jobs WHERE seq = ANY (v_seqs) AND phase = 5
         );
@@ -381,7 +382,7 @@ BEGIN
         SELECT jobs.seq, jobs.queue, jobs.priority, link
         FROM unnest(v_new, v_new_ids) AS g (n, id)
         LEFT JOIN json_array_elements(p_links) WITH ORDINALITY AS l (link, place) ON place = n
-        JOIN taskmq.jobs ON jobs.id = g.id
+        JOIN taskmq.jobs ON jobs.id = ANY (ARRAY[g.id])
         WHERE v_any_turn AND (link->>'fair_key' IS NOT NULL OR EXISTS (
             SELECT 1 FROM taskmq.lines
             WHERE lines.queue = jobs.queue AND lines.priority = jobs.priority
@@ -408,7 +409,7 @@ BEGIN
             SELECT taskmq.gate_of(value)
             FROM json_array_elements(limits::json) WITH ORDINALITY AS e (value, n) ORDER BY n DESC LIMIT 1
         )
-        WHERE id = ANY (v_new_ids) AND limits IS NOT NULL AND phase = 2 AND dependencies = 0;
+        WHERE id = ANY (v_new_ids) AND limits IS NOT NULL AND phase + 0 = 2 AND dependencies = 0;
     END IF;
     PERFORM taskmq.announce(
         'w', v_queues || ARRAY(SELECT value->>'queue' FROM json_array_elements(p_shapes)), v_ended

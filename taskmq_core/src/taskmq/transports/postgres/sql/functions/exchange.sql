@@ -134,7 +134,7 @@ BEGIN
             WHERE phase = 3 AND queue = ANY (p_queues) AND visible_at <= p_now
             ORDER BY visible_at LIMIT v_tidy_limit FOR UPDATE SKIP LOCKED
         )
-        UPDATE taskmq.jobs SET phase = 2 FROM due WHERE jobs.seq = due.seq;
+        UPDATE taskmq.jobs SET phase = 2 WHERE seq = ANY (ARRAY(SELECT seq FROM due));
         SELECT * INTO v_tops, v_visible_at, v_lease_end, v_expires_at FROM taskmq.survey(p_queues, p_now);
     END IF;
 
@@ -281,13 +281,11 @@ BEGIN
                 SELECT edges.child, edges.parent,
                     coalesce(own.data, (SELECT i.data FROM taskmq.inputs AS i WHERE i.parent = edges.parent)) AS data,
                     coalesce(own.codec, (SELECT i.codec FROM taskmq.inputs AS i WHERE i.parent = edges.parent)) AS codec
-                FROM taskmq.edges
-                -- Each apart: a join that is planned while nothing is stored is slow later.
+                FROM taskmq.edges_of(v_seqs) AS edges
                 LEFT JOIN LATERAL (
                     SELECT j.result_codec AS codec, j.result AS data
                     FROM taskmq.jobs AS j WHERE j.id = edges.parent OFFSET 0
                 ) AS own ON true
-                WHERE edges.child = ANY (v_seqs)
             ) AS handed
             GROUP BY handed.child;
     END IF;
@@ -296,10 +294,10 @@ BEGIN
             SELECT 'loss', jobs.id, edges.parent, NULL::integer, NULL::bigint, NULL::integer,
                 NULL::integer, NULL::integer, NULL::integer, NULL::double precision,
                 NULL::bytea, losses.data
-            FROM taskmq.edges
-            JOIN taskmq.jobs ON jobs.seq = edges.child
-            JOIN taskmq.losses ON losses.parent = edges.parent
-            WHERE edges.child = ANY (v_seqs) AND edges.met = 2;
+            FROM taskmq.edges_of(v_seqs) AS edges
+            JOIN taskmq.jobs ON jobs.seq = ANY (ARRAY[edges.child])
+            JOIN taskmq.losses ON losses.parent = ANY (ARRAY[edges.parent])
+            WHERE edges.met = 2;
     END IF;
     IF v_gated THEN
         SELECT visible_at, lease_until, expires_at INTO v_visible_at, v_lease_end, v_expires_at

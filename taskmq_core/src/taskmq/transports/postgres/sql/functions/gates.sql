@@ -117,7 +117,7 @@ BEGIN
         v_at := taskmq.opens_at(v_limit);
         WITH hastened AS (
             UPDATE taskmq.jobs SET visible_at = v_at
-            WHERE gate = 'next ' || taskmq.gate_of(v_limit) AND phase = 3 AND visible_at > v_at
+            WHERE gate = 'next ' || taskmq.gate_of(v_limit) AND phase + 0 = 3 AND visible_at > v_at
             RETURNING queue
         )
         SELECT coalesce(array_agg(DISTINCT queue), '{}') INTO v_some FROM hastened;
@@ -165,12 +165,12 @@ BEGIN
             phase = CASE WHEN v_at IS NULL THEN 2 ELSE 3 END,
             gate = 'next ' || v_lane.gate,
             visible_at = coalesce(v_at, visible_at)
-        WHERE seq IN (
+        WHERE seq = ANY (ARRAY(
             SELECT seq FROM taskmq.jobs
             WHERE gate = 'held ' || v_lane.gate AND queue = v_lane.queue
             AND (-priority) = -v_lane.priority
             ORDER BY rank, seq LIMIT v_free
-        );
+        ));
         IF v_at IS NULL THEN
             ready := ready || v_lane.queue;
         ELSE
@@ -220,9 +220,12 @@ DECLARE
     v_counts jsonb := '{}';  -- of each lane: how many of its jobs are not held
     v_holding jsonb := '{}';  -- lanes that hold jobs
 BEGIN
+    IF cardinality(p_seqs) = 0 THEN
+        RETURN;
+    END IF;
     FOR r IN
         SELECT seq, queue, priority, limits FROM taskmq.jobs
-        WHERE seq = ANY (p_seqs) AND limits IS NOT NULL AND phase = 2 ORDER BY seq
+        WHERE seq = ANY (p_seqs) AND limits IS NOT NULL AND phase + 0 = 2 ORDER BY seq
     LOOP
         v_holder := NULL;
         v_lanes := '{}';
@@ -263,7 +266,7 @@ BEGIN
         PERFORM taskmq.refill(
             ARRAY(
                 SELECT ROW (substr(gate, 6), queue, priority)::taskmq.lane
-                FROM taskmq.jobs WHERE seq = ANY (p_seqs) AND phase = -1
+                FROM taskmq.jobs WHERE seq = ANY (p_seqs) AND phase + 0 = -1
             ),
             p_now
         );

@@ -149,7 +149,7 @@ BEGIN
         DELETE FROM taskmq.jobs WHERE seq = ANY (p_seqs) RETURNING workflow, seq
     ), left_ AS (
         DELETE FROM taskmq.members USING gone
-        WHERE members.workflow = gone.workflow AND members.seq = gone.seq
+        WHERE members.workflow = ANY (ARRAY[gone.workflow]) AND members.seq = gone.seq
     )
     SELECT count(*) INTO v_count FROM gone;
     PERFORM taskmq.let_go(p_seqs);

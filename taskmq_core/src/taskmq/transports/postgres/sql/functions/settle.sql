@@ -30,8 +30,8 @@ BEGIN
                 THEN substring(p_blob FROM given.start + 1 FOR given.stop - given.start) END
         FROM unnest(p_ids, p_tokens, p_codecs, p_ends, array_prepend(0, p_ends[:cardinality(p_ends) - 1]))
             WITH ORDINALITY AS given (id, token, codec, stop, start, n)
-        WHERE jobs.seq = given.token >> 20 AND jobs.token = given.token AND jobs.id = given.id
-        AND jobs.state = 'RUNNING'
+        WHERE jobs.seq = ANY (ARRAY[given.token >> 20]) AND jobs.token = given.token
+        AND jobs.id || '' = given.id AND jobs.state = 'RUNNING'
         RETURNING given.n::integer AS n, jobs.seq, jobs.limits, jobs.queue, jobs.priority, jobs.result_ttl,
             jobs.dependencies, jobs.keep_result, jobs.handout
     ), kept AS (
@@ -56,7 +56,7 @@ BEGIN
         END ORDER BY g.n) INTO outcomes
         FROM unnest(p_ids, p_tokens) WITH ORDINALITY AS g (id, token, n)
         LEFT JOIN taskmq.jobs
-            ON jobs.seq = g.token >> 20 AND jobs.token = g.token AND jobs.id = g.id;
+            ON jobs.seq = ANY (ARRAY[g.token >> 20]) AND jobs.token = g.token AND jobs.id || '' = g.id;
     END IF;
     IF v_done IS NULL THEN
         RETURN;
@@ -233,9 +233,9 @@ BEGIN
         SELECT jobs.seq, jobs.handout
         FROM (SELECT DISTINCT * FROM unnest(p_ids, p_tokens)) AS g (id, token)
         JOIN taskmq.jobs
-            ON jobs.seq = g.token >> 20 AND jobs.token = g.token AND jobs.id = g.id
+            ON jobs.seq = ANY (ARRAY[g.token >> 20]) AND jobs.token = g.token AND jobs.id || '' = g.id
             AND jobs.state = 'RUNNING'
-        ORDER BY jobs.seq FOR UPDATE OF jobs
+        ORDER BY jobs.seq + 0 FOR UPDATE OF jobs
     )
     SELECT array_agg(seq), array_agg(handout) INTO v_seqs, v_freed FROM held;
     FOR r IN

@@ -50,7 +50,8 @@ BEGIN
         SELECT jobs.seq
         FROM taskmq.handouts
         CROSS JOIN LATERAL unnest(handouts.seqs) AS place
-        JOIN taskmq.jobs ON jobs.seq = place AND jobs.state = 'RUNNING' AND jobs.handout = handouts.id
+        JOIN taskmq.jobs
+            ON jobs.seq = ANY (ARRAY[place]) AND jobs.state = 'RUNNING' AND jobs.handout = handouts.id
         WHERE handouts.due_at <= p_now AND (p_queues IS NULL OR handouts.queue = ANY (p_queues))
         ORDER BY handouts.due_at LIMIT p_limit FOR UPDATE OF jobs SKIP LOCKED
     )

@@ -58,25 +58,26 @@ BEGIN
     IF cardinality(v_seqs) > 0 THEN
         v_purged := taskmq.remove(v_seqs);
     END IF;
-    DELETE FROM taskmq.rates WHERE gate IN (
-        SELECT gate FROM taskmq.rates WHERE until <= p_now LIMIT p_limit);
+    DELETE FROM taskmq.rates WHERE gate = ANY (ARRAY(
+        SELECT gate FROM taskmq.rates WHERE until <= p_now LIMIT p_limit));
     DELETE FROM taskmq.served WHERE ends <= (
         SELECT present FROM taskmq.lines
         WHERE lines.queue = served.queue AND lines.priority = served.priority);
-    DELETE FROM taskmq.keys WHERE key IN (
+    DELETE FROM taskmq.keys WHERE key = ANY (ARRAY(
         SELECT key FROM taskmq.keys WHERE expires_at <= p_now
-        ORDER BY expires_at LIMIT p_limit FOR UPDATE SKIP LOCKED);
+        ORDER BY expires_at LIMIT p_limit FOR UPDATE SKIP LOCKED));
     GET DIAGNOSTICS v_keys = ROW_COUNT;
     DELETE FROM taskmq.workers WHERE heartbeat_at <= p_now - 86400;
     GET DIAGNOSTICS v_workers = ROW_COUNT;
     DELETE FROM taskmq.inputs
-    WHERE NOT EXISTS (SELECT 1 FROM taskmq.edges WHERE edges.parent = inputs.parent);
+    WHERE NOT EXISTS (SELECT 1 FROM taskmq.edges WHERE edges.parent = inputs.parent OFFSET 0);
     DELETE FROM taskmq.losses
-    WHERE NOT EXISTS (SELECT 1 FROM taskmq.edges WHERE edges.parent = losses.parent);
-    DELETE FROM taskmq.leases WHERE name IN (
-        SELECT name FROM taskmq.leases WHERE expires_at <= p_now LIMIT p_limit FOR UPDATE SKIP LOCKED);
+    WHERE NOT EXISTS (SELECT 1 FROM taskmq.edges WHERE edges.parent = losses.parent OFFSET 0);
+    DELETE FROM taskmq.leases WHERE name = ANY (ARRAY(
+        SELECT name FROM taskmq.leases WHERE expires_at <= p_now LIMIT p_limit FOR UPDATE SKIP LOCKED));
     DELETE FROM taskmq.paused_workflows
-    WHERE NOT EXISTS (SELECT 1 FROM taskmq.members WHERE members.workflow = paused_workflows.workflow);
+    WHERE NOT EXISTS (
+        SELECT 1 FROM taskmq.members WHERE members.workflow = paused_workflows.workflow OFFSET 0);
     PERFORM taskmq.announce('w', v_changed, v_ended);
     RETURN json_build_object(
         'reclaimed', v_reclaimed, 'expired', cardinality(v_expired), 'purged', v_purged,
@@ -150,7 +151,7 @@ BEGIN
     PERFORM taskmq.announce('w', NULL, p_ids);
     RETURN taskmq.remove(ARRAY(
         SELECT seq FROM taskmq.jobs WHERE id = ANY (p_ids) AND state = ANY (p_states)
-        ORDER BY seq FOR UPDATE));
+        ORDER BY seq + 0 FOR UPDATE));
 END $$;
 
 -- Delete what waits in a queue, and free its keys; how many there were.
@@ -173,9 +174,9 @@ BEGIN
     IF v_seqs IS NULL THEN
         RETURN 0;
     END IF;
-    DELETE FROM taskmq.keys WHERE key IN (
-        SELECT key FROM taskmq.jobs WHERE seq = ANY (v_seqs) AND key IS NOT NULL
-    ) AND job_id = ANY (v_ids);
+    DELETE FROM taskmq.keys WHERE key = ANY (ARRAY(
+        SELECT key FROM taskmq.jobs WHERE seq = ANY (v_seqs)
+    )) AND job_id = ANY (v_ids);
     SELECT * INTO v_queues, v_ids FROM taskmq.spread(v_ids, p_now, '{}', v_ids);
     PERFORM taskmq.announce('w', v_queues, v_ids);
     RETURN taskmq.remove(v_seqs);
@@ -195,7 +196,9 @@ DECLARE
 BEGIN
     PERFORM taskmq.enter(true);
     p_now := coalesce(p_now, extract(epoch FROM clock_timestamp()));
-    FOR r IN SELECT * FROM taskmq.jobs WHERE id = ANY (p_ids) AND phase = 1 ORDER BY seq FOR UPDATE LOOP
+    FOR r IN
+        SELECT * FROM taskmq.jobs WHERE id = ANY (p_ids) AND phase + 0 = 1 ORDER BY seq + 0 FOR UPDATE
+    LOOP
         v_new := p_new->r.id;
         IF v_new IS NOT NULL THEN
             r := taskmq.replaced(r, v_new, substring(
@@ -240,7 +243,7 @@ BEGIN
     END IF;
     WITH moved AS (
         UPDATE taskmq.jobs SET phase = 2, visible_at = p_now
-        WHERE park_until IS NOT NULL AND phase = 3 AND visible_at > p_now AND task = ANY (p_tasks)
+        WHERE park_until IS NOT NULL AND phase + 0 = 3 AND visible_at > p_now AND task = ANY (p_tasks)
         RETURNING queue
     )
     SELECT array_agg(queue) INTO v_queues FROM moved;
@@ -273,7 +276,8 @@ BEGIN
             SELECT jobs.seq
             FROM taskmq.handouts
             CROSS JOIN LATERAL unnest(handouts.seqs) AS place
-            JOIN taskmq.jobs ON jobs.seq = place AND jobs.state = 'RUNNING' AND jobs.handout = handouts.id
+            JOIN taskmq.jobs
+                ON jobs.seq = ANY (ARRAY[place]) AND jobs.state = 'RUNNING' AND jobs.handout = handouts.id
             WHERE handouts.worker = p_worker),
         p_now, '"its worker is gone"', v_changed, v_ended, v_lanes);
     SELECT * INTO v_ready, v_later FROM taskmq.refill(v_lanes, p_now);

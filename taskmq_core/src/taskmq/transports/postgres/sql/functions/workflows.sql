@@ -10,9 +10,9 @@ RETURNS bytea LANGUAGE sql IMMUTABLE AS $$
         FOR (p_settlement->'batch'->>'size')::integer)
 $$;
 
--- Store the jobs of a settlement.
+-- Store the jobs of a settlement. Without hash joins, matching the arrays of a batch is quadratic.
 CREATE OR REPLACE FUNCTION taskmq.accept_batch(p_now double precision, p_batch json, p_data bytea)
-RETURNS void LANGUAGE plpgsql AS $$
+RETURNS void LANGUAGE plpgsql SET enable_hashjoin = on AS $$
 BEGIN
     PERFORM taskmq.need_alone();
     PERFORM taskmq.accept(
@@ -32,7 +32,7 @@ BEGIN
     SELECT array_agg(given.id) FILTER (WHERE state = 'SUCCEEDED'),
         array_agg(given.id) FILTER (WHERE state IS DISTINCT FROM 'SUCCEEDED')
     INTO v_succeeded, v_lost
-    FROM unnest(p_parents) AS given (id) LEFT JOIN taskmq.jobs ON jobs.id = given.id COLLATE "C"
+    FROM unnest(p_parents) AS given (id) LEFT JOIN taskmq.jobs ON jobs.id = ANY (ARRAY[given.id])
     WHERE phase IS NULL OR phase IN (1, 5) OR state = 'SUCCEEDED';
     IF v_succeeded IS NOT NULL THEN
         INSERT INTO taskmq.inputs (parent, codec, data)
@@ -61,16 +61,21 @@ BEGIN
         UNION
         SELECT jobs.id
         FROM spawners
-        JOIN taskmq.edges ON edges.parent = spawners.id AND edges.met = 0
+        CROSS JOIN LATERAL (
+            SELECT child FROM taskmq.edges WHERE parent = spawners.id AND met = 0 OFFSET 0
+        ) AS edges
         JOIN taskmq.jobs
-            ON jobs.seq = edges.child AND jobs.phase = 0 AND jobs.delegated_to = spawners.id
+            ON jobs.seq = ANY (ARRAY[edges.child]) AND jobs.phase + 0 = 0
+            AND jobs.delegated_to = spawners.id
     ), joined AS (
         INSERT INTO taskmq.edges (parent, child, met)
         SELECT DISTINCT spawned.id, edges.child, 0
         FROM spawners
-        JOIN taskmq.edges ON edges.parent = spawners.id AND edges.met = 0
+        CROSS JOIN LATERAL (
+            SELECT child FROM taskmq.edges WHERE parent = spawners.id AND met = 0 OFFSET 0
+        ) AS edges
         JOIN taskmq.jobs
-            ON jobs.seq = edges.child AND jobs.phase = 0
+            ON jobs.seq = ANY (ARRAY[edges.child]) AND jobs.phase + 0 = 0
             AND jobs.delegated_to IS DISTINCT FROM spawners.id
         JOIN taskmq.jobs AS spawned ON spawned.id = ANY (v_spawned)
         ON CONFLICT DO NOTHING
@@ -78,7 +83,7 @@ BEGIN
     )
     UPDATE taskmq.jobs SET pending = pending + number, dependencies = dependencies + number
     FROM (SELECT child, count(*) AS number FROM joined GROUP BY child) AS counted
-    WHERE seq = child;
+    WHERE seq = ANY (ARRAY[child]);
     IF FOUND THEN
         SELECT * INTO queues, ended FROM taskmq.tell(v_spawned, p_now, queues, ended);
     END IF;
