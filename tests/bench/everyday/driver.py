@@ -97,7 +97,8 @@ def throughput(count):
         if SETUP == "redis":
             increment.delay(0).get(timeout=PATIENCE)
             figures["Redis per finished task (bytes)"] = data_bytes() / count
-        is_polled = SETUP in ("django-db", "sqlalchemy")  # twice a second, by Celery
+        # Celery polls a database twice a second, so a round trip would measure only that.
+        is_polled = SETUP in ("django-db", "sqlalchemy")
         repeats = 5 if is_polled else 200
         figures["round trip (ms)"] = latency(lambda: increment.delay(1), 2, repeats)
         if SETUP in ("redis", "otel"):

@@ -35,6 +35,7 @@ __all__ = (
     "record_retry",
     "record_success",
     "send_failure",
+    "stores_errors",
 )
 
 TRACER_MODULE = "celery.app.trace"
@@ -66,6 +67,13 @@ def is_result_ignored(task: Any, request: Any) -> bool:
     return bool(task.ignore_result if in_message is None else in_message)
 
 
+def stores_errors(task: Any, request: Any, *, eager: bool = False) -> bool:
+    """Whether the states RETRY and FAILURE are written to the backend."""
+    if is_result_ignored(task, request):
+        return bool(task.store_errors_even_if_ignored)
+    return not eager or bool(task.store_eager_result)
+
+
 def publish_retry(task: Any, request: Any, retry: Any) -> None:
     """If the app has publish hooks, publish a retry through them now, in the task's context."""
     growth = vars(request).get(GROWTH)
@@ -75,8 +83,8 @@ def publish_retry(task: Any, request: Any, retry: Any) -> None:
         retry.next_attempt = capture_step(request.id, retry.sig.apply_async)
         return
     # Once the message is out, a write of RETRY could replace the next attempt's outcome.
-    store = task.store_errors_even_if_ignored or not is_result_ignored(task, request)
-    record_retry(task.backend, request, retry, _traceback_text(retry), store=bool(store))
+    store = stores_errors(task, request)
+    record_retry(task.backend, request, retry, _traceback_text(retry), store=store)
     requeue_on_outage(request, retry.sig.apply_async)
     retry.is_published = True
 

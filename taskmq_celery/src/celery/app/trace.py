@@ -65,6 +65,7 @@ from celery.app.outcomes import (
     record_retry,
     record_success,
     send_failure,
+    stores_errors,
 )
 from celery.app.task import Context
 from celery.app.task import Task as BaseTask
@@ -130,10 +131,7 @@ class TraceInfo:
         self, task: Any, req: Any, eager: bool = False, call_errbacks: bool = True
     ) -> Any:
         """Tell hooks, signals and the log; gives the ``ExceptionInfo``."""
-        if is_result_ignored(task, req):
-            store = bool(task.store_errors_even_if_ignored)
-        else:
-            store = not eager or bool(task.store_eager_result)
+        store = stores_errors(task, req, eager=eager)
         handle = self.handle_retry if self.state == RETRY else self.handle_failure
         return handle(task, req, store_errors=store, call_errbacks=call_errbacks)
 

@@ -1,6 +1,7 @@
-"""Give default signal handlers to the processes that tasks fork.
+"""Prepare forked processes: reset their signal handlers and run the after-fork hooks.
 
-A fork inherits the worker's handlers, and would ignore ``Process.terminate()``.
+A process that a task forks inherits the worker's handlers, and would ignore
+``Process.terminate()``.
 """
 
 from __future__ import annotations
