@@ -32,7 +32,7 @@ PLANTED = [
     ("engine-layers", "taskmq/app.py", "import taskmq.pools"),
     ("engine-layers", "taskmq/worker/planted.py", "import taskmq.cli"),
     ("engine-layers", "taskmq/planted.py", "# a module without a layer"),
-    ("transports", "taskmq/transports/sqlite/planted.py", "import taskmq.transports.memory"),
+    ("transports", "taskmq/transports/sqlite/planted.py", "import taskmq.transports.amqp"),
     ("transports", "taskmq/transports/planted.py", "# a module without a layer"),
     ("pools", "taskmq/pools/solo.py", "import taskmq.pools.threads"),
     ("codemod-layers", "taskmq_migrate/facts.py", "import taskmq_migrate.pythonfile"),
