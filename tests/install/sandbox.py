@@ -73,11 +73,12 @@ class Sandbox:
             requirements = [str(each).replace("git+", "celery @ git+") for each in requirements]
         self.run(*commands[installer], *requirements)
 
-    def assert_runs(self, version, distribution="celery"):
+    def assert_runs(self, version, distribution="celery", *, may_remain=()):
         """The module and the script work, and no file of another `celery` is left."""
         assert self.run(self.bin / "celery", "--version").split()[0] == version
         assert "--concurrency" in self.run(self.bin / "python", "-m", "celery", "worker", "--help")
         found = json.loads(self.run(self.bin / "python", "-c", PROBE, distribution))
         assert found["result"] == 12
         assert found["is_shim"] == ("taskmq" in version)
-        assert found["recorded"] == [found["on_disk"]]
+        (recorded,) = found["recorded"]
+        assert set(recorded) <= set(found["on_disk"]) <= {*recorded, *may_remain}

@@ -35,12 +35,17 @@ def test_swap_roll_back_and_swap_again(sandbox, sources, installer, source, rele
 
 @pytest.mark.parametrize(("installer", "source"), UPGRADES)
 def test_upgrade_from_three_distributions(sandbox, sources, released_folders, installer, source):
+    """The old distributions can stay installed, and with them the modules that have moved since."""
+    package = released_folders[1] / "src"
+    old_files = {str(path.relative_to(package)) for path in package.rglob("*.py")}
     sandbox.install("uv", *released_folders)
     sandbox.install(installer, *sources[source])
-    sandbox.assert_runs(SHIM)
+    sandbox.assert_runs(SHIM, may_remain=old_files)
+    old_path = "import taskmq.limits as old, taskmq.model.limits as new; print(old is new)"
+    assert sandbox.run(sandbox.bin / "python", "-c", old_path).strip() == "True"
 
     sandbox.install(installer, "celery===5.6.3")
-    sandbox.assert_runs("5.6.3")
+    sandbox.assert_runs("5.6.3", may_remain=old_files)
 
 
 def test_the_engine_and_shim_folders_are_enough(sandbox, sources):

@@ -72,7 +72,7 @@ MOVED = {
 
 
 class _Finder:
-    """Comes last in ``sys.meta_path``, so it is asked only for modules that have no file."""
+    """Comes first in ``sys.meta_path``, because an upgrade can leave the old files on disk."""
 
     def find_spec(
         self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
@@ -100,4 +100,4 @@ class _Finder:
 
 def install() -> None:
     """Make the old paths importable."""
-    sys.meta_path.append(_Finder())
+    sys.meta_path.insert(0, _Finder())
