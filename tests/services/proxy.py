@@ -49,6 +49,7 @@ class Proxy:
         self._links: set[_Link] = set()
         self._flow: dict[Way, asyncio.Event] = {}
         self._swallows = False
+        self._latency = 0.0
 
     @property
     def url(self) -> str:
@@ -88,6 +89,10 @@ class Proxy:
     def stall(self, *ways: Way) -> None:
         """What is sent that way waits until `heal`, then arrives; both ways if none is given."""
         self._call(self._stall(ways or tuple(Way)))
+
+    def delay(self, seconds: float) -> None:
+        """Hold each piece of data for this long in both directions, as a slow network does."""
+        self._latency = seconds
 
     def heal(self) -> None:
         """Forward again. Connections that lost bytes to a black hole are reset."""
@@ -171,7 +176,7 @@ class Proxy:
             self._flow[way].clear()
 
     async def _heal(self) -> None:
-        self._swallows = False
+        self._swallows, self._latency = False, 0.0
         await self._reset(only_lossy=True)
         for link in self._links:
             link.allowance.clear()
@@ -226,6 +231,8 @@ class Proxy:
     ) -> None:
         while True:
             data = await reader.read(CHUNK)
+            if self._latency:
+                await asyncio.sleep(self._latency)
             await self._flow[way].wait()
             if link.is_stranded:
                 if not data:

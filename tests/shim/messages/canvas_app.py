@@ -69,6 +69,13 @@ def fail(*_):
 
 
 @app.task(bind=True)
+def count(self, updates):
+    for number in range(updates):
+        self.update_state(state="PROGRESS", meta=number)
+    return "done"
+
+
+@app.task(bind=True)
 def retried(self, value):
     if not self.request.retries:
         raise self.retry(countdown=0)

@@ -1,5 +1,47 @@
 """``rpc://`` replies."""
 
+from unittest.mock import Mock
+
+import pytest
+from tests.services import Proxy
+
+from celery import Celery
+from celery.backends import replies
+
+
+@pytest.mark.parametrize("broker", ["redis", "rabbitmq"])
+def test_every_update_arrives_in_order_over_a_slow_network(deploy, request, broker):
+    deployment = deploy(broker, "rpc")
+    deployment.worker()
+    with Proxy(request.getfixturevalue(f"{broker}_server")) as proxy:
+        proxy.delay(0.005)
+        first, second = deployment.ask(f"""
+            app.conf.broker_url = {proxy.through(request.getfixturevalue(f"{broker}_url"))!r}
+
+            def updates():
+                seen = []
+                count.delay(30).get(timeout=60, on_message=seen.append)
+                return [meta["result"] for meta in seen]
+
+            show([updates(), updates()])
+        """)
+        assert proxy.accepted
+    assert first == second == [*range(30), "done"]
+
+
+def test_a_stalled_consumer_does_not_hide_a_reply(redis_url, monkeypatch):
+    monkeypatch.setattr("kombu.Connection.drain_events", Mock(side_effect=TimeoutError))
+    monkeypatch.setattr(replies, "STALL_TIMEOUT", 0)
+    reply = {"task_id": "a", "status": "SUCCESS"}
+    with Celery(broker=redis_url, backend="rpc://") as app:
+        inbox = replies.inbox_for(app.backend)
+        inbox.wait(0)
+        with app.producer_or_acquire() as producer:
+            producer.publish(reply, routing_key=app.backend.oid)
+        inbox.fetch()
+        inbox.close()
+    assert inbox.latest("a") == reply
+
 
 def test_replies_on_rabbitmq(deploy):
     deployment = deploy("rabbitmq", "rpc")

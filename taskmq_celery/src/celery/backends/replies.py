@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import threading
+import time
 import weakref
 from collections import OrderedDict
 from collections.abc import Callable, Iterator
@@ -24,6 +25,10 @@ Reply = dict[str, Any]
 MAX_UNREAD, MAX_READ = 100_000, 1_000
 """Replies kept in memory; the oldest are dropped first."""
 NO_WAIT = 0.001
+PUSH_DRIVERS = ("amqp", "redis")
+"""kombu drivers whose consumer can be sent a message between two ``drain_events`` calls."""
+STALL_TIMEOUT = 2.0
+"""Seconds without a delivery from a non-empty queue, after which it is read directly."""
 
 _inboxes: weakref.WeakValueDictionary[tuple[int, str], Inbox] = weakref.WeakValueDictionary()
 
@@ -105,12 +110,34 @@ class Inbox:
         self._connection = connection
 
     def _fetch(self) -> None:
-        with suppress(TimeoutError):
-            while self._consumer is not None:
-                self._connection.drain_events(timeout=NO_WAIT)
         queue = self._queue(self._connection.default_channel)
+        is_pushed = self._consumer and self._connection.transport.driver_type in PUSH_DRIVERS
+        if is_pushed and self._catch_up(queue):
+            return
         while (message := queue.get(no_ack=True, accept=self._accept)) is not None:
             self._keep(message)
+
+    def _catch_up(self, queue: Any) -> bool:
+        """Let the consumer empty the queue: a ``get`` would overtake replies on their way to it.
+        Returns ``False`` if the consumer has stalled."""
+        deadline = time.monotonic() + STALL_TIMEOUT
+        # Ask twice, because the broker may report an empty queue before it sends the last reply.
+        while queue.queue_declare().message_count or queue.queue_declare().message_count:
+            if self._drain():
+                deadline = time.monotonic() + STALL_TIMEOUT
+            elif time.monotonic() > deadline:
+                return False
+        self._drain()
+        return True
+
+    def _drain(self) -> bool:
+        """Read the replies that have arrived. Returns whether there were any."""
+        received = False
+        with suppress(TimeoutError):
+            while True:
+                self._connection.drain_events(timeout=NO_WAIT)
+                received = True
+        return received
 
     def _wait(self, timeout: float) -> None:
         if self._consumer is None:
