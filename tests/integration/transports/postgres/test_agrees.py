@@ -16,17 +16,17 @@ from taskmq.plugins import open_transport
 from taskmq.testing.conformance.subject import text
 from taskmq.transport import Ack, Delegate, Delivery, Settled, Transport
 
-EMPTY = """
+from .catalog import TABLES
+
+EMPTY = f"""
 DO $$
 DECLARE t text;
 BEGIN
-    FOR t IN
-        SELECT tablename FROM pg_tables WHERE schemaname = 'taskmq' AND tablename <> 'meta'
-    LOOP
+    FOR t IN {TABLES} LOOP
         EXECUTE 'DELETE FROM taskmq.' || t;
     END LOOP;
 END $$
-"""
+"""  # noqa: S608  # our own tables
 
 STRAY = """
 SELECT seq, phase, state, lease_until, purge_at FROM taskmq.jobs WHERE NOT (

@@ -13,11 +13,9 @@ from taskmq.testing import FakeClock
 from taskmq.transport import Ack, Release, Reservation
 from taskmq.transports.postgres import from_url
 
+from .catalog import ROWS_READ
+
 DEAD_ROWS = 5500
-TUPLES_READ = """
-SELECT sum(pg_stat_get_xact_tuples_returned(oid))::bigint
-FROM pg_class WHERE relnamespace = 'taskmq'::regnamespace
-"""
 
 
 def submit(store, count, **fields):
@@ -62,13 +60,13 @@ def test_claims_do_not_step_over_dead_rows(store, running, clock):
     got = list(store.reserve(wanted(10)))  # the one full scan
     call = store.database.call
     call("BEGIN")  # the counters are only reset between transactions
-    ((before,),) = call(TUPLES_READ)
+    ((before,),) = call(ROWS_READ)
     got += store.reserve(wanted(10))
     urgent = submit(store, 5, priority=5)
     got += store.exchange([Ack(each, None) for each in got], wanted(10)).deliveries
     got += store.reserve(wanted(10, queues=("q", "empty")))
     got += store.reserve(wanted(20))
-    ((after,),) = call(TUPLES_READ)
+    ((after,),) = call(ROWS_READ)
     call("COMMIT")
     assert ids_of(got) == normal[:20] + urgent + normal[20:] + low
     assert 0 < after - before < DEAD_ROWS / 5

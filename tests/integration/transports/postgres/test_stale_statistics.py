@@ -18,13 +18,10 @@ from taskmq.testing.conformance.subject import FAILURE, LEASE, Subject, text
 from taskmq.transport import Ack, DeadLetter, Delegate, LeaseStatus, Settled
 from taskmq.transports.postgres import from_url
 
+from .catalog import ROWS_READ, TABLES
+
 BACKLOG = 400
 """Jobs of each kind. One full scan of a table or an index reads at least as many rows."""
-ROWS_READ = """
-SELECT sum(pg_stat_get_xact_tuples_returned(oid))::bigint
-FROM pg_class WHERE relnamespace = 'taskmq'::regnamespace
-"""
-TABLES = "SELECT tablename FROM pg_tables WHERE schemaname = 'taskmq' AND tablename <> 'meta'"
 
 
 def add_backlog(subject):
@@ -145,6 +142,12 @@ def find_and_revoke(subject):
     subject.expect(job, JobState.REVOKED, "after the revocation")
 
 
+def page_through_a_workflow(subject):
+    pages = subject.transport.find(JobFilter(workflow="backlog", limit=10))
+    pages += subject.transport.find(JobFilter(workflow="backlog", after=pages[-1].id, limit=10))
+    assert len({record.id for record in pages if record.workflow == "backlog"}) == 20
+
+
 def maintain(subject):
     subject.add(workflow="w", key="k", result_ttl=1)
     subject.done(Ack(subject.take()))
@@ -164,6 +167,7 @@ def maintain(subject):
         spawn_and_delegate,
         run_within_a_limit,
         find_and_revoke,
+        page_through_a_workflow,
         maintain,
     ],
 )

@@ -98,9 +98,7 @@ def _conditions(wanted: JobFilter) -> Iterator[tuple[str, Sequence[object]]]:
     if wanted.ids:
         yield "id = ANY (%s::text[])", (texts(wanted.ids),)
     if wanted.workflow is not None:
-        members, values = MEMBERS, [wanted.workflow]
-        if wanted.after is not None:
-            members, values = f"{MEMBERS} AND members.seq > {PLACE}", [*values, wanted.after]
+        members, values = _members(wanted)
         yield f"seq = ANY (ARRAY({members}))", values
     for column in ("queue", "task", "key"):
         value = getattr(wanted, column)
@@ -116,6 +114,21 @@ def _conditions(wanted: JobFilter) -> Iterator[tuple[str, Sequence[object]]]:
         yield f"revoked_at IS {'NOT ' if wanted.revoked else ''}NULL", ()
     if wanted.parked is not None:
         yield f"park_until IS {'NOT ' if wanted.parked else ''}NULL", ()
+
+
+def _members(wanted: JobFilter) -> tuple[str, list[object]]:
+    """A query for the workflow's jobs that the page may contain, and its values."""
+    query = MEMBERS
+    values: list[object] = [wanted.workflow]
+    if wanted.after is not None:
+        query += f" AND members.seq > {PLACE}"
+        values.append(wanted.after)
+    if wanted == JobFilter(workflow=wanted.workflow, after=wanted.after, limit=wanted.limit):
+        # No other condition can drop a member. With a limit that it cannot see, the planner reads
+        # the index in order even when it expects less than a page.
+        query += " ORDER BY members.seq LIMIT (SELECT %s::bigint)"
+        values.append(wanted.limit)
+    return query, values
 
 
 def _record(row: tuple[Any, ...]) -> JobRecord:

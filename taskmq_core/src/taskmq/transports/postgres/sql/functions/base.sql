@@ -6,6 +6,8 @@
 --   key = ANY (ARRAY[x])   a join that cannot be merged, so no full scan in key order is considered
 --   OFFSET 0               a subquery that runs once per outer row, and is not turned into a join
 --   phase + 0, id || ''    a filter or an order for which no index can be chosen
+-- A statement is also skipped when its array of keys is empty or NULL: a plan for no keys may read a
+-- whole partial index instead.
 -- tests/integration/transports/postgres/test_stale_statistics.py counts the rows that are read.
 
 -- The time: what the caller says it is, or else the server's own.
