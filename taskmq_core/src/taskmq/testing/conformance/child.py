@@ -103,8 +103,9 @@ def _job() -> Sealed:
 
 
 def _say(line: str) -> None:
-    sys.stdout.write(f"{line}\n")
-    sys.stdout.flush()
+    # Under PYTHONUNBUFFERED, sys.stdout drops the rest of a write that a signal has interrupted.
+    with open(sys.stdout.fileno(), "w", closefd=False) as output:
+        output.write(f"{line}\n")
 
 
 ROLES: dict[str, Callable[..., None]] = {
