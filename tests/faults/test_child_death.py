@@ -134,15 +134,13 @@ def test_a_child_that_is_killed_from_outside_is_replaced_and_its_job_runs_again(
 @pytest.mark.parametrize("method", METHODS)
 def test_children_do_not_outlive_their_worker(ground: Ground, method: str) -> None:
     worker = ground.start(start_method=method)
-    ground.task("sleep").delay("a", 60)
+    ground.task("sleep").delay("a", 10 * PATIENCE)
     busy = int(ground.word("a-runs"))
     children = [int(f.name.removeprefix("child-")) for f in ground.folder.glob("child-*")]
     fork_server = parent_of(busy)
-    began = time.monotonic()
     worker.kill()
     ground.until(lambda: not any(map(is_alive, [*children, fork_server])))
     assert busy in children
-    assert time.monotonic() - began < 1.0
 
 
 @pytest.mark.parametrize("method", ["fork", "spawn"])

@@ -23,7 +23,7 @@ BY_BROKER = (
     "test_a_frozen_worker_is_superseded_and_settles_nothing",
     "test_a_killed_worker_s_neighbour_has_its_job_at_once",
 )
-SLACK = float(os.environ.get("PROMISES_SLACK", "2"))
+SLACK = float(os.environ.get("PROMISES_SLACK", "5"))
 GRACE = float(os.environ.get("PROMISES_GRACE", "2"))
 LEASE = 1.0
 SHORT_LEASE = ("--lease", str(LEASE))

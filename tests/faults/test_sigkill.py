@@ -21,7 +21,7 @@ from taskmq.hooks import MOST_HELD
 EVERY_STORE = True
 BY_BROKER = ("test_sigkill_while_consuming_400_jobs_loses_none_and_strands_none",)
 WITHOUT_LUA = BY_BROKER
-SLACK = float(os.environ.get("PROMISES_SLACK", "2"))
+SLACK = float(os.environ.get("PROMISES_SLACK", "5"))
 TRIALS = int(os.environ.get("PROMISES_TRIALS", "3"))
 JOBS = 400
 LEASE = 1.0

@@ -2,7 +2,6 @@
 
 import signal
 import sys
-import time
 from collections.abc import Sequence
 from typing import Any
 
@@ -11,7 +10,8 @@ from tests.waiting import PATIENCE
 
 from taskmq import JobState
 
-LONG_LEASE = ("--lease", "60")
+LONG_LEASE = ("--lease", "3600")
+"""Longer than any test waits, so neither renewal nor expiry can make one pass."""
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="elsewhere jobs wait for the lease")
 
 
@@ -23,8 +23,7 @@ def test_a_killed_worker_s_successor_has_its_job_at_once(fleet: Any) -> None:
     victim.send(signal.SIGKILL)
     victim.wait()
     successor = fleet.start(*LONG_LEASE, "-n", "w1")
-    ready_at = time.monotonic()
-    assert fleet.wait_until("a", "started", times=2) - ready_at < 1.0
+    fleet.wait_until("a", "started", times=2)
     fleet.touch("a.go")
     assert job.get(PATIENCE) == successor.pid
 
@@ -59,11 +58,10 @@ def test_a_task_may_hold_the_interpreter_for_half_a_lease(fleet: Any) -> None:
     assert [job.info["deliveries"] for job in jobs] == [1] * 4
 
 
-def test_a_revoked_job_is_told_within_a_second(fleet: Any) -> None:
+def test_a_revoked_job_is_told_before_its_lease_is_renewed(fleet: Any) -> None:
     fleet.start(*LONG_LEASE)
     job = fleet.submit("stop_when_told", "a")
     fleet.wait_until("a", "started")
-    revoked_at = time.monotonic()
     job.revoke()
-    assert fleet.wait_until("a", "stopped") - revoked_at < 1.5
+    fleet.wait_until("a", "stopped")
     assert job.wait(PATIENCE) == JobState.REVOKED

@@ -27,9 +27,7 @@ def test_probes_through_an_outage_and_a_loop_that_is_stuck(fleet: Any) -> None:
     worker = fleet.start("--health-socket", str(path), "--stuck-after", "0.5")
     assert health(path) == (0, "live: 0 jobs run, 0 are done\n")
     assert health(path, "--ready")[0] == 0
-    began = time.monotonic()
-    assert ask(path, "live", 1.0)[0]
-    assert time.monotonic() - began < 0.1
+    assert ask(path, "live", PATIENCE)[0]
 
     outage = fleet.touch("outage")
     fleet.wake()

@@ -197,7 +197,7 @@ def test_hundreds_of_large_jobs_each_in_a_child_of_its_own(bench: MakeBench) -> 
 def test_a_soft_limit_interrupts_and_can_be_caught(bench: MakeBench) -> None:
     b = bench(concurrency=1)
 
-    @b.app.task(timeout=0.05)
+    @b.app.task(timeout=0.5)
     def patient() -> str:
         try:
             time.sleep(30)
@@ -205,13 +205,13 @@ def test_a_soft_limit_interrupts_and_can_be_caught(bench: MakeBench) -> None:
             return f"cleaned up: {error}"
         return "was not interrupted"
 
-    @b.app.task(timeout=0.05)
+    @b.app.task(timeout=0.5)
     def stubborn() -> None:
         time.sleep(30)
 
     b.start()
     b.run(patient)
-    assert value(b, b.settled(1)[0]) == "cleaned up: timeout of 0.05 s is over"
+    assert value(b, b.settled(1)[0]) == "cleaned up: timeout of 0.5 s is over"
     b.run(stubborn)
     failed = b.settled(2)[1]
     assert isinstance(failed, DeadLetter)
@@ -224,10 +224,10 @@ def test_a_soft_limit_ends_with_the_task(bench: MakeBench) -> None:
 
     @b.app.task
     def sleep() -> str:
-        time.sleep(0.15)
+        time.sleep(0.6)
         return "slept"
 
-    @b.app.task(timeout=0.1)
+    @b.app.task(timeout=0.5)
     def short() -> None: ...
 
     b.start()

@@ -17,7 +17,7 @@ def test_a_soft_limit_can_be_caught_and_a_hard_one_ends_the_task(program: Any) -
 
         log = logging.getLogger("ends")
 
-        @app.task(soft_time_limit=0.1, time_limit=10)
+        @app.task(soft_time_limit=1, time_limit=10)
         def patient():
             try:
                 time.sleep(30)
@@ -78,7 +78,7 @@ def test_a_call_by_name_has_the_limits_of_the_worker(program: Any) -> None:
         def plain():
             time.sleep(60)
     """)
-    worker = program.ready_worker("-c", "1", "--soft-time-limit", "0.3")
+    worker = program.ready_worker("-c", "1", "--soft-time-limit", "1.5")
     answers = program.ask("""
         import json
         from celery import Celery

@@ -22,16 +22,19 @@ def app(request: pytest.FixtureRequest, tmp_path: Path) -> App:
     return App(Config(transport=url, pool="asyncio", concurrency=200))
 
 
-def test_two_hundred_jobs_sleep_for_a_second_in_less_than_three(app: App) -> None:
+def test_two_hundred_jobs_run_at_the_same_time(app: App) -> None:
+    started, all_started = [], asyncio.Event()
+
     @app.task
-    async def nap() -> str:
-        await asyncio.sleep(1)
+    async def meet() -> str:
+        started.append(1)
+        if len(started) == 200:
+            all_started.set()
+        await all_started.wait()
         return threading.current_thread().name
 
-    jobs: Any = nap.submit_many([()] * 200)
-    began = time.monotonic()
+    jobs: Any = meet.submit_many([()] * 200)
     report = Worker(app).run_until_idle(PATIENCE)
-    assert time.monotonic() - began < 3
     assert report.succeeded == 200
     assert {job.get() for job in jobs} == {"taskmq-asyncio"}
 
@@ -64,21 +67,19 @@ def test_a_timeout_ends_the_job(app: App, run_worker: Callable[..., Any]) -> Non
         job.get(PATIENCE)
 
 
-def test_a_revoked_job_ends_within_two_seconds(app: App, run_worker: Callable[..., Any]) -> None:
+def test_a_revoked_job_is_cancelled(app: App, run_worker: Callable[..., Any]) -> None:
     started = threading.Event()
 
     @app.task
     async def slow() -> None:
         started.set()
-        await asyncio.sleep(PATIENCE)
+        await asyncio.Event().wait()
 
-    run_worker(app)
+    run_worker(app, config=app.config.replace(lease=3600.0))
     job = slow.delay()
     assert started.wait(PATIENCE)
-    began = time.monotonic()
     job.revoke()
     assert job.wait(PATIENCE) is JobState.REVOKED
-    assert time.monotonic() - began < 2
 
 
 def test_a_stop_lets_coroutines_end(app: App, run_worker: Callable[..., Any]) -> None:

@@ -9,6 +9,7 @@ from tests.waiting import PATIENCE
 
 from taskmq import App, Call, Config, JobState, current_task
 from taskmq.events import CollectingSink, JobReleased
+from taskmq.testing import FakeClock
 from taskmq.testing.faults import FailBefore, FaultPlan, FaultyTransport
 from taskmq.worker import Worker
 
@@ -193,7 +194,7 @@ def test_what_runs_is_never_interrupted(run_worker: RunWorker) -> None:
 
 
 def test_revoking_a_running_job_tells_the_task(run_worker: RunWorker) -> None:
-    app = App(Config(transport="memory://", lease=0.06, heartbeat_interval=0.05))
+    app = App(Config(transport="memory://", lease=0.06, heartbeat_interval=0.05), clock=FakeClock())
     started = threading.Event()
 
     @app.task

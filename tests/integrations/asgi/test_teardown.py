@@ -64,7 +64,7 @@ def test_teardown_runs_after_every_outcome(tmp_path, framework, pool):
             expected += [
                 (submit(name, "succeed"), JobState.SUCCEEDED, "ok"),
                 (submit(name, "fail"), JobState.FAILED, "ValueError"),
-                (submit(name, "wait", timeout=0.3), JobState.FAILED, "SoftTimeLimit"),
+                (submit(name, "wait", timeout=1), JobState.FAILED, "SoftTimeLimit"),
                 (revoked[-1], JobState.REVOKED, "JobCancelled"),
             ]
         for job in revoked:

@@ -41,7 +41,7 @@ def flaky(self):
         raise OSError
     return self.request.attempt
 
-@taskmq.task(timeout=0.05)
+@taskmq.task(timeout=1)
 def slow():
     try:
         time.sleep(60)
