@@ -42,33 +42,30 @@ IN_MODIFY, IN_ATTRIB, IN_DELETE_SELF, IN_MOVE_SELF = 0x2, 0x4, 0x400, 0x800
 def open_source(path: Path) -> Source | None:
     """The source for this system. See `OpenSource`."""
     try:
-        return _open(path, path.stat().st_ino)
+        return _open(path)
     except OSError:
         return None
-
-
-def _names(path: Path, inode: int) -> bool:
-    try:
-        return path.stat().st_ino == inode
-    except OSError:
-        return False
 
 
 class InotifySource:
     """inotify(7), which the standard library does not wrap. Raises ``OSError``."""
 
-    def __init__(self, path: Path, inode: int) -> None:
-        libc = ctypes.CDLL(None, use_errno=True)
-        self._path, self._inode = path, inode
-        self._fd = int(libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
+    def __init__(self, path: Path) -> None:
+        self._libc = ctypes.CDLL(None, use_errno=True)
+        self._path = os.fsencode(path)
+        self._fd = int(self._libc.inotify_init1(os.O_NONBLOCK | os.O_CLOEXEC))
         if self._fd < 0:
             raise OSError(ctypes.get_errno(), "inotify_init1")
-        # ATTRIB: the file was unlinked while others have it open.
-        mask = IN_MODIFY | IN_ATTRIB | IN_DELETE_SELF | IN_MOVE_SELF
-        if libc.inotify_add_watch(self._fd, os.fsencode(path), mask) < 0:
+        self._watch = self._add_watch()
+        if self._watch < 0:
             error = ctypes.get_errno()
             os.close(self._fd)
             raise OSError(error, "inotify_add_watch")
+
+    def _add_watch(self) -> int:
+        # ATTRIB: the file was unlinked while others have it open.
+        mask = IN_MODIFY | IN_ATTRIB | IN_DELETE_SELF | IN_MOVE_SELF
+        return int(self._libc.inotify_add_watch(self._fd, self._path, mask))
 
     def fileno(self) -> int:
         return self._fd
@@ -80,7 +77,8 @@ class InotifySource:
             return False
 
     def is_current(self) -> bool:
-        return _names(self._path, self._inode)
+        # A new file often gets the inode number of the deleted one, but never its watch.
+        return self._add_watch() == self._watch
 
     def close(self) -> None:
         os.close(self._fd)
@@ -88,19 +86,20 @@ class InotifySource:
 
 if sys.platform == "linux":
 
-    def _open(path: Path, inode: int) -> Source | None:
-        return InotifySource(path, inode)
+    def _open(path: Path) -> Source | None:
+        path.stat()  # cheaper than closing an inotify instance, if there is no file
+        return InotifySource(path)
 
 else:  # pragma: no cover  # covered where it can run
 
-    def _open(path: Path, inode: int) -> Source | None:
-        return KqueueSource(path, inode) if hasattr(select, "kqueue") else None
+    def _open(path: Path) -> Source | None:
+        return KqueueSource(path) if hasattr(select, "kqueue") else None
 
     class KqueueSource:
         """kqueue(2) on an open file."""
 
-        def __init__(self, path: Path, inode: int) -> None:
-            self._path, self._inode = path, inode
+        def __init__(self, path: Path) -> None:
+            self._path = path
             self._file = os.open(path, getattr(os, "O_EVTONLY", os.O_RDONLY) | os.O_CLOEXEC)
             self._queue = select.kqueue()
             changes = (
@@ -124,7 +123,10 @@ else:  # pragma: no cover  # covered where it can run
             return bool(self._queue.control(None, 8, 0))
 
         def is_current(self) -> bool:
-            return _names(self._path, self._inode)
+            try:
+                return os.path.samestat(self._path.stat(), os.fstat(self._file))
+            except OSError:
+                return False
 
         def close(self) -> None:
             self._queue.close()
