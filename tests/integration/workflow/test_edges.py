@@ -135,7 +135,8 @@ def test_all_of_it_in_other_pools(app: App, pool: Any) -> None:
 
 def test_all_of_it_in_child_processes(tmp_path: Path) -> None:
     """What a task adds crosses the pipe to the worker."""
-    app = make_app(f"sqlite:///{tmp_path}/jobs.db", pool="processes", concurrency=2)
+    url = f"sqlite:///{tmp_path}/jobs.db"
+    app = make_app(url, pool="processes", start_method="fork", concurrency=2)
     run = everything(app).submit()
     Worker(app).run_until_idle(60)
     assert run.get(timeout=10) == "abcdeabc210."
