@@ -107,6 +107,12 @@ class Ground:
         self.jobs: dict[str, Result[Any]] = {}
         self.pids: list[int] = []
 
+    def task(self, name: str, **options: Any) -> Any:
+        """A stand-in for the worker's task of that name."""
+        if name not in self.app.tasks:
+            self.app.task(name=name, **options)(lambda: None)
+        return self.app.tasks[name]
+
     def submit(self, name: str, **options: Any) -> Result[Any]:
         # The worker's definitions decide: only what is in the envelope is repeated here.
         limits: dict[str, dict[str, Any]] = {
@@ -116,9 +122,7 @@ class Ground:
             "hard_timeout, with retry": {"hard_timeout": 0.1},
             "killed too often": {"max_deliveries": 1},
         }
-        decorator: Any = self.app.task  # whose overloads want options one by one
-        task = decorator(name=name, **limits.get(name, {}))(lambda: None)
-        job: Result[Any] = task.submit(**options)
+        job: Result[Any] = self.task(name, **limits.get(name, {})).submit(**options)
         self.jobs[name] = job
         return job
 
@@ -214,37 +218,46 @@ def observe(pool: str, flavour: str, folder: Path) -> dict[str, Seen]:
 
 
 def revoke_unstarted(ground: Ground) -> subprocess.Popen[str]:
-    """Behind jobs that block every slot of a new worker. It would give that job back after 40 ms,
-    had that not happened so often already."""
-    job = ground.submit("revoked unstarted", priority=-1)
+    """Revoke a job that a new worker holds behind jobs that block all its slots.
+
+    The worker may not fetch the job, or may start it first. Then try again with another.
+    """
+    while True:
+        job = submit_kept(ground, "revoked unstarted")
+        ground.app.pause("default")
+        worker = ground.start()
+        is_held = block_every_slot(ground, job)
+        job.revoke()
+        if is_held and ground.pool != "solo":  # whose worker is inside a job
+            job.wait(PATIENCE)
+        unblock(ground)
+        job.wait(PATIENCE)
+        if is_held:
+            return worker
+        ground.stop(worker)
+
+
+def submit_kept(ground: Ground, name: str) -> Result[Any]:
+    """A job that was given back so often that a busy worker keeps it."""
+    job = ground.submit(name, priority=-1)
     wanted = Reservation(queues={"default": 1}, worker="", lease=60.0, limit=1)
     store = ground.app.transport
     for _ in range(MAX_YIELDS):
         store.settle([Release(delivery) for delivery in store.reserve(wanted)])
-    ground.app.pause("default")
-    worker = ground.start()
-    while not block_every_slot(ground, job):
-        ground.app.pause("default")
-        unblock(ground)
-    job.revoke()
-    if ground.pool != "solo":  # whose worker is inside a job
-        job.wait(PATIENCE)
-    unblock(ground)
-    job.wait(PATIENCE)
-    return worker
+    return job
 
 
 def block_every_slot(ground: Ground, job: Result[Any]) -> bool:
-    """Whether the worker has fetched that job with them, behind them."""
-    quick = ground.app.task(name="quick", priority=9)(lambda: None)
-    quick.submit_many([()] * 300)  # so that the worker fetches many at once
-    blocks = ground.app.task(name="blocks")(lambda: None).submit_many([()] * SLOTS)
+    """Returns whether the worker then holds that job and has not started it."""
+    ground.task("quick", priority=9).submit_many([()] * 300)  # so that it fetches many at once
+    blocks = ground.task("blocks").submit_many([()] * SLOTS)
     ground.app.resume("default")
-    ground.until(lambda: any(map(ground.hooks_of, blocks)))
+    slots = 1 if ground.pool == "solo" else SLOTS
+    ground.until(lambda: sum(bool(ground.hooks_of(each)) for each in blocks) >= slots)
     end = time.monotonic() + 2
     while job.state is JobState.QUEUED and time.monotonic() < end:
         time.sleep(0.01)
-    return job.state is JobState.RUNNING
+    return job.state is JobState.RUNNING and not ground.hooks_of(job)
 
 
 def unblock(ground: Ground) -> None:

@@ -367,11 +367,12 @@ def test_stop_lets_what_runs_end(bench: MakeBench) -> None:
 
     @b.app.task
     def sleep() -> None:
+        b.note("started")
         time.sleep(0.1)
 
     b.start()
     delivery = b.run(sleep)
-    b.running(delivery.job_id)
+    b.word("started")
     assert b.pool.stop(PATIENCE)
     assert b.settled(1) == [Ack(delivery, b.settled(1)[0].result)]  # type: ignore[union-attr]  # an Ack
 
@@ -526,7 +527,7 @@ def test_stop_starts_nothing_more(bench: MakeBench) -> None:
     sleep.submit_many([(0.0,)] * 50)
     b.pool.submit(b.take())
     b.settled(50)
-    sleep.submit_many([(0.2,), *[(0.0,)] * 5])
+    sleep.submit_many([(1.5,), *[(0.0,)] * 5])
     last = b.take()
     b.pool.submit(last)
     b.running(last[0].job_id)

@@ -161,7 +161,7 @@ def test_a_key_counts_when_the_job_is_stored(place: Place) -> None:
     assert "key 'k'" in refused.reason
     assert place.file.reconsider() == 1
     assert app.spool is not None
-    assert app.spool.flush() is not None
+    wait_for(lambda: app.spool.flush() is not None)  # the spool's own thread may be forwarding
     assert len(place.file.refused()) == 1
     assert place.file.discard([conflict.id]) == 1
 

@@ -47,7 +47,8 @@ def run_with(worker_app: App, what: Callable[[Worker], None], **config: Any) -> 
 
 @pytest.fixture
 def app(tmp_path: Path) -> App:
-    app = App(Config(transport=f"sqlite:///{tmp_path}/jobs.db", pool="processes", concurrency=2))
+    url = f"sqlite:///{tmp_path}/jobs.db"
+    app = App(Config(transport=url, pool="processes", start_method="fork", concurrency=2))
 
     @app.task(name="pid")
     def pid() -> int:
