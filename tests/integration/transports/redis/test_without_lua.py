@@ -224,6 +224,7 @@ def test_a_held_lock_delays_workers_but_not_producers(url, stores, redis_without
 
 
 def test_round_trips_do_not_grow_with_the_batch(url, stores, monkeypatch):
+    monkeypatch.setattr(transaction, "LOCK_TTL", 600)  # an expired lock repeats the transaction
     store, trips, read = stores(url), [], transaction.Transaction.read
     store.enqueue([job()])
     monkeypatch.setattr(
