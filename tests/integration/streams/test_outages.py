@@ -12,6 +12,12 @@ from taskmq.errors import TransportUnavailable
 from taskmq.testing import worker_for
 
 
+def is_replica(server):
+    with suppress(services.ServiceError):  # Sentinel disconnects all clients when it demotes it
+        return "role:slave" in server.cli("INFO", "replication")
+    return False
+
+
 class Flight:
     """A handler whose first entry keeps running until ``finish`` is set."""
 
@@ -96,7 +102,7 @@ def test_sentinel_failover_under_an_entry_in_flight(make_app, start_service, run
         old, replica = sentinels.master, sentinels.replica
         wait_for(lambda: "lease=" in replica.cli("XPENDING", "s", "g"))
         getattr(sentinels, how)()
-        wait_for(lambda: not old.is_running or "role:slave" in old.cli("INFO", "replication"))
+        wait_for(lambda: not old.is_running or is_replica(old))
         flight.end()
     assert flight.got.count(1) == 1
 
