@@ -198,6 +198,14 @@ def test_descriptors_are_given_back(store: Store) -> None:
     assert descriptors() == before
 
 
+def test_a_close_just_before_the_poll_ends_the_wait(
+    store: Store, listener: SqliteListener, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    version = store.transport._hub.version()
+    monkeypatch.setattr(store.transport._hub, "version", lambda: listener.close() or version)
+    assert listener.wait(PATIENCE)
+
+
 def test_closing_a_listener_ends_its_wait_and_a_late_wake_harms_nobody(
     store: Store, tmp_path: Path
 ) -> None:

@@ -146,6 +146,10 @@ class SqliteListener:
         self.waiting = True
         try:
             return self._wait(deadline)
+        except (OSError, ValueError):
+            if not self._closed:
+                raise
+            return True  # another thread closed the descriptors just before the poll
         finally:
             self.waiting = False
 
