@@ -132,7 +132,7 @@ def test_counts_after_a_retry_and_a_killed_child(kind, store, tmp_path, request)
         assert worker.poll() is None
         try:
             text = client.get(f"http://127.0.0.1:{port}/metrics").text
-        except httpx.ConnectError:
+        except httpx.NetworkError:  # refused, or reset by the port check at start-up
             return None
         return (
             text
