@@ -1,53 +1,63 @@
-"""What was written for the released commit, or stored by it, works today."""
-
-import os
-import subprocess
-import sys
-from pathlib import Path
+"""What was written for a released commit, or stored by it, works today."""
 
 import pytest
+from tests.upgrade.releases import FIRST, PROGRAMS, RELEASES, SECOND, python
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_cover]
 
-RELEASED = "3c5a88c"
-HERE = Path(__file__).parent
+
+def upgrade(source, program, *arguments, **options):
+    """Let the release write, and today's code check and drain what it left."""
+    python(PROGRAMS / program, "write", *arguments, source=source, **options)
+    assert python(PROGRAMS / program, "drain", *arguments, **options) == ""
 
 
-@pytest.fixture(scope="module")
-def released(tmp_path_factory):
-    """The folder with the released engine's source, from this repository's history."""
-    folder = tmp_path_factory.mktemp("released")
-    command = ["git", "archive", RELEASED, "taskmq_core/src"]
-    archive = subprocess.run(command, cwd=HERE.parents[1], capture_output=True, check=False)
-    if archive.returncode:
-        pytest.skip(f"this checkout lacks commit {RELEASED}: fetch the whole history")
-    subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
-    source = folder / "taskmq_core" / "src"
-    assert str(source) in python("-c", "import taskmq; print(taskmq.__file__)", source=source)
-    return source
-
-
-def python(*arguments, source=None):
-    environment = {**os.environ, "PYTHONPATH": str(source or "")}
-    return subprocess.check_output([sys.executable, *arguments], env=environment, text=True)
-
-
+@pytest.mark.parametrize("release", RELEASES)
 @pytest.mark.parametrize("store", ["sqlite", "redis", "postgres"])
-def test_a_released_store_opens_whole(request, released, tmp_path, store):
-    url = f"sqlite:///{tmp_path}/jobs.db"
-    if store != "sqlite":
-        url = request.getfixturevalue(f"{store}_url")
-    python(HERE / "programs" / "store.py", "write", url, source=released)
-    assert python(HERE / "programs" / "store.py", "drain", url) == ""
+def test_a_released_store_opens_whole(source_of, url_of, release, store):
+    upgrade(source_of(release), "store.py", url_of(store))
 
 
-def test_released_names_parameters_and_flags_are_still_there(released):
-    before = set(python(HERE / "programs" / "surface.py", source=released).splitlines())
+def test_a_released_store_without_lua_opens_whole(source_of, redis_without_lua_url):
+    upgrade(source_of(SECOND), "store.py", redis_without_lua_url, "without-limits")
+
+
+@pytest.mark.parametrize(
+    ("broker", "prefix"),
+    [("redis", ""), ("redis", "shop:"), ("redis_without_lua", ""), ("rabbitmq", "")],
+)
+def test_the_tasks_of_a_killed_celery_worker_run_after_the_upgrade(
+    source_of, url_of, tmp_path, broker, prefix
+):
+    backend = url_of("redis" if broker == "rabbitmq" else broker)
+    settings = {"BROKER": url_of(broker), "BACKEND": backend, "PREFIX": prefix}
+    upgrade(source_of(SECOND), "celery_app.py", cwd=tmp_path, **settings)
+
+
+@pytest.mark.parametrize("database", ["sqlite", "postgres"])
+def test_a_released_outbox_is_relayed(source_of, url_of, redis_url, database):
+    upgrade(source_of(SECOND), "outbox.py", redis_url, url_of(database))
+
+
+def test_released_stream_groups_continue(source_of, redis_url, tmp_path):
+    upgrade(source_of(SECOND), "streams.py", redis_url, cwd=tmp_path)
+
+
+@pytest.mark.parametrize("store", ["sqlite", "redis", "redis_without_lua", "postgres"])
+def test_released_progress_is_readable(source_of, url_of, store):
+    upgrade(source_of(SECOND), "progress.py", url_of(store))
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_released_names_parameters_and_flags_are_still_there(source_of, release):
+    before = set(python(PROGRAMS / "surface.py", source=source_of(release)).splitlines())
     assert {"taskmq.Task.submit(eta=)", "taskmq dlq list --limit"} <= before
-    assert before - set(python(HERE / "programs" / "surface.py").splitlines()) == set()
+    assert ("taskmq.streams.Streams.publish" in before) == (release != FIRST)
+    assert before - set(python(PROGRAMS / "surface.py").splitlines()) == set()
 
 
-def test_released_top_level_modules_still_import_with_their_names(released):
+@pytest.mark.parametrize("release", RELEASES)
+def test_released_top_level_modules_still_import_with_their_names(source_of, release):
     listing = """
 import importlib, pkgutil, taskmq
 for each in pkgutil.iter_modules(taskmq.__path__):
@@ -55,6 +65,12 @@ for each in pkgutil.iter_modules(taskmq.__path__):
         module = importlib.import_module(f"taskmq.{each.name}")
         print(*(f"{module.__name__}:{name}" for name in getattr(module, "__all__", ())))
 """
-    names = python("-c", listing, source=released).split()
-    assert "taskmq.sealing:Sealer" in names
+    names = python("-c", listing, source=source_of(release)).split()
+    assert ("taskmq.sealing:Sealer" if release == FIRST else "taskmq.streams:Streams") in names
     python("-c", "import pkgutil, sys; [*map(pkgutil.resolve_name, sys.argv[1:])]", *names)
+
+
+def test_released_url_options_keep_their_meaning(source_of):
+    before = python(PROGRAMS / "url_options.py", source=source_of(SECOND)).splitlines()
+    assert any(line.endswith(" connect_timeout=3.0") for line in before)
+    assert set(before) - set(python(PROGRAMS / "url_options.py").splitlines()) == set()

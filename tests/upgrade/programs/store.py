@@ -37,7 +37,8 @@ def write():
     app.transport.reserve(Reservation(queues={"default": 1}, worker="gone", lease=0.01, limit=1))
     double.submit_many([double.call(Decimal(n)).options(id=f"bulk{n}") for n in range(50)])
     submit("keyed", key="once")
-    submit("limited", dedup="d", fair_key="tenant", priority=5)
+    limits = {} if "without-limits" in sys.argv else {"dedup": "d", "fair_key": "tenant"}
+    submit("limited", priority=5, **limits)
     submit("later", eta=86_400)
     submit("revoked").revoke()
     app.pause("slow", reason="maintenance")

@@ -3,10 +3,13 @@
 import argparse
 import importlib
 import inspect
+import pkgutil
 
+import taskmq
 from taskmq.cli.parser import build_parser
 
 MODULES = "errors events hooks records schedule scheduler testing transport worker workflow"
+ADDED_LATER = "injection middleware otel outbox payloads streams web"
 
 
 def parameters(name, value):
@@ -40,6 +43,8 @@ def flags(parser):
                 yield from flags(command)
 
 
-for module in ("taskmq", *(f"taskmq.{name}" for name in MODULES.split())):
+present = {each.name for each in pkgutil.iter_modules(taskmq.__path__)}
+public = [*MODULES.split(), *(present & set(ADDED_LATER.split()))]
+for module in ("taskmq", *(f"taskmq.{name}" for name in public)):
     print(*names(importlib.import_module(module)), sep="\n")
 print(*flags(build_parser()), sep="\n")
