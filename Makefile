@@ -10,7 +10,7 @@ PARALLEL = -n $$(( $$(getconf _NPROCESSORS_ONLN) + 2 )) --dist worksteal
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env lock upgrade servers demo demo-web check docs test test-web test-full test-all matrix installs soak compat compat-ci swap swap-ci lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo demo-web check docs test test-web test-full test-all matrix installs soak compat compat-ci swap swap-ci faults faults-ci lint contracts typecheck format coverage bench dist clean
 
 # $(call step,what is done,command,what to say when it fails)
 step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
@@ -83,6 +83,12 @@ swap: env servers ## replace Celery in running deployments under load, then roll
 
 swap-ci: env servers ## the short form of swap, which CI runs
 	@PYTHONPATH=compat-suite $(BIN)/python -m swap --short --setup redis-tls $(ARGS)
+
+faults: env servers ## one Celery program under load and outages: is the shim ever worse than Celery?
+	@PYTHONPATH=compat-suite $(BIN)/python -m faults $(ARGS)
+
+faults-ci: env servers ## the short form of faults, which CI runs
+	@PYTHONPATH=compat-suite $(BIN)/python -m faults --short $(ARGS)
 
 differential: env servers ## random canvases on the real Celery and on the shim: what differs
 	@$(BIN)/python -m tests.differential --examples 2000 $(ARGS)

@@ -7,6 +7,7 @@ import shlex
 import shutil
 import subprocess
 import sys
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -39,11 +40,11 @@ class Host:
     def program(self, name: str) -> Path:
         return self.venv / "bin" / name
 
-    def create(self) -> None:
+    def create(self, packages: Sequence[str] = PACKAGES) -> None:
         uv = find_uv_bin()
         self._run(uv, "venv", "--relocatable", "--python", sys.executable, self.venv)
         options = ("--compile-bytecode", "--constraint", str(REAL.constraints))
-        self._run(uv, "pip", "install", "--python", self.venv, *options, *PACKAGES)
+        self._run(uv, "pip", "install", "--python", self.venv, *options, *packages)
 
     def copy_from(self, other: Host) -> None:
         """Hard links are safe here because pip replaces files instead of editing them."""

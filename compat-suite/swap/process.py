@@ -36,6 +36,14 @@ class Process:
                 start_new_session=True,
             )
 
+    @property
+    def pid(self) -> int:
+        return self._process.pid
+
+    @property
+    def is_running(self) -> bool:
+        return self._process.poll() is None
+
     def check_running(self) -> None:
         if (status := self._process.poll()) is not None:
             raise self.problem(f"exited unexpectedly with status {status}")
@@ -54,8 +62,11 @@ class Process:
 
     def stop(self) -> None:
         self.check_running()
-        self._process.terminate()
+        self.terminate()
         self.expect_success()
+
+    def terminate(self) -> None:
+        self._process.terminate()
 
     def kill(self) -> None:
         with contextlib.suppress(ProcessLookupError):

@@ -43,6 +43,10 @@ class Proxy:
         self.port = free_port()
         self.accepted = 0
         """How many connections it has accepted."""
+        self.round_trips = 0
+        """Requests that opened a connection or followed a reply. A pipeline counts once."""
+        self.largest_reply = 0
+        """The most bytes that the server sent on one connection between two requests."""
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="proxy", daemon=True)
         self._listener: asyncio.Server | None = None
@@ -246,6 +250,7 @@ class Proxy:
             if not data:
                 writer.write_eof()
                 return
+            self._count(link, way, len(data))
             allowance = link.allowance.get(way)
             writer.write(data[:allowance])
             await writer.drain()
@@ -253,6 +258,15 @@ class Proxy:
                 link.allowance[way] = allowance - len(data)
                 if allowance <= len(data):
                     raise ConnectionResetError
+
+    def _count(self, link: _Link, way: Way, size: int) -> None:
+        if way is Way.ANSWERS:
+            link.reply_size += size
+            self.largest_reply = max(self.largest_reply, link.reply_size)
+        elif link.last_way is Way.ANSWERS:
+            link.reply_size = 0
+            self.round_trips += 1
+        link.last_way = way
 
 
 async def _run_pending_callbacks() -> None:
@@ -272,6 +286,8 @@ class _Link:
         self.allowance: dict[Way, int] = {}
         self.lost_bytes = False
         self.is_stranded = False
+        self.last_way = Way.ANSWERS
+        self.reply_size = 0
 
     async def swallow(self) -> None:
         """Read to the end and answer nothing; the server never hears of it."""

@@ -62,6 +62,16 @@ def test_forwards(proxy: Proxy, redis_server: services.Redis) -> None:
     assert proxy.url == f"redis://127.0.0.1:{proxy.port}/0"
 
 
+def test_counts_round_trips_and_the_largest_reply(proxy: Proxy) -> None:
+    with Client(proxy) as client:
+        assert client.ask("ECHO longer").endswith("longer")
+        client.socket.sendall(b"PI")
+        assert client.hears_nothing()
+        assert client.ask("NG") == "+PONG"
+    assert proxy.round_trips == 2
+    assert proxy.largest_reply == len(b"$6\r\nlonger\r\n")
+
+
 def test_refuses_new_connections_only(proxy: Proxy) -> None:
     with Client(proxy) as client:
         assert client.ask("PING") == "+PONG"

@@ -1,0 +1,140 @@
+"""Run one Celery program under load and outages. Fail where the shim is worse than Celery."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+import tempfile
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor, as_completed
+from pathlib import Path
+
+from compat.places import CACHE, short
+from compat.problems import Problem
+from redis import RedisError
+from swap.hosts import Host
+from tests import services
+
+from . import environments, recording
+from .conditions import CONDITIONS
+from .observations import Counts, observe
+from .plan import Scenario, select
+from .run import run
+from .setups import SETUPS
+from .verdict import regressions
+from .workloads import WORKLOADS
+
+JOBS_PER_CPU = 5
+START_INTERVAL = 3
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="make faults ARGS=", description=__doc__)
+    for name, table in (("setup", SETUPS), ("condition", CONDITIONS), ("workload", WORKLOADS)):
+        text = f"only this one of {', '.join(table)}; repeatable"
+        parser.add_argument(
+            f"--{name}", action="append", default=[], choices=table, metavar="NAME", help=text
+        )
+    parser.add_argument("--short", action="store_true", help="only the part that CI runs")
+    side = parser.add_mutually_exclusive_group()
+    side.add_argument("--revision", help="take the shim from this git revision")
+    side.add_argument(
+        "--record",
+        choices=("replace", "worst"),
+        help="run real Celery instead; replace its recorded counts, or keep the higher ones",
+    )
+    jobs = JOBS_PER_CPU * (os.cpu_count() or 1)
+    parser.add_argument("--jobs", type=int, default=jobs, help="deployments at a time")
+    options = parser.parse_args()
+    if options.jobs < 1:
+        parser.error(f"--jobs must be at least 1, got {options.jobs}")
+    return options
+
+
+def run_all(
+    scenarios: Sequence[Scenario], host: Host, logs: Path, jobs: int
+) -> Iterator[tuple[Scenario, dict[str, Counts]]]:
+    """Counts by workload, as each scenario ends. A scenario that cannot be run is left out."""
+    threads = ThreadPoolExecutor(jobs)
+    try:
+        futures = {}
+        for number, each in enumerate(scenarios):
+            futures[threads.submit(run, each, host, logs / each.name.replace("/", "."))] = each
+            if number < jobs - 1:
+                time.sleep(START_INTERVAL)  # starting is the only step that needs much CPU
+        for future in as_completed(futures):
+            scenario = futures[future]
+            try:
+                evidence = future.result()
+            except (Problem, services.ServiceError, RedisError) as problem:
+                print(f"ERROR {scenario.name}: {problem}", flush=True)
+            else:
+                yield scenario, {name: observe(evidence, name) for name in scenario.workloads}
+    finally:
+        threads.shutdown(wait=False, cancel_futures=True)
+
+
+def record(scenarios: Sequence[Scenario], options: argparse.Namespace, logs: Path) -> bool:
+    controls = list(dict.fromkeys(each.control for each in scenarios))
+    recorded = 0
+    with services.Home() as home:
+        host = environments.real_celery(home.path)
+        for scenario, observed in run_all(controls, host, logs, options.jobs):
+            cells = recording.load()
+            for workload, counts in observed.items():
+                cell = scenario.cell(workload)
+                kept = cells.get(cell, {}) if options.record == "worst" else {}
+                cells[cell] = recording.worst(kept, counts)
+            recording.save(cells)
+            recorded += 1
+            print(f"recorded {scenario.name}", flush=True)
+    return recorded == len(controls)
+
+
+def compare(scenarios: Sequence[Scenario], options: argparse.Namespace, logs: Path) -> bool:
+    celery = recording.load()
+    cells = [each.control.cell(workload) for each in scenarios for workload in each.workloads]
+    if missing := [cell for cell in cells if cell not in celery]:
+        raise Problem(f"no recording of Celery for {missing[0]}: run with --record replace first")
+    shim: dict[str, Counts] = {}
+    worse = 0
+    with services.Home() as home:
+        host = environments.shim(home.path, options.revision)
+        for scenario, observed in run_all(scenarios, host, logs, options.jobs):
+            condition, lines = CONDITIONS[scenario.condition], []
+            for workload, counts in observed.items():
+                shim[scenario.cell(workload)] = counts
+                floor = celery[scenario.control.cell(workload)]
+                if found := regressions(counts, floor, condition, WORKLOADS[workload]):
+                    lines.append(f"WORSE {scenario.cell(workload)}: {'; '.join(found)}")
+            worse += len(lines)
+            print("\n".join(lines) or f"ok    {scenario.name}", flush=True)
+            recording.save(shim, logs / "shim.json")
+    print(f"{len(cells)} cells: {worse} worse than Celery, {len(cells) - len(shim)} not run")
+    return not worse and len(shim) == len(cells)
+
+
+def main() -> int:
+    options = parse()
+    scenarios = select(options.setup, options.condition, options.workload, short=options.short)
+    if not scenarios:
+        sys.exit("faults: no cell matches all the filters; see setups.py and conditions.py")
+    CACHE.mkdir(parents=True, exist_ok=True)
+    logs = Path(tempfile.mkdtemp(prefix=time.strftime("faults-%Y%m%d-%H%M%S-"), dir=CACHE))
+    print(f"Logs and ledgers: {short(logs)}", flush=True)
+    try:
+        passed = (record if options.record else compare)(scenarios, options, logs)
+    except services.MissingProgram as missing:
+        sys.exit(f"faults: {missing}: `make servers` installs it")
+    except Problem as problem:
+        sys.exit(f"faults: {problem}")
+    except KeyboardInterrupt:
+        # Do not wait for the threads. The guard of each Home ends its servers and workers.
+        os._exit(130)
+    return 0 if passed else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

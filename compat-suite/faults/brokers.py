@@ -1,0 +1,92 @@
+"""The servers of one deployment, and the measurements taken on them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+from tests import services
+from tests.services.service import HOST
+
+ROLES = ("worker", "client")
+TIMEOUT = 60
+
+
+class RedisBroker:
+    """One Redis as broker and result backend. Workers and clients each reach it by a proxy."""
+
+    def __init__(self, stack: ExitStack, server: services.Redis, *, proxied: bool = True) -> None:
+        self._stack = stack
+        self.server = server
+        self.admin = self._connect()
+        roles = ROLES if proxied else ()
+        self.proxies = {role: stack.enter_context(services.Proxy(server)) for role in roles}
+
+    def settings(self, role: str) -> dict[str, Any]:
+        url = self.proxies[role].url
+        return {"broker_url": url, "result_backend": url}
+
+    def statistic(self, name: str) -> int:
+        return int(self.admin.info()[name])
+
+    def contents(self) -> bytes:
+        """Every stored value, uncompressed."""
+        self.admin.config_set("rdbcompression", "no")
+        dumps = (self.admin.dump(key) for key in self.admin.scan_iter(count=1000))
+        return b"".join(dump or b"" for dump in dumps)
+
+    def stored_bytes(self) -> int:
+        keys = self.admin.scan_iter(count=1000)
+        return sum(self.admin.memory_usage(key, samples=0) or 0 for key in keys)
+
+    def peak_bytes(self) -> int:
+        return self.statistic("used_memory_peak")
+
+    def refused_connections(self) -> int:
+        return self.statistic("rejected_connections")
+
+    @contextmanager
+    def commands(self) -> Iterator[list[str]]:
+        """On exit, the list holds the commands that clients sent, without those in scripts."""
+        names: list[str] = []
+        with self.admin.monitor() as monitor:
+            self.admin.echo("start")
+            yield names
+            self.admin.echo("end")
+            lines = iter(monitor.listen())
+            next(line for line in lines if line["command"] == "ECHO start")
+            while (line := next(lines))["command"] != "ECHO end":
+                if line["client_type"] != "lua":
+                    names.append(line["command"].partition(" ")[0])
+
+    def _connect(self) -> redis.Redis:
+        retry = Retry(NoBackoff(), 1)
+        client = redis.Redis(HOST, self.server.port, socket_timeout=TIMEOUT, retry=retry)
+        self._stack.callback(client.close)
+        return client
+
+
+class SentinelBroker(RedisBroker):
+    """There are no proxies, because sentinels give clients the master's own address."""
+
+    def __init__(self, stack: ExitStack, group: services.SentinelSet) -> None:
+        super().__init__(stack, group.master, proxied=False)
+        self._group = group
+
+    def settings(self, role: str) -> dict[str, Any]:
+        url = ";".join(f"sentinel://{host}:{port}/0" for host, port in self._group.addresses)
+        options = {"master_name": self._group.service_name}
+        return {
+            "broker_url": url,
+            "broker_transport_options": options,
+            "result_backend": url,
+            "result_backend_transport_options": options,
+        }
+
+    def promote_replica(self) -> None:
+        self.server = self._group.failover()
+        self.admin = self._connect()

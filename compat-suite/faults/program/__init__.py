@@ -1,0 +1,1 @@
+"""The program under test. It uses only Celery's public API."""

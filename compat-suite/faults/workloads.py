@@ -1,0 +1,209 @@
+"""The workloads. Each is a script that one client process runs before, during and after a fault.
+
+A script makes at most one call during the fault, so that counts do not depend on timing.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from celery import chain, chord, current_app, group
+
+from .program.caller import Caller
+from .program.gates import Gate
+
+MEGABYTE = 1_000_000
+COUNTDOWN = 20
+IDLE_SECONDS = 20
+PING_ATTEMPTS = 20
+
+DELIVERY = ("lost", "stuck", "repeated", "failed calls", "hung calls")
+WORKER = ("unanswered pings", "crashes", "ignored SIGTERM", "connections refused")
+MEMORY = ("server peak kB", "server leftover kB", "worker peak MB", "largest reply kB")
+ROUND_TRIPS = ("client round trips", "worker round trips", "client connections")
+IDLE = ("worker connections", "idle commands")
+
+
+@dataclass(frozen=True)
+class Workload:
+    script: Callable[[Caller], None]
+    slots: int = 0
+    """Worker processes that it keeps busy."""
+    observations: tuple[str, ...] = DELIVERY
+    acks_early: bool = False
+    """Its tasks set ``acks_late=False``, so no fault excuses a second run."""
+    backlog: bool = False
+    """The worker starts only after the caller is ready."""
+    settings: dict[str, Any] = field(default_factory=dict)
+    worker_options: tuple[str, ...] = ()
+
+
+def steady(build: Callable[[Caller], Any], count: int, caller: Caller) -> None:
+    for _ in range(count):
+        caller.send(build(caller))
+    caller.wait_until_started()
+    caller.wait_for_fault()
+    caller.send(build(caller))
+    caller.wait_until_healed()
+    for _ in range(count):
+        caller.send(build(caller))
+
+
+def long(name: str, caller: Caller) -> None:
+    """One task ends during the fault, and one outlasts it."""
+    for gate in (Gate.FAULT, Gate.RELEASE):
+        caller.send(caller.task(name, until=gate.value))
+    steady(lambda caller: caller.task(name), 1, caller)
+
+
+def eta(caller: Caller) -> None:
+    for _ in range(10):
+        caller.send(caller.task(), countdown=COUNTDOWN)
+    caller.send(caller.task("retry_once", delay=COUNTDOWN))
+    caller.send(caller.task("retry_once", delay=1, until=Gate.RELEASE.value))
+    caller.wait_until_started()
+    # The queue is FIFO: once this task starts, the worker has accepted those before it.
+    caller.send(caller.task())
+    caller.wait_until_started()
+    caller.wait_for_fault()
+    caller.send(caller.task(), countdown=1)
+
+
+def retry_storm(caller: Caller) -> None:
+    """Enough retries to fill two slots, until a task that is queued behind them has run."""
+    for _ in range(10):
+        caller.send(caller.task("poll"))
+    caller.wait_for_fault()
+    caller.wait_until_healed()
+    for _ in range(5):
+        if caller.send(caller.task("unblock")) is not None:
+            return
+
+
+def rate_limited(caller: Caller) -> None:
+    for _ in range(45):
+        caller.send(caller.task("limited"))
+    caller.ready()
+
+
+def canvases(caller: Caller) -> None:
+    """Canvases with a step that is running when the fault begins, then new ones."""
+    held = partial(caller.task, until=Gate.RELEASE.value)
+    caller.send(caller.task(until=Gate.FAULT.value) | caller.task())
+    caller.send(held() | caller.task() | caller.task())
+    caller.send(held(), link=caller.task())
+    caller.send(chord([held(), caller.task()], caller.task()))
+    steady(lambda caller: caller.task() | small_chord(caller), 1, caller)
+
+
+def small_chord(caller: Caller, size: int = 2) -> Any:
+    return chord([caller.task() for _ in range(size)], caller.task())
+
+
+def waiting(wrap: Callable[[Caller, Any], Any], expected: object, caller: Caller) -> None:
+    """The caller is inside `get()` for the whole fault."""
+    result = caller.send(wrap(caller, caller.task(until=Gate.RELEASE.value)))
+    caller.wait_until_started()
+    caller.ready()
+    caller.get(result, expected)
+
+
+def polling(caller: Caller) -> None:
+    """Read the state of a finished task during and after the fault."""
+    result = caller.send(caller.task())
+    caller.get(result)
+    caller.wait_for_fault()
+    caller.call(lambda: current_app.AsyncResult(result.id).state)
+    caller.wait_until_healed()
+    caller.call(lambda: current_app.AsyncResult(result.id).state)
+
+
+def recovery(caller: Caller) -> None:
+    """After the fault, a new client's task runs and the worker answers remote control."""
+    caller.wait_for_fault()
+    caller.wait_until_healed()
+    caller.send(caller.task())
+    for _ in range(PING_ATTEMPTS):
+        if caller.call(lambda: current_app.control.ping(timeout=3, limit=1)):
+            caller.note("answered")
+            return
+
+
+def sequential(build: Callable[[Caller], Any], count: int, caller: Caller) -> None:
+    caller.get(caller.send(build(caller)))
+    caller.wait_for_fault()
+    for _ in range(count):
+        caller.get(caller.send(build(caller)))
+
+
+def idle(caller: Caller) -> None:
+    caller.send(caller.task())
+    caller.wait_until_started()
+    caller.wait_for_fault()
+    time.sleep(IDLE_SECONDS)
+
+
+def large_backlog(caller: Caller) -> None:
+    """Small tasks first, so that an adaptive prefetch has grown when the large ones come."""
+    for payload in [""] * 400 + ["x" * 5 * MEGABYTE] * 24:
+        caller.send(caller.task(payload=payload))
+    caller.ready()
+
+
+def failures(caller: Caller) -> None:
+    for _ in range(20):
+        caller.send(caller.task("fail", payload="x" * (MEGABYTE // 2)))
+    caller.ready()
+
+
+def _get(wrap: Callable[[Caller, Any], Any], expected: object = "done") -> Workload:
+    return Workload(partial(waiting, wrap, expected), slots=1)
+
+
+def _round_trips(build: Callable[[Caller], Any], count: int) -> Workload:
+    return Workload(partial(sequential, build, count), observations=DELIVERY + ROUND_TRIPS)
+
+
+SHARED = {
+    "plain": Workload(partial(steady, Caller.task, 10)),
+    "long": Workload(partial(long, "work"), slots=2),
+    "acks-early": Workload(partial(long, "at_most_once"), slots=2, acks_early=True),
+    "eta": Workload(eta, slots=1),
+    "retry-storm": Workload(retry_storm, slots=4),
+    "rate-limited": Workload(rate_limited, observations=(*DELIVERY, "places late")),
+    "large": Workload(partial(steady, lambda caller: caller.task(payload="x" * MEGABYTE), 2)),
+    "canvases": Workload(canvases, slots=4),
+    "get-task": _get(lambda caller, task: task),
+    "get-chain": _get(lambda caller, task: task | caller.task()),
+    "get-group": _get(lambda caller, task: group([task]), ["done"]),
+    "get-chord": _get(lambda caller, task: chord([task], caller.task())),
+    "state": Workload(polling),
+    "recovery": Workload(recovery, observations=DELIVERY + WORKER),
+}
+"""These can share one worker, and run under every condition."""
+
+NO_BACKEND: dict[str, Any] = {"result_backend": None}
+QUIET = ("--without-gossip", "--without-mingle", "--without-heartbeat")
+"""The options that hosted brokers recommend."""
+ALONE = {
+    "two-slot-storm": Workload(retry_storm),
+    "large-backlog": Workload(large_backlog, observations=DELIVERY + MEMORY, backlog=True),
+    "failures": Workload(failures, observations=DELIVERY + MEMORY, backlog=True),
+    "task-trips": _round_trips(Caller.task, 30),
+    "chain-trips": _round_trips(lambda caller: chain([caller.task() for _ in range(10)]), 3),
+    "chord-trips": _round_trips(partial(small_chord, size=10), 3),
+    "idle": Workload(idle, observations=IDLE),
+    "idle-polling": Workload(
+        idle,
+        observations=IDLE,
+        settings={**NO_BACKEND, "broker_transport_options": {"polling_interval": 10}},
+        worker_options=QUIET,
+    ),
+}
+"""These measure a whole deployment, so each gets its own."""
+
+WORKLOADS = SHARED | ALONE

@@ -1,0 +1,133 @@
+"""Counting the evidence of a fault run, and comparing the counts with Celery's."""
+
+import pytest
+from faults import recording
+from faults.conditions import CONDITIONS
+from faults.observations import Evidence, observe
+from faults.plan import SHORT, scenarios, select
+from faults.verdict import regressions
+from faults.workloads import WORKLOADS
+from swap.ledger import Event
+
+pytestmark = pytest.mark.unit
+
+OPERATIONAL = "raised kombu.exceptions.OperationalError"
+
+
+def verdict(shim, celery, condition="pause", workload="plain"):
+    return regressions(shim, celery, CONDITIONS[condition], WORKLOADS[workload])
+
+
+def events(*lines):
+    return [Event(*line.split(), host="worker") for line in lines]
+
+
+@pytest.mark.parametrize("name", ["lost", "stuck", "repeated", "failed calls", "hung calls"])
+def test_one_more_fault_than_celery_is_worse(name):
+    assert verdict({name: 1}, {}) == [f"{name} 1 (Celery 0)"]
+    assert verdict({name: 3}, {name: 2}) == [f"{name} 3 (Celery 2)"]
+    assert verdict({name: 2}, {name: 2}) == []
+    assert verdict({}, {name: 2}) == []
+
+
+def test_a_stuck_task_may_replace_a_lost_one_but_not_the_reverse():
+    assert verdict({"stuck": 2}, {"lost": 2}) == []
+    assert verdict({"lost": 2}, {"stuck": 2}) == ["lost 2 (Celery 0)"]
+    assert verdict({"lost": 1, "stuck": 2}, {"lost": 2}) == ["stuck 2 (Celery 0)"]
+
+
+@pytest.mark.parametrize(
+    ("condition", "workload", "accepted"),
+    [
+        ("reset", "plain", True),
+        ("sigterm-pause", "plain", True),
+        ("reset", "acks-early", False),
+        ("pause", "plain", False),
+        ("wiped", "plain", False),
+    ],
+)
+def test_a_second_run_needs_a_lost_connection_and_unset_acks_late(condition, workload, accepted):
+    assert (verdict({"repeated": 1}, {}, condition, workload) == []) is accepted
+
+
+def test_order_counts_only_when_celery_ran_every_task():
+    late = {"places late": 20}
+    assert verdict(late, {}, workload="rate-limited") == ["places late 20 (Celery 0)"]
+    assert verdict(late, {"stuck": 5}, workload="rate-limited") == []
+    assert verdict({"places late": 2}, {}, workload="rate-limited") == []
+
+
+def test_an_exception_class_that_celery_does_not_raise_is_worse():
+    celery = {"failed calls": 1, OPERATIONAL: 1}
+    assert verdict(celery, celery) == []
+    other = {"failed calls": 1, "raised builtins.OSError": 1}
+    assert verdict(other, celery) == ["raised builtins.OSError"]
+
+
+def test_raising_is_better_than_hanging():
+    hung = {"failed calls": 1, "hung calls": 1}
+    assert verdict({"failed calls": 2, OPERATIONAL: 2}, hung) == []
+    assert verdict(hung, {"failed calls": 1, OPERATIONAL: 1}) == ["hung calls 1 (Celery 0)"]
+
+
+def test_commands_have_a_tolerance_and_connections_have_none():
+    celery = {"idle commands": 30, "worker connections": 4}
+    assert verdict({"idle commands": 33, "worker connections": 4}, celery, workload="idle") == []
+    assert verdict({"idle commands": 45, "worker connections": 5}, celery, workload="idle") == [
+        "worker connections 5 (Celery 4)",
+        "idle commands 45 (Celery 30)",
+    ]
+
+
+def test_tasks_are_counted_for_their_own_workload():
+    evidence = Evidence(
+        events(
+            *("sent plain:0/0", "started plain:0/0", "started plain:0/0", "finished plain:0/0"),
+            *("sent plain:1/0", "sent plain:2/0", "queued plain:2/0"),
+            *("sent long:0/0", "started long:0/0", "finished long:0/0"),
+        )
+    )
+    assert observe(evidence, "plain") == {"repeated": 1, "lost": 1, "stuck": 1}
+    assert observe(evidence, "long") == {}
+
+
+def test_a_task_whose_publish_raised_may_run_once_but_not_twice():
+    failed = [Event("called", "plain:0"), Event("raised", "plain:0", value="builtins.OSError")]
+    expected = {"failed calls": 1, "raised builtins.OSError": 1}
+    for runs, extra in ((0, {}), (1, {}), (2, {"repeated": 1})):
+        evidence = Evidence(failed + events("started plain:0/0") * runs)
+        assert observe(evidence, "plain") == expected | extra
+
+
+def test_a_call_that_never_ends_is_hung():
+    evidence = Evidence(events("called plain:0", "returned plain:0", "called plain:1"))
+    assert observe(evidence, "plain") == {"failed calls": 1, "hung calls": 1}
+
+
+@pytest.mark.parametrize(("order", "late"), [("0123", 0), ("1230", 3), ("3012", 1), ("01230", 0)])
+def test_places_late_is_the_most_tasks_that_overtook_one(order, late):
+    sent = [f"sent rate-limited:{number}/0" for number in range(4)]
+    started = [f"started rate-limited:{number}/0" for number in order]
+    assert observe(Evidence(events(*sent, *started)), "rate-limited").get("places late", 0) == late
+
+
+def test_the_recording_has_exactly_the_cells_of_the_tables():
+    cells = {each.control.cell(name) for each in scenarios() for name in each.workloads}
+    assert recording.load().keys() == cells
+
+
+def test_recordings_merge_to_the_higher_counts(tmp_path):
+    merged = {"cell": recording.worst({"lost": 2, "stuck": 1}, {"stuck": 3, "repeated": 1})}
+    recording.save(merged, tmp_path / "file")
+    assert recording.load(tmp_path / "file") == {"cell": {"lost": 2, "stuck": 3, "repeated": 1}}
+
+
+def test_a_filtered_workload_keeps_its_neighbours():
+    (scenario,) = select(["redis-no-lua"], ["pause"], ["eta"], short=False)
+    assert {"eta", "plain"} <= set(scenario.workloads)
+    assert scenario.control.cell("eta") == "redis/pause/eta"
+
+
+def test_the_short_form_names_only_existing_scenarios():
+    chosen = select([], [], [], short=True)
+    assert {f"{each.setup}/{each.condition}" for each in chosen} == set(SHORT)
