@@ -43,6 +43,11 @@ def scripts_run(server: services.Redis) -> int:
     return 0 if found is None else int(found[1])
 
 
+def lasting_keys(server: services.Redis) -> list[str]:
+    """All keys but the producer's receipt, which expires."""
+    return [name for name in server.cli("KEYS", "*").splitlines() if ":receipt:" not in name]
+
+
 def test_an_exchange_of_128_is_one_round_trip(
     store: RedisTransport, redis_server: services.Redis
 ) -> None:
@@ -104,7 +109,7 @@ def test_finished_jobs_leave_nothing(store: RedisTransport, redis_server: servic
     store.enqueue([job(result_ttl=0.0)])
     store.settle([Ack(each) for each in store.exchange((), wanted()).deliveries])
     store.maintain()
-    before = redis_server.cli("KEYS", "*").splitlines()
+    before = lasting_keys(redis_server)
     done = 0
     held: list[Delivery] = []
     for start in range(0, JOBS, 500):
@@ -119,7 +124,7 @@ def test_finished_jobs_leave_nothing(store: RedisTransport, redis_server: servic
                 break
     assert done == JOBS
     store.maintain()
-    assert redis_server.cli("KEYS", "*").splitlines() == before == ["{shop}:meta"]
+    assert lasting_keys(redis_server) == before == ["{shop}:meta"]
     assert store.stats() == []
 
 
@@ -179,7 +184,7 @@ def test_a_settlement_that_is_refused_has_changed_nothing(
 
 def contents(store: RedisTransport, server: services.Redis) -> dict[str, bytes]:
     """What is stored, but for the number of the last job: numbers may be left out."""
-    names = [name.removeprefix("{shop}:") for name in server.cli("KEYS", "*").splitlines()]
+    names = [name.removeprefix("{shop}:") for name in lasting_keys(server)]
     return {name: store._server.ask("DUMP", name) for name in names if name != "meta"}
 
 
@@ -228,7 +233,7 @@ def test_workflows_leave_nothing(store: RedisTransport, redis_server: services.R
     assert len(ids) == 4
     assert (store.bury(ids), store.forget(ids)) == (1, 3)
     store.maintain()
-    assert redis_server.cli("KEYS", "*").splitlines() == ["{shop}:meta"]
+    assert lasting_keys(redis_server) == ["{shop}:meta"]
 
 
 def test_a_search_by_state_does_not_look_at_every_job(

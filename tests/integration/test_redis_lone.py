@@ -206,7 +206,7 @@ def _content(client: Any, namespace: str) -> dict[bytes, Any]:
         b"zset": lambda key: client.zrange(key, 0, -1, withscores=True),
         b"set": client.smembers,
     }
-    keys = client.keys(f"{{{namespace}}}:*")
+    keys = [key for key in client.keys(f"{{{namespace}}}:*") if b":receipt:" not in key]
     content = {key.partition(b":")[2]: readers[client.type(key)](key) for key in keys}
     for job_id, data in content.get(b"jobs", {}).items():
         # Lua packs fields in no fixed order. Only a mark has to come first.

@@ -168,6 +168,11 @@ class TransportUnavailable(TransportError):
     """The store is unreachable or locked; the call can be retried."""
 
 
+class TransportTimeout(TransportUnavailable):
+    """The store accepted the connection but did not answer in time. The call may have taken
+    effect."""
+
+
 class PayloadUnavailable(TransportUnavailable):
     """The payload store cannot be reached, read or written; the call may be repeated."""
 

@@ -243,7 +243,7 @@ def test_commands(no_lua, no_lua_server):
     no_lua.notes(1)
     doctor = no_lua.program.celery("-A", "proj", "doctor")
     assert doctor.returncode == 0
-    assert "LMOVE" in doctor.stdout
+    assert "RPOPLPUSH" in doctor.stdout
     assert "still running" in no_lua.program.celery("-A", "proj", "rollback").stderr
     worker.kill()
     assert no_lua.program.celery("-A", "proj", "rollback").returncode == 0

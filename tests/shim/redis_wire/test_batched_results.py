@@ -5,7 +5,6 @@ import queue
 import threading
 
 import pytest
-import redis
 from tests import services
 from tests.shim.redis_wire.conftest import Site
 from tests.waiting import PATIENCE, wait_for
@@ -13,6 +12,9 @@ from tests.waiting import PATIENCE, wait_for
 from celery import chain, chord
 from taskmq import ConfigError
 from taskmq.records import JobFilter
+from taskmq.transport import Ack
+from taskmq_celery.execution.backend_record import BackendRecord, pack
+from taskmq_celery.wire.redis import result_writer
 
 pytestmark = pytest.mark.integration
 
@@ -184,20 +186,48 @@ def test_all_records_are_kept_on_request(site):
         site.store(site.app(taskmq_recent_successes="some"))
 
 
-def test_results_that_the_backend_refuses_stay_with_their_jobs(program, start_service):
+@pytest.mark.parametrize(
+    ("rules", "db", "stored"),
+    [
+        (["-select"], 0, 5),
+        (["-select", "+select|3"], 3, 5),
+        (["-set", "(+set ~{taskmq}:* ~unacked*)"], 0, 0),
+    ],
+)
+def test_results_survive_a_restricted_user(program, start_service, rules, db, stored):
+    """They reach the backend if it can be written at all, and otherwise stay with their jobs."""
     server = start_service(services.Redis)
     site = Site(program, server.url)
     try:
+        backend = program.environment["CELERY_RESULT_BACKEND"] = f"{server.url[:-1]}{db}"
         site.tasks("app.conf.taskmq_recent_successes = 0")
-        app = site.app()
+        app = site.app(result_backend=backend)
         results = send(app, 5)
-        with redis.Redis.from_url(server.url) as admin:
-            admin.execute_command("ACL", "SETUSER", "default", "-select")
+        site.redis.execute_command("ACL", "SETUSER", "default", *rules)
         site.worker("-c", "2")
         assert [each.get(PATIENCE)[0] for each in results] == list("01234")
-        assert not site.redis.keys("celery-task-meta-*")
+        assert len(app.backend.client.keys("celery-task-meta-*")) == stored
     finally:
         site.close()
+
+
+def test_a_refused_batch_is_written_singly(site, monkeypatch):
+    monkeypatch.setattr(result_writer, "WRITE_RESULTS", "return redis.error_reply('CROSSSLOT')")
+    app = site.app()
+    results, store = send(app, 4), site.store(app)
+    other = site.app(result_backend=site.url.rpartition("/")[0] + "/9").backend.client
+    own_db = app.backend.connparams["db"]
+    for batch in (site.reserve(app, 2), site.reserve(app, 2)):
+        records = [
+            BackendRecord(True, db, each.job_id.encode(), b"value", expires)
+            for each, db, expires in zip(batch, (own_db, 9), (0, 500), strict=True)
+        ]
+        store.exchange(
+            [Ack(each, pack(one, None)) for each, one in zip(batch, records, strict=True)]
+        )
+    assert [site.redis.ttl(each.id) for each in results] == [-1, -2, -1, -2]
+    assert [other.ttl(each.id) > 400 for each in results] == [False, True, False, True]
+    assert is_idle(site, app)
 
 
 def test_a_backend_on_another_server_is_written_by_the_task(site, start_service):

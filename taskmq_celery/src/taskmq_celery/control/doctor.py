@@ -56,7 +56,7 @@ def _settings(app: Any) -> Iterator[Finding]:
     conf, wire = app.conf, wire_of(app)
     check_settings(conf)
     if is_redis_without_lua(conf):
-        yield Finding("ok", "lua", "not used: workers claim messages with LMOVE, under a lease")
+        yield Finding("ok", "lua", "not used: workers claim messages with RPOPLPUSH, under a lease")
     if wire.canvases:
         yield Finding("ok", "wire", "tasks, canvases and retries travel as Celery messages")
     else:

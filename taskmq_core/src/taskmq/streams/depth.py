@@ -11,7 +11,7 @@ from taskmq.model.stream_stats import StreamStats
 from .consumers import RELEASED
 from .entries import added_at
 from .group import Pending, groups_of
-from .server import GroupMissing, StreamServer
+from .server import GroupMissing, StreamServer, id_after
 from .subscription import Subscription
 
 __all__ = ["stats_of"]
@@ -64,7 +64,7 @@ def _with_lag(
     stats: StreamStats, server: StreamServer, position: bytes, reported: int | None
 ) -> StreamStats:
     """Redis reports no lag after a deletion or an arbitrary start, or before version 7."""
-    first = server.call("XRANGE", stats.stream, b"(" + position, "+", "COUNT", "1")
+    first = server.call("XRANGE", stats.stream, id_after(position), "+", "COUNT", "1")
     if not first:
         return stats
     stats = replace(stats, oldest_unread_at=added_at(first[0][0].decode()))
@@ -73,7 +73,7 @@ def _with_lag(
         return replace(stats, lag=length)  # the reported lag may include trimmed entries
     if reported:
         return replace(stats, lag=reported)
-    if (unread := _count(server, b"(" + position, b"+")) < MAX_COUNTED:
+    if (unread := _count(server, id_after(position), b"+")) < MAX_COUNTED:
         return replace(stats, lag=unread)
     if (read := _count(server, b"-", position)) < MAX_COUNTED:
         return replace(stats, lag=length - read)
@@ -87,5 +87,5 @@ def _count(server: StreamServer, start: bytes, end: bytes) -> int:
         count += len(page)
         if len(page) < PAGE:
             break
-        start = b"(" + page[-1][0]
+        start = id_after(page[-1][0])
     return count

@@ -9,7 +9,7 @@ from taskmq.errors import TransportError
 
 from .consumers import RELEASED
 from .entries import RawEntry
-from .server import StreamServer, as_dict
+from .server import StreamServer, as_dict, id_after
 
 __all__ = ["ConsumerGroup", "Pending", "groups_of"]
 
@@ -80,7 +80,7 @@ class ConsumerGroup:
             yield from (Pending(*row) for row in rows)
             if len(rows) < page:
                 return
-            cursor = b"(" + rows[-1][0]
+            cursor = id_after(rows[-1][0])
 
     def claim(
         self, consumer: bytes, wanted: Sequence[Pending]

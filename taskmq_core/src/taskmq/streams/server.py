@@ -13,7 +13,7 @@ from taskmq.transports.redis.errors import FAILURES, translate
 from taskmq.transports.redis.links import Link, ServerLink
 from taskmq.transports.redis.options import SCHEMES, parse
 
-__all__ = ["Command", "GroupMissing", "Servers", "StreamServer", "as_dict"]
+__all__ = ["Command", "GroupMissing", "Servers", "StreamServer", "as_dict", "id_after", "id_parts"]
 
 Command = tuple[bytes | str, ...]
 
@@ -40,8 +40,10 @@ class StreamServer:
         )
 
     def call(self, *command: bytes | str) -> Any:
-        """Send one command, at most once."""
+        """Send one command; a write at most once."""
         try:
+            if command[0] == "XADD":
+                self.link.verify()
             return self.link.call(*command)
         except FAILURES as error:
             raise self._translated(error) from error
@@ -52,6 +54,8 @@ class StreamServer:
             return [self.call(*commands[0])]
         batch = [("MULTI",), *commands, ("EXEC",)]
         try:
+            if commands and commands[0][0] == "XADD":
+                self.link.verify()
             replies = self.link.session(lambda connection: connection.pipeline(batch))[-1]
             for reply in replies:
                 if isinstance(reply, Exception):
@@ -103,6 +107,18 @@ class Servers:
         """Close idle connections. The next command opens a new one."""
         for server in list(self._servers.values()):
             server.link.close()
+
+
+def id_parts(entry_id: bytes) -> tuple[int, int]:
+    """The milliseconds and the sequence number of an entry id."""
+    milliseconds, sequence = entry_id.split(b"-")
+    return int(milliseconds), int(sequence)
+
+
+def id_after(entry_id: bytes) -> bytes:
+    """The next possible entry id. Redis 6.0 has no exclusive ranges."""
+    milliseconds, sequence = id_parts(entry_id)
+    return b"%d-%d" % divmod((milliseconds << 64) + sequence + 1, 1 << 64)
 
 
 def as_dict(reply: Sequence[Any]) -> dict[bytes, Any]:

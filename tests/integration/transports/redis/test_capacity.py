@@ -74,7 +74,7 @@ def test_a_volatile_policy_evicts_no_job(start_service):
         store.settle([Ack(done)])
         store.push_temporary("broadcast", "message", 60)
         with redis.Redis(port=server.port) as client:
-            keys = client.keys()
+            keys = [key for key in client.keys() if b":receipt:" not in key]  # noqa: SIM118
             assert {client.ttl(key) for key in keys} == {-1}
             for number in range(100):
                 client.set(f"cache:{number}", b"x" * 100_000, ex=600)

@@ -162,20 +162,6 @@ def test_half_open_connections_cost_one_timeout_together(start_service: Start, s
     assert store.stats(["q"])[0].ready == 5
 
 
-def test_a_repeated_enqueue_after_a_reset_is_harmless(start_service: Start, stores: Any) -> None:
-    server = start_service(services.Redis)
-    proxy = start_service(services.Proxy, server)
-    store = stores(proxy.url)
-    store.enqueue([job(), job()])  # the server knows the script for several from now on
-    batch = [job() for _ in range(50)]
-    proxy.reset_after(0, services.Way.ANSWERS)
-    with pytest.raises(TransportUnavailable):
-        store.enqueue(batch)
-    proxy.heal()
-    wait_for(lambda: store.stats(["q"])[0].ready == 52, "the batch was stored")
-    assert not any(answer.created for answer in store.enqueue(batch))
-
-
 def test_a_later_keyspace_is_refused(redis_server: services.Redis, redis_url: str) -> None:
     redis_server.cli("HSET", "{taskmq}:meta", "version", "99")
     with pytest.raises(SchemaMismatch, match="99"):

@@ -7,7 +7,13 @@ import inspect
 import pytest
 import redis.exceptions as driver
 
-from taskmq.errors import StoreCorrupt, StoreFull, TransportError, TransportUnavailable
+from taskmq.errors import (
+    StoreCorrupt,
+    StoreFull,
+    TransportError,
+    TransportTimeout,
+    TransportUnavailable,
+)
 from taskmq.transports.redis.errors import FAILURES, translate
 
 
@@ -57,7 +63,7 @@ def test_answers_of_the_server(text: str, expected: type[TransportError]) -> Non
     "error",
     [
         driver.ConnectionError("Connection refused"),
-        driver.TimeoutError("Timeout reading"),
+        driver.TimeoutError("Timeout connecting to server"),
         driver.BusyLoadingError("LOADING"),
         ConnectionResetError(104, "reset"),
         TimeoutError(),
@@ -65,6 +71,10 @@ def test_answers_of_the_server(text: str, expected: type[TransportError]) -> Non
 )
 def test_trouble_on_the_way_may_be_tried_again(error: Exception) -> None:
     assert kind(error) is TransportUnavailable
+
+
+def test_a_missing_reply_is_a_timeout() -> None:
+    assert kind(driver.TimeoutError("Timeout reading from socket")) is TransportTimeout
 
 
 def test_what_is_forbidden_is_named_with_what_to_permit() -> None:

@@ -1,7 +1,7 @@
 """Hold messages from kombu's lists under a lease, without Lua.
 
-``LMOVE`` moves each message to a slot: a list of one item that belongs to one worker. A message is
-therefore always in Redis, and acknowledging it is a ``DEL``. Keys, after the global prefix:
+``RPOPLPUSH`` moves each message to a slot: a list of one item that belongs to one worker. A message
+is therefore always in Redis, and acknowledging it is a ``DEL``. Keys, after the global prefix:
 
     taskmq.claims                   set of owners
     taskmq.claims:OWNER             hash: number of slots for each source list
@@ -76,7 +76,7 @@ class Claims:
     def take(self, redis: Pipelines, wanted: Mapping[str, int]) -> list[tuple[Slot, bytes]]:
         """Claim up to so many of the oldest messages of each list."""
         slots = [self._slot(source) for source, count in wanted.items() for _ in range(count)]
-        moves = [("LMOVE", slot.source, slot.key, "RIGHT", "LEFT") for slot in slots]
+        moves = [("RPOPLPUSH", slot.source, slot.key) for slot in slots]
         self._unanswered = slots
         payloads = (redis.atomically([*moves, *self._registration()]) or [])[: len(slots)]
         self._unanswered = []
@@ -90,7 +90,10 @@ class Claims:
 
     def release(self, redis: Pipelines, slots: Sequence[Slot]) -> None:
         """Put messages back at the head of their lists, in the given order."""
-        redis.send([("LMOVE", one.key, one.source, "RIGHT", "RIGHT") for one in reversed(slots)])
+        # Redis 6.0 cannot move an item to the right end of a list in one command.
+        for start in reversed(range(0, len(slots), BATCH)):
+            while not _return_messages(redis, slots[start : start + BATCH][::-1]):
+                pass
         self._reuse(slots)
 
     def rewrite(self, redis: Pipelines, payloads: Mapping[Slot, str]) -> None:
@@ -130,6 +133,15 @@ class Claims:
         for slot in reversed(slots):
             if slot.number >= self._retired[slot.source]:
                 self._free[slot.source].append(slot)
+
+
+def _return_messages(redis: Pipelines, slots: Sequence[Slot]) -> bool:
+    """False if another worker has recovered one of them meanwhile; nothing is returned then."""
+    keys = [slot.key for slot in slots]
+    _, *payloads = redis.send([("WATCH", *keys), *(("LINDEX", key, 0) for key in keys)])
+    pairs = zip(slots, payloads, strict=True)
+    pushes = [("RPUSH", slot.source, payload) for slot, payload in pairs if payload is not None]
+    return redis.atomically([*pushes, ("DEL", *keys)]) is not None
 
 
 def live_owners(redis: Pipelines, prefix: str) -> dict[str, bool]:

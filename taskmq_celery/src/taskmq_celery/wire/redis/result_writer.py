@@ -11,12 +11,17 @@ import time
 from collections import deque
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from taskmq.codec import Payload
-from taskmq.errors import ConfigError, TransportError, TransportUnavailable
+from taskmq.errors import ConfigError, StoreFull, TransportError, TransportUnavailable
 from taskmq.transport import Ack, Exchange, Reservation, Settlement, Transport
+from taskmq.transports.redis.connections import DeadlineConnection
+from taskmq.transports.redis.errors import FAILURES, translate
 from taskmq.transports.redis.inbound import InboundStore
+from taskmq.transports.redis.links import ServerLink
 from taskmq.transports.redis.options import Options
 from taskmq_celery.execution.backend_record import CARRIER, NO_RECORD, BackendRecord, unpack
 from taskmq_celery.wire.forwarding import ForwardingTransport
@@ -31,9 +36,9 @@ RECORDS_PER_SECOND = 20.0
 """Above this rate, those records are a sample."""
 FORGOTTEN_TOGETHER = 20
 WRITE_RESULTS = """
-local selected
-for first = 1, #ARGV, 4 do
-  local db, key, value, expires = unpack(ARGV, first, first + 3)
+local selected = ARGV[1]
+for index, key in ipairs(KEYS) do
+  local db, value, expires = unpack(ARGV, 3 * index - 1, 3 * index + 1)
   if db ~= selected then redis.call('SELECT', db) selected = db end
   if expires ~= '0' then redis.call('SET', key, value, 'EX', expires)
   else redis.call('SET', key, value) end
@@ -64,6 +69,8 @@ class ResultWriter(ForwardingTransport):
         super().__init__(inner)
         self._store, self._options = store, options
         self._recent = None if recent is None else _RecentSuccesses(recent)
+        self._plain_links: dict[int, ServerLink] = {}
+        """By database. Used instead of the script once the server has refused that."""
 
     def shares_server(self, parameters: Mapping[str, Any]) -> bool:
         """Whether a redis-py client with these parameters reaches this server as the same user."""
@@ -108,11 +115,9 @@ class ResultWriter(ForwardingTransport):
         """Whether the backend has the records. After an outage the worker settles them again."""
         if not records:
             return True
-        arguments: list[bytes] = []
-        for each in records:
-            arguments += b"%d" % each.db, each.key, each.value, b"%d" % each.expires
         try:
-            self._store.command("EVAL", WRITE_RESULTS, "0", *arguments)
+            if self._plain_links or not self._write_by_script(records):
+                self._write_singly(records)
         except TransportUnavailable:
             raise
         except TransportError as error:
@@ -122,6 +127,43 @@ class ResultWriter(ForwardingTransport):
             )
             return False
         return True
+
+    def _write_by_script(self, records: Sequence[BackendRecord]) -> bool:
+        arguments = [*(each.key for each in records), b"%d" % self._options.db]
+        for each in records:
+            arguments += b"%d" % each.db, each.value, b"%d" % each.expires
+        try:
+            self._store.command("EVAL", WRITE_RESULTS, str(len(records)), *arguments)
+        except (TransportUnavailable, StoreFull):
+            raise
+        except TransportError as error:
+            logger.info("Redis refused a batch of results, so they are written singly: %s", error)
+            return False
+        return True
+
+    def _write_singly(self, records: Sequence[BackendRecord]) -> None:
+        """Send the commands that Celery sends, in one round trip for each database."""
+        for db in {each.db for each in records}:
+            if db not in self._plain_links:
+                self._plain_links[db] = ServerLink(replace(self._options, db=db))
+            send = partial(_set_and_publish, [each for each in records if each.db == db])
+            try:
+                self._plain_links[db].session(send)
+            except FAILURES as error:
+                raise translate(error, self._options.where, self._options.namespace) from error
+
+    def close(self) -> None:
+        for link in self._plain_links.values():
+            link.close()
+        self.inner.close()
+
+
+def _set_and_publish(records: Sequence[BackendRecord], connection: DeadlineConnection) -> None:
+    commands: list[tuple[bytes | str, ...]] = []
+    for each in records:
+        expiry = ("EX", str(each.expires)) if each.expires else ()
+        commands += ("SET", each.key, each.value, *expiry), ("PUBLISH", each.key, each.value)
+    connection.pipeline(commands)
 
 
 class _RecentSuccesses:

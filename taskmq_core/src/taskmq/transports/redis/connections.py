@@ -63,6 +63,9 @@ class DeadlineConnection(_Base):  # type: ignore[misc]  # see _Base
         self.store_options = options
         self.is_established = False
         self.current_timeout = options.timeout
+        self.has_replied = False
+        """Set by each reply to `pipeline` or `request`; a borrower clears it."""
+        self.idle_since = 0.0
         self.early_replies: list[Any] = []
         """The reply that `can_read` had to consume, if any."""
         settings["redis_connect_func"] = DeadlineConnection.handshake
@@ -101,7 +104,9 @@ class DeadlineConnection(_Base):  # type: ignore[misc]  # see _Base
             self.send_command(*command)
         else:
             self.send_packed_command([pack_command(command)], check_health=False)
-        return self.read_response(disable_decoding=True)
+        reply = self.read_response(disable_decoding=True)
+        self.has_replied = True
+        return reply
 
     def pipeline(self, commands: Sequence[tuple[bytes | str, ...]]) -> list[Any]:
         """Send commands in one round trip. After an error, the caller must disconnect."""
@@ -111,7 +116,9 @@ class DeadlineConnection(_Base):  # type: ignore[misc]  # see _Base
         else:
             packed = [b"".join(map(pack_command, commands))]
         self.send_packed_command(packed, check_health=False)
-        return [self.read_response(disable_decoding=True) for _ in commands]
+        replies = [self.read_response(disable_decoding=True) for _ in commands]
+        self.has_replied = True
+        return replies
 
     def apply_deadline(self) -> None:
         if CAN_CHANGE_TIMEOUT:

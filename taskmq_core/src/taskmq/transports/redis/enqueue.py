@@ -14,6 +14,7 @@ from taskmq.transports._shared_fields import all_plain
 
 from .batch_limit import check_batch_size
 from .plain import is_plain, one_of, runs_of
+from .receipts import Receipt, with_receipt
 from .server import Server
 from .wire import encode, entry_of
 
@@ -29,19 +30,33 @@ def enqueue(
     if len(sealed) > 1:
         check_batch_size(sealed, server.max_batch)
     if all_plain(sealed, is_plain):
-        answer = _enqueue_plain(server, sealed, now)
+        answer = _send_once(server, sealed, *_plain_command(sealed, now))
         if answer != TURNS:
             return _answers(sealed, answer)
-    entries = [entry_of(each) for each in sealed]
-    return _answers(sealed, server.run("enqueue", {"now": now, "entries": entries, "lists": lists}))
+    arguments = {"now": now, "entries": [entry_of(each) for each in sealed], "lists": lists}
+    return _answers(sealed, _send_once(server, sealed, "enqueue", [encode(arguments)]))
 
 
-def _enqueue_plain(server: Server, sealed: Sequence[Sealed], now: float | None) -> Any:
+def _plain_command(sealed: Sequence[Sealed], now: float | None) -> tuple[str, Sequence[Any]]:
     if len(sealed) == 1:
-        return server.send("enqueue_one", *one_of(sealed[0], now))
+        return "enqueue_one", one_of(sealed[0], now)
     envelopes = [each.data for each in sealed]
     arguments = {"now": now, "runs": runs_of(sealed), "sizes": list(map(len, envelopes))}
-    return server.send("enqueue_plain", encode(arguments), b"".join(envelopes))
+    return "enqueue_plain", (encode(arguments), b"".join(envelopes))
+
+
+def _send_once(
+    server: Server, sealed: Sequence[Sealed], command: str, values: Sequence[Any]
+) -> Any:
+    """Job ids do not reveal every repeat: a job may have run and been deleted since."""
+
+    def identify() -> tuple[str, int]:
+        return server.prefix, hash(tuple(each.envelope.id for each in sealed))
+
+    def send(receipt: Receipt) -> Any:
+        return server.send(command, *values, receipt=receipt)
+
+    return with_receipt(identify, send)
 
 
 class _Refusal(msgspec.Struct):

@@ -8,6 +8,7 @@ from taskmq.errors import (
     StoreCorrupt,
     StoreFull,
     TransportError,
+    TransportTimeout,
     TransportUnavailable,
 )
 
@@ -79,7 +80,8 @@ def translate(error: Exception, where: str, namespace: str, *, lua: bool = True)
             )
         return TransportError(f"{where}: unexpected answer: {text}")
     if isinstance(error, driver.TimeoutError):
-        return TransportUnavailable(
+        kind = TransportTimeout if text.startswith("Timeout reading") else TransportUnavailable
+        return kind(
             f"{where} did not answer in time ({text or 'timeout'}); the operation may "
             f"have been applied"
         )

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import time
 from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable
@@ -19,20 +20,38 @@ from taskmq.support.deadlines import within
 from .connections import DeadlineConnection, checkout, new_pool
 from .options import Options
 
-__all__ = ["UNREACHABLE", "Link", "RoutingLink", "ServerLink"]
+__all__ = ["UNREACHABLE", "Link", "RoutingLink", "ServerLink", "StaleConnectionError"]
 
 T = TypeVar("T")
 
 PUBSUB_PROTOCOL = 2
 """In RESP2, messages arrive as ordinary replies in every redis-py version."""
 UNREACHABLE = (redis.ConnectionError, redis.TimeoutError, OSError)
+MAX_TRUSTED_IDLE = 1.0
+"""Seconds of idleness after which `Link.verify` tests a connection."""
+REPEATABLE = frozenset(
+    {"EXISTS", "GET", "HGET", "HGETALL", "HMGET", "INFO", "LLEN", "LRANGE", "PING", "SCAN"}
+    | {"SMEMBERS", "TIME", "XINFO", "XLEN", "XPENDING", "XRANGE", "XREVRANGE"}
+    | {"HSET", "PUBLISH", "SET", "ZADD"}
+)
+"""Commands that, as they are used here, do no harm if they run twice."""
+
+
+class StaleConnectionError(redis.ConnectionError):
+    """An idle connection broke on its first use, as after a load balancer's idle timeout.
+
+    The command may have run. The next call opens a new connection.
+    """
 
 
 class Link(Protocol):
     """Sends commands. Raises what the driver raises. Safe to use from several threads."""
 
     def call(self, *command: bytes | str) -> Any:
-        """Send one command, at most once, and return its reply."""
+        """Send one command and return its reply. Only a `REPEATABLE` one is ever sent twice."""
+
+    def verify(self) -> None:
+        """Replace connections that were cut while idle, before a write that cannot be repeated."""
 
     def session(self, action: Callable[[DeadlineConnection], T]) -> T:
         """Lend one connection to ``action``. It is closed if ``action`` raises."""
@@ -67,21 +86,43 @@ class ServerLink:
             self._open_pool()  # a thread of the parent may have held the old pool's lock
         connection = self._take_idle()
         if connection is not None:
-            return self._request(connection, command)
+            try:
+                return self._request(connection, command)
+            except redis.ConnectionError as error:
+                if type(error) is not redis.ConnectionError:  # the server has answered
+                    raise
+                self.close()  # the other idle connections are older still
+                if command[0] not in REPEATABLE:
+                    raise StaleConnectionError(*error.args) from error
         with within(self._options.timeout):
             return self._request(checkout(self._pool), command)
+
+    def verify(self) -> None:
+        with contextlib.suppress(IndexError):
+            if time.monotonic() - self._idle[-1].idle_since > MAX_TRUSTED_IDLE:
+                self.call("PING")
 
     def session(self, action: Callable[[DeadlineConnection], T]) -> T:
         if self._pid != os.getpid():
             self._open_pool()
-        connection = self._take_idle() or checkout(self._pool)
+        idle = self._take_idle()
+        connection = idle or checkout(self._pool)
+        connection.has_replied = False
         try:
             result = action(connection)
         except BaseException as error:
+            is_stale = idle is not None and not idle.has_replied
             self._discard(connection, error)
+            if is_stale and type(error) is redis.ConnectionError:
+                self.close()
+                raise StaleConnectionError(*error.args) from error
             raise
-        self._idle.append(connection)
+        self._keep(connection)
         return result
+
+    def _keep(self, connection: DeadlineConnection) -> None:
+        connection.idle_since = time.monotonic()
+        self._idle.append(connection)
 
     def _take_idle(self) -> DeadlineConnection | None:
         """An idle connection, unless the server has closed it or has sent something."""
@@ -101,12 +142,12 @@ class ServerLink:
         try:
             reply = connection.request(command)
         except ResponseError:
-            self._idle.append(connection)
+            self._keep(connection)
             raise
         except BaseException as error:
             self._discard(connection, error)
             raise
-        self._idle.append(connection)
+        self._keep(connection)
         return reply
 
     def _discard(self, connection: DeadlineConnection, error: BaseException) -> None:
@@ -142,6 +183,9 @@ class RoutingLink(ABC):
 
     def call(self, *command: bytes | str) -> Any:
         return self.route(lambda server: server.call(*command))
+
+    def verify(self) -> None:
+        self.route(ServerLink.verify)
 
     def session(self, action: Callable[[DeadlineConnection], T]) -> T:
         return self.route(lambda server: server.session(action))

@@ -14,7 +14,9 @@ from taskmq.states import TERMINAL, TRANSITIONS, JobState
 from taskmq.transport import MOST_READIED
 from taskmq.transports._files import read_text
 
-__all__ = ["COMMANDS", "Script", "script"]
+from .receipts import RECEIPT_TTL
+
+__all__ = ["COMMANDS", "Script", "script", "script_with_receipt"]
 
 READING = ("modules", "store")
 LANES = (*READING, "jobs", "signals", "gates", "passes", "fair", "lanes", "moves")
@@ -58,6 +60,14 @@ them to drain the server."""
 BEGIN_WRITING = "redis.call('DEL', KEYS[2])"
 """A full server refuses what needs memory, unless the script has written before. This write needs
 none: its key never exists."""
+WITH_RECEIPT = """
+if redis.call('GET', KEYS[3]) == ARGV[#ARGV] then return '' end
+local answer = (function()
+{source}
+end)()
+if answer == '' then redis.pcall('SET', KEYS[3], ARGV[#ARGV], 'EX', {ttl}) end
+return answer
+"""
 
 
 @dataclass(frozen=True)
@@ -76,7 +86,19 @@ def script(name: str) -> Script:
     texts = [_module(part) if part in MODULES else _read(part) for part in parts]
     if name in WHEN_FULL:
         texts.append(BEGIN_WRITING)
-    source = "\n".join([*texts, _read(name)])
+    return _hashed(name, "\n".join([*texts, _read(name)]))
+
+
+@functools.cache
+def script_with_receipt(name: str) -> Script:
+    """A script whose empty answer means success, made safe to repeat (see receipts.py).
+
+    It takes the receipt's key as its third key, and the tag as its last argument.
+    """
+    return _hashed(name, WITH_RECEIPT.format(source=script(name).source, ttl=RECEIPT_TTL))
+
+
+def _hashed(name: str, source: str) -> Script:
     return Script(name, source, hashlib.sha1(source.encode(), usedforsecurity=False).hexdigest())
 
 

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 
 from redis.client import PubSub
 from redis.connection import AbstractConnection
-from redis.exceptions import NoScriptError, ResponseError
+from redis.exceptions import NoPermissionError, NoScriptError, ResponseError
 
 from taskmq.errors import SchemaMismatch, StoreFull, TransportError, TransportUnavailable
 from taskmq.support.deadlines import within
@@ -21,9 +21,10 @@ from .cluster import ClusterLink
 from .connections import DeadlineConnection
 from .errors import FAILURES, denies_command, translate
 from .failover import FailoverLink
-from .links import Link, ServerLink
+from .links import Link, ServerLink, StaleConnectionError
 from .options import Options
-from .scripts import script
+from .receipts import Receipt
+from .scripts import Script, script, script_with_receipt
 from .wire import Arguments, encode
 
 __all__ = ["SCHEMA", "WATCH_SCHEMA", "Server", "allows_scripting"]
@@ -34,12 +35,20 @@ SCHEMA = 1
 """Version of the keyspace; field ``version`` of the key ``{namespace}:meta``."""
 WATCH_SCHEMA = 1001
 """The version of a namespace that is used without scripts. Earlier releases refuse it."""
-OLDEST = (6, 2)
+OLDEST = (6, 0)
 VERSION = re.compile(rb"^redis_version:(\d+)\.(\d+)", re.MULTILINE)
 POLICY = re.compile(rb"^maxmemory_policy:(allkeys-\w+)", re.MULTILINE)
 MEMORY_LIMIT = re.compile(rb"^maxmemory:([1-9]\d*)", re.MULTILINE)
 PROBES = (("EVALSHA", "0" * 40, "0"), ("EVAL", "return 1", "0"))
 """The store needs both commands, and a server can deny either."""
+UNDECLARED_KEY_PROBE = """
+if type(redis.pcall('EXISTS', KEYS[1])) == 'table' then return 1 end
+return type(redis.pcall('EXISTS', ARGV[1])) == 'table' and 0 or 1
+"""
+"""Returns 0 on a server such as Dragonfly, whose scripts may use only the keys that they declare.
+The store's scripts compute their keys."""
+UNREPEATABLE = frozenset({"exchange", "write"})
+"""Scripts whose second run would lease more jobs, or report a conflict with the first."""
 
 log = logging.getLogger("taskmq.redis")
 
@@ -98,15 +107,23 @@ class Server:
         """Run a script: one round trip. Raises `TransportError`."""
         return self.send(command, encode(arguments))
 
-    def send(self, command: str, *values: bytes | str) -> Any:
+    def send(self, command: str, *values: bytes | str, receipt: Receipt | None = None) -> Any:
         """Run a script that has its arguments one by one. Raises `TransportError`."""
-        wanted, keys = script(command), ("2", self._key, self._missing)
+        if receipt is None:
+            wanted, words = script(command), ("2", self._key, self._missing, *values)
+        else:
+            keys = self._key, self._missing, self.name(receipt.name)
+            wanted, words = script_with_receipt(command), ("3", *keys, *values, receipt.tag)
         self._check()
         try:
+            if command == "write":
+                self._link.verify()
             try:
-                return self._link.call("EVALSHA", wanted.sha, *keys, *values)
-            except NoScriptError:  # a new server, or one that has restarted
-                return self._link.call("EVAL", wanted.source, *keys, *values)
+                return self._evaluate(wanted, words)
+            except StaleConnectionError:
+                if command in UNREPEATABLE:
+                    raise
+                return self._evaluate(wanted, words)
         except ResponseError as error:
             failure = self.translated(error)
             if not isinstance(failure, (TransportUnavailable, StoreFull)):
@@ -115,11 +132,23 @@ class Server:
         except FAILURES as error:
             raise self.translated(error) from error
 
+    def _evaluate(self, wanted: Script, words: tuple[bytes | str, ...]) -> Any:
+        try:
+            return self._link.call("EVALSHA", wanted.sha, *words)
+        except NoScriptError:  # a new server, or one that has restarted
+            return self._link.call("EVAL", wanted.source, *words)
+
     def session(self, action: Callable[[DeadlineConnection], T]) -> T:
-        """Lend one connection to ``action``. Raises `TransportError`."""
+        """Lend one connection to ``action``, whose first round trip must be safe to repeat.
+
+        Raises `TransportError`.
+        """
         self._check()
         try:
-            return self._link.session(action)
+            try:
+                return self._link.session(action)
+            except StaleConnectionError:
+                return self._link.session(action)
         except FAILURES as error:
             raise self.translated(error) from error
 
@@ -143,7 +172,7 @@ class Server:
         return list(zip(answer[::2], answer[1::2], strict=True))
 
     def allows_scripting(self) -> bool:
-        """Whether the server runs scripts for this user. Raises `TransportError`."""
+        """Whether the server runs the store's scripts for this user. Raises `TransportError`."""
         for probe in PROBES:
             try:
                 self._link.call(*probe)
@@ -155,7 +184,19 @@ class Server:
                 if is_temporary or not denies_command(error):
                     raise failure from error
                 return False
-        return True
+        return self._allows_undeclared_keys()
+
+    def _allows_undeclared_keys(self) -> bool:
+        try:
+            answer = self._link.call("EVAL", UNDECLARED_KEY_PROBE, "1", self._key, self._missing)
+        except NoPermissionError:  # for these keys: the first real call explains it
+            return True
+        except FAILURES as error:
+            failure = self.translated(error)
+            if isinstance(failure, (TransportUnavailable, StoreFull)):
+                raise failure from error
+            return False
+        return bool(answer)
 
     @property
     def lua_enabled(self) -> bool:

@@ -53,14 +53,9 @@ local function enter()
     end
   end
   if send('ZADD', 'order', order, 'NX') == #sizes then return {} end
-  local ids, known = {}, {}
-  for index = 1, #sizes do ids[index] = order[2 * index] end
-  for from = 1, #ids, MOST_VALUES do
-    local last = math.min(from + MOST_VALUES - 1, #ids)
-    for offset, place in ipairs(call('ZMSCORE', PREFIX .. 'order', unpack(ids, from, last))) do
-      local index = from + offset - 1
-      known[index] = tonumber(place) ~= seq + index
-    end
+  local known = {}
+  for index = 1, #sizes do
+    known[index] = tonumber(call('ZSCORE', PREFIX .. 'order', order[2 * index])) ~= seq + index
   end
   return known
 end

@@ -35,13 +35,9 @@ for _, each in ipairs(keys) do
   end
 end
 local places, sorted = {}, {}
-for start = 1, #ids, 3000 do
-  local last = math.min(start + 2999, #ids)
-  local found = call('ZMSCORE', PREFIX .. 'order', unpack(ids, start, last))
-  for index = start, last do
-    places[ids[index]] = tonumber(found[index - start + 1] or 0)
-    sorted[index] = ids[index]
-  end
+for index, id in ipairs(ids) do
+  places[id] = tonumber(call('ZSCORE', PREFIX .. 'order', id) or 0)
+  sorted[index] = id
 end
 table.sort(sorted, function(one, other) return places[one] < places[other] end)
 return sorted

@@ -1,0 +1,79 @@
+"""Receipts, which make a write safe to repeat when its reply was lost.
+
+A writer borrows a key and stores a random tag under it, atomically with the write. A repeat finds
+its tag there and writes nothing. After a reply, the next write reuses the key, so a process needs
+one key per concurrent writer and none per message. After no reply, the key stays with that write:
+the first attempt may still arrive after its repeat.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections import deque
+from collections.abc import Callable, Hashable
+from typing import NamedTuple, TypeVar
+
+__all__ = ["RECEIPT_TTL", "Receipt", "with_receipt"]
+
+T = TypeVar("T")
+
+RECEIPT_TTL = 600
+"""Seconds for which the server recognizes a repeat."""
+MAX_UNANSWERED = 1000
+
+
+class Receipt(NamedTuple):
+    name: str
+    """The key, within a namespace."""
+    tag: str
+    is_repeat: bool
+
+
+class _State:
+    def __init__(self) -> None:
+        self.free: deque[str] = deque()
+        self.unanswered: dict[Hashable, Receipt] = {}
+        self.lock = threading.Lock()
+
+
+_state = _State()
+
+
+def _reset() -> None:
+    global _state  # a forked child must not share its parent's keys
+    _state = _State()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_reset)
+
+
+def with_receipt(identify: Callable[[], Hashable], write: Callable[[Receipt], T]) -> T:
+    """Call ``write`` with a new receipt, or with that of an earlier attempt that raised.
+
+    ``identify`` returns a small value that is equal for repeats of a write, and for nothing else.
+    It is called only while some write is unanswered.
+    """
+    state = _state
+    earlier = state.unanswered.pop(identify(), None) if state.unanswered else None
+    receipt = earlier or Receipt(_borrow(state), os.urandom(8).hex(), False)
+    try:
+        answer = write(receipt)
+    except BaseException:
+        identity = identify()
+        with state.lock:
+            state.unanswered[identity] = receipt._replace(is_repeat=True)
+            for oldest in list(state.unanswered)[:-MAX_UNANSWERED]:
+                state.unanswered.pop(oldest, None)
+        raise
+    if earlier is None:
+        state.free.append(receipt.name)
+    return answer
+
+
+def _borrow(state: _State) -> str:
+    try:
+        return state.free.pop()
+    except IndexError:
+        return f"receipt:{os.urandom(8).hex()}"
