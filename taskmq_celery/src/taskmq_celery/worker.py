@@ -25,7 +25,9 @@ from .execution.custom_strategies import TakenJob, TakenJobs
 from .execution.dropped_tasks import report_dropped, report_skipped
 from .execution.received_job import ANNOUNCED_HEADER, ReceivedJob
 from .message import limits
+from .wire.mode import is_redis
 from .wire.policy import at_most_once_tasks
+from .wire.polling import idle_interval
 
 __all__ = [
     "MOST_HELD",
@@ -189,6 +191,7 @@ class EngineWorker:
             pool=pool,
             **({} if prefetch is None else {"prefetch": prefetch}),
             **(lease_settings(celery_app.conf) or (GREEN_LEASE if pool in LIBRARIES else {})),
+            idle_interval=idle_interval(celery_app.conf) if is_redis(celery_app.conf) else None,
             metrics=os.environ.get("TASKMQ_METRICS") or celery_app.conf.get("taskmq_metrics"),
             **plan.settings,
         )

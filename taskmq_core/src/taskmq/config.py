@@ -77,7 +77,7 @@ Kubernetes injects for a service named ``taskmq``."""
 DURATIONS = (
     *("lease", "heartbeat_interval", "shutdown_timeout", "publish_timeout", "block_timeout"),
     *("result_ttl", "key_ttl", "dedup_ttl", "park_ttl", "dead_letter_ttl"),
-    *("task_timeout", "task_hard_timeout", "poll_interval", "max_poll_interval"),
+    *("task_timeout", "task_hard_timeout", "poll_interval", "max_poll_interval", "idle_interval"),
 )
 SIZES = ("max_memory_per_child", "max_message_bytes", "max_result_bytes", "offload_above")
 URLS = ("transport", "result", "outbox", "payload_store", "celery_result_backend")
@@ -243,6 +243,9 @@ class Config:
     require: tuple[str, ...] = ()
     """Capabilities that the store must have (`taskmq.transport.Capabilities`), such as
     ``("durable", "shared")``. If one is missing, workers do not start and submits fail."""
+    idle_interval: float | None = None
+    """How often a worker that has no job and is not woken runs maintenance, sends its heartbeat and
+    reads the registry. ``None``: as often as a busy one, with maintenance every 10 seconds."""
 
     def __post_init__(self) -> None:
         if self.eager and not self.transport:  # Test settings often name no store.
@@ -493,6 +496,7 @@ _CHECKS: dict[str, Check] = {
     "prefetch": optional(count),
     "poll_interval": optional(positive),
     "max_poll_interval": optional(positive),
+    "idle_interval": optional(positive),
     "lease": positive,
     "heartbeat_interval": positive,
     "shutdown_timeout": not_negative,

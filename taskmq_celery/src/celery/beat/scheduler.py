@@ -16,6 +16,8 @@ from celery.schedules import crontab
 from celery.utils.log import get_logger
 from celery.utils.time import humanize_seconds, maybe_make_aware
 from taskmq_celery.configuration.broker_urls import carries_control
+from taskmq_celery.wire.kombu_sockets import close_idle_sockets
+from taskmq_celery.wire.mode import is_redis
 
 from .entries import (
     ScheduleEntry,
@@ -324,7 +326,10 @@ class Scheduler:
         """A producer on `connection`; ``None`` for a store that kombu does not know."""
         if not carries_control(self.app.conf.broker_write_url):
             return None
-        return self.Producer(self._ensure_connected(), auto_declare=False)
+        producer = self.Producer(self._ensure_connected(), auto_declare=False)
+        if is_redis(self.app.conf):
+            close_idle_sockets(producer.channel, keep_one=True)
+        return producer
 
     def _ensure_connected(self) -> Any:
         """`connection`, once the broker answers."""

@@ -22,6 +22,8 @@ from celery.events.event import Event, group_from
 from celery.states import FAILURE, REJECTED, RETRY
 from celery.utils.time import utcoffset
 from taskmq_celery.configuration.broker_urls import carries_control
+from taskmq_celery.wire.kombu_sockets import close_idle_sockets, socket_options
+from taskmq_celery.wire.mode import is_redis
 
 from .heartbeat import Heart
 from .outbox import Outbox, Told
@@ -170,13 +172,17 @@ class WorkerDispatcher(EventDispatcher):
         self._wait_for_results()
         if self.producer is None:
             # Nobody is there in time to answer the broker's heartbeats.
-            self.connection = self.app.connection_for_write(heartbeat=0)
+            self.connection = self.app.connection_for_write(
+                heartbeat=0, transport_options=socket_options(self.app.conf)
+            )
             self.producer = Producer(
                 self.connection,
                 exchange=self.exchange,
                 serializer=self.serializer,
                 auto_declare=False,
             )
+            if is_redis(self.app.conf):
+                close_idle_sockets(self.producer.channel, keep_one=True)
         tasks = [told for told in batch if group_from(told[0]) == "task"]
         if tasks:
             self.publish_together(tasks, self.producer)

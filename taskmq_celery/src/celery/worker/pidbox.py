@@ -10,7 +10,8 @@ from celery.exceptions import WorkerShutdown, WorkerTerminate
 from celery.platforms import EX_OK
 from celery.utils.collections import AttributeDict
 from celery.utils.log import get_logger
-from taskmq_celery.wire.mode import broker_kind
+from taskmq_celery.wire.kombu_sockets import SubscriptionCheck, socket_options
+from taskmq_celery.wire.mode import broker_kind, is_redis
 
 from . import state
 from .control import Panel
@@ -117,8 +118,13 @@ class Pidbox:
     def _connect(self) -> Any:
         """A connection that is open. Raises `_StoppedError`."""
         app = self.consumer.app
+        options = socket_options(app.conf)
+        if options:
+            options["health_check_interval"] = 0  # `SubscriptionCheck` tests the connection
         # Without heartbeats a load balancer drops this idle connection, and nobody notices.
-        connection = app.connection_for_read(heartbeat=self.consumer.amqheartbeat)
+        connection = app.connection_for_read(
+            heartbeat=self.consumer.amqheartbeat, transport_options=options
+        )
         self._errors = (*connection.recoverable_connection_errors, OSError)
         tries = Tries(connection, app.conf.broker_connection_max_retries)
 
@@ -141,7 +147,16 @@ class Pidbox:
         consumer = self.consumer
         channel = connection.channel()
         self.connection, self._anew = connection, False
-        self.node = consumer.app.control.mailbox(connection).Node(
+        conf, mailbox, source = (
+            consumer.app.conf,
+            consumer.app.control.mailbox(connection),
+            connection,
+        )
+        if is_redis(conf):
+            source = SubscriptionCheck(conf, connection, channel)
+            # The pool's connections have no timeout, so a reply could wait for ever.
+            mailbox.uses_pool = conf.broker_read_url != conf.broker_write_url
+        self.node = mailbox.Node(
             consumer.hostname,
             state=AttributeDict(
                 app=consumer.app,
@@ -157,7 +172,7 @@ class Pidbox:
         while not (self._is_over or self._anew):
             connection.heartbeat_check(consumer.app.conf.broker_heartbeat_checkrate)
             try:
-                connection.drain_events(timeout=PAUSE)
+                source.drain_events(timeout=PAUSE)
             except TimeoutError:
                 continue
 

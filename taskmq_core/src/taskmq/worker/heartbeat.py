@@ -15,6 +15,7 @@ from taskmq.errors import TransportError
 from taskmq.events import QueueDepth, WorkerHeartbeat
 from taskmq.records import WorkerRecord
 
+from .idle import IdleGate
 from .process_liveness import mark_of_this_process
 
 __all__ = ["Heartbeat", "describe_worker"]
@@ -23,9 +24,18 @@ logger = logging.getLogger("taskmq.worker")
 
 
 class Heartbeat:
-    """One worker's entry in the registry. ``load`` gives (running, processed)."""
+    """One worker's entry in the registry. ``load`` gives (running, processed).
 
-    def __init__(self, app: App, record: WorkerRecord, load: Callable[[], tuple[int, int]]) -> None:
+    With ``gate``, an idle worker writes its entry less often, and the entry says so.
+    """
+
+    def __init__(
+        self,
+        app: App,
+        record: WorkerRecord,
+        load: Callable[[], tuple[int, int]],
+        gate: IdleGate | None = None,
+    ) -> None:
         self.record = record
         """The entry as it was when the worker began, or was last resized."""
         self.registered = False
@@ -33,10 +43,12 @@ class Heartbeat:
         """Omit the process mark by which other workers detect that this one has exited."""
         self._app = app
         self._load = load
+        self._gate = gate
 
     def register(self) -> None:
         """Enter the worker, and offer it the parked jobs of its tasks. Raises `TransportError`."""
         transport = self._app.transport
+        self._is_due()
         transport.register(self._current())
         self.registered = True
         unparked = transport.unpark(self.record.tasks)
@@ -53,13 +65,17 @@ class Heartbeat:
 
     def beat(self) -> None:
         """Renew the entry; a store that does not answer is tried again at the next beat."""
+        is_due = self._is_due()
         record = self._current()
         try:
-            self._app.transport.register(record)
+            if is_due:
+                self._app.transport.register(record)
             if self._app.emitter.active:
                 self._emit(record)
         except TransportError as error:
             logger.debug("cannot send a heartbeat: %s", error)
+            if self._gate is not None:
+                self._gate.reopen()
 
     def deregister(self) -> None:
         """Take the entry out, if the store answers; it goes stale otherwise."""
@@ -68,12 +84,22 @@ class Heartbeat:
         except TransportError as error:
             logger.warning("cannot deregister, the entry will go stale: %s", error)
 
+    def _is_due(self) -> bool:
+        gate = self._gate
+        if gate is not None and (self.anonymous or not gate.was_idle):
+            gate.reopen()  # the stored entry promises a heartbeat at the usual interval
+        return gate is None or gate.passes()
+
     def _current(self) -> WorkerRecord:
         running, processed = self._load()
+        interval = self.record.heartbeat_interval
+        if self._gate is not None and self._gate.was_idle:
+            interval = max(interval, self._gate.interval)
         return msgspec.structs.replace(
             self.record,
             process=None if self.anonymous else self.record.process,
             heartbeat_at=self._app.clock.now(),
+            heartbeat_interval=interval,
             running=running,
             processed=processed,
         )

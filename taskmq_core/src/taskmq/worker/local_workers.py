@@ -16,6 +16,7 @@ from taskmq.records import Dropped, WorkerRecord
 from taskmq.transport import Transport
 
 from .heartbeat import Heartbeat
+from .idle import IdleGate
 from .process_liveness import has_ended
 
 __all__ = ["LocalWorkers"]
@@ -32,7 +33,8 @@ class LocalWorkers:
     """Watches the workers on the same host as the one that ``heartbeat`` describes.
 
     ``on_reclaim`` is called after jobs are reclaimed. ``on_dropped`` receives the jobs that
-    ended because they were reclaimed too often.
+    ended because they were reclaimed too often. ``gate`` spares an idle worker the reads of the
+    registry: a new worker matters only once it has taken a job, whose arrival wakes this one too.
     """
 
     def __init__(
@@ -41,11 +43,13 @@ class LocalWorkers:
         heartbeat: Heartbeat,
         on_reclaim: Callable[[], None],
         on_dropped: Callable[[Sequence[Dropped]], None] = lambda dropped: None,
+        gate: IdleGate | None = None,
     ) -> None:
         self._transport = transport
         self._heartbeat = heartbeat
         self._on_reclaim = on_reclaim
         self._on_dropped = on_dropped
+        self._gate = gate
         self._known: list[WorkerRecord] = []
         self._read_at = 0.0
         self._shared_until = 0.0
@@ -63,11 +67,13 @@ class LocalWorkers:
             self._look()
         except TransportError as error:
             logger.debug("cannot check the other workers on this host: %s", error)
+            if self._gate is not None:
+                self._gate.reopen()
 
     def _look(self) -> None:
         if self._heartbeat.record.process is None or not self._transport.capabilities.shared:
             return
-        if time.monotonic() >= self._read_at:
+        if time.monotonic() >= self._read_at and (self._gate is None or self._gate.passes()):
             self._read()
         for other in self._known[:]:
             if _is_gone(other):

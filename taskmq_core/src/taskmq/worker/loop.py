@@ -42,7 +42,9 @@ logger = logging.getLogger("taskmq.worker")
 
 MAINTENANCE_INTERVAL = 5.0
 IDLE_MAINTENANCE_INTERVAL = 10.0
-"""Also how long a wake-up that got lost on its way can go unnoticed."""
+"""The default, which is also how long a lost wake-up can go unnoticed."""
+LONGEST_WAIT = 10.0
+"""Seconds. A loop that waits much longer counts as stuck."""
 PLANS_INTERVAL = 1800.0
 """Seconds between two looks for the plans and progress reports of jobs that are gone."""
 RETENTION_INTERVAL = 60.0
@@ -90,6 +92,7 @@ class Loop:
         on_leaving: Callable[[], None] | None = None,
         on_outcomes: Callable[[Sequence[Outcome]], None] | None = None,
         taken: HookDeliveries | None = None,
+        idle_interval: float | None = None,
     ) -> None:
         self._app = app
         self._pool = parts.pool
@@ -112,6 +115,8 @@ class Loop:
         """Submitted to the pool and not finished."""
         self.interrupted = 0
         """Ended by this loop, and given back."""
+        self.activity = 0
+        """Counts the rounds in which the store signalled a change or a job finished."""
         self.stall_detector = parts.fetcher.stall_detector
         self._lowest = 0  # priority of the least urgent delivery that may be unstarted
         self._look = True  # the store may have something that we have not seen
@@ -121,7 +126,8 @@ class Loop:
         self._leave_at: float | None = None  # end of the shutdown timeout, once stopping
         self._maintain_at = self._retention_at = 0.0
         self._plans_at = self._monotonic() + PLANS_INTERVAL
-        self._maintained_after = -1  # jobs processed when maintenance was last done
+        self._is_maintained = False
+        self._idle_interval = idle_interval or IDLE_MAINTENANCE_INTERVAL
 
     # -- the loop ----------------------------------------------------------------------------
 
@@ -175,6 +181,7 @@ class Loop:
         if outcomes:
             self.in_pool -= len(outcomes)
             self._moved_at, self._stalled = self._monotonic(), False
+            self._record_activity()
             self._fetcher.unsent += [outcome.settlement for outcome in outcomes]
             self._prefetch.observe(len(outcomes), sum([outcome.runtime for outcome in outcomes]))
             if self._on_outcomes is not None:
@@ -188,9 +195,14 @@ class Loop:
             self._collect_updates()
         if self._inbox.take_notice():
             self._look = True
+            self._record_activity()
         if self._due_at is not None and self._app.clock.now() >= self._due_at:
             self._due_at = None
             self._look = True
+
+    def _record_activity(self) -> None:
+        self.activity += 1
+        self._maintain_at = min(self._maintain_at, self._monotonic() + MAINTENANCE_INTERVAL)
 
     def _collect_updates(self) -> None:
         self._inbox.has_updates = False
@@ -309,7 +321,7 @@ class Loop:
                 if self._due_at is not None:
                     until.append(self._monotonic() + self._due_at - self._app.clock.now())
                 watches = True
-        seconds = max(0.0, min(until) - self._monotonic())
+        seconds = min(max(0.0, min(until) - self._monotonic()), LONGEST_WAIT)
         if watches:
             self._wakeups.watch()
         self._inbox.wait(seconds)
@@ -321,7 +333,7 @@ class Loop:
             return True
         if not until_idle or self._look or self._fetcher.resume_at:
             return False
-        return self._maintained_after >= 0  # what it sees to may be there to run
+        return self._is_maintained  # what it sees to may be there to run
 
     # -- giving back -------------------------------------------------------------------------
 
@@ -448,10 +460,8 @@ class Loop:
         now = self._monotonic()
         if now < self._maintain_at or now < self._fetcher.resume_at:
             return
-        processed = self._fetcher.tally.processed
-        busy = processed != self._maintained_after
-        self._maintained_after = processed
-        interval = MAINTENANCE_INTERVAL if busy else IDLE_MAINTENANCE_INTERVAL
+        self._is_maintained = True
+        interval = self._idle_interval
         self.stall_detector.at(LoopPhase.STORE)
         try:
             report = self._app.transport.maintain()
@@ -466,6 +476,7 @@ class Loop:
                 interval = BACKLOG_INTERVAL
         except TransportError as error:
             logger.debug("cannot run maintenance: %s", error)
+            interval = min(interval, IDLE_MAINTENANCE_INTERVAL)
         except Exception:
             logger.exception("maintenance failed")
         self.stall_detector.at(LoopPhase.WORKING)

@@ -28,6 +28,7 @@ from .fetcher import Fetcher
 from .health import Health
 from .heartbeat import Heartbeat, describe_worker
 from .hook_deliveries import HookDeliveries, Take
+from .idle import IdleGate
 from .inbox import Inbox
 from .interrupt import interrupted_settlement
 from .lease_helper import LeaseHelper
@@ -152,12 +153,15 @@ class Session:
             on_leaving=on_leaving,
             on_outcomes=on_outcomes,
             taken=HookDeliveries(inbox, take, most_taken),
+            idle_interval=config.idle_interval,
         )
         record = describe_worker(
             app, config, name=name, queues=tuple(queues), slots=self.pool.slots
         )
-        self.heartbeat = Heartbeat(app, record, self._load)
-        self._local_workers = LocalWorkers(transport, self.heartbeat, inbox.notice, inbox.drop)
+        self.heartbeat = Heartbeat(app, record, self._load, self._idle_gate())
+        self._local_workers = LocalWorkers(
+            transport, self.heartbeat, inbox.notice, inbox.drop, self._idle_gate()
+        )
         self._periodic = PeriodicRunner()
         self._periodic.every(config.lease * RENEW_EVERY, self.keeper.renew)
         self._periodic.every(config.lease * RENEW_EVERY, self._lease_helper.beat)
@@ -199,6 +203,14 @@ class Session:
         self._inbox.notice()
         told = "none" if rate is None else f"{rate.amount} in {rate.per:g} s"
         logger.info("rate limit of %s: %s", task, told)
+
+    def _idle_gate(self) -> IdleGate | None:
+        interval = self._setting.config.idle_interval
+        return None if interval is None else IdleGate(interval, self._activity)
+
+    def _activity(self) -> float:
+        """A value that stays the same only while the worker has no job and is not woken."""
+        return time.monotonic() if self.loop.in_pool else self.loop.activity
 
     def _weights(self, queues: Sequence[str]) -> dict[str, int]:
         return {queue: self._setting.config.weight(queue) for queue in queues}

@@ -10,7 +10,7 @@ __all__ = ["STUCK_AFTER", "LoopPhase", "StallDetector"]
 STUCK_AFTER = 30.0
 """Seconds that one step of the loop may take, by default. It takes milliseconds."""
 LONGEST_WAIT = 60.0
-"""No wait of the loop is longer than that between two maintenances, which is ten seconds."""
+"""The loop itself waits for ten seconds at most."""
 LONGEST_CALL = 300.0
 """A store that does not answer is no reason to end a worker. But its client has time limits, and
 one that has not come back after so long never will."""

@@ -42,7 +42,7 @@ class BrokerTransport(MergedTransport):
     def __init__(self, app: Any) -> None:
         self.queues = QueueTransport(app)
         self.chosen = chosen_store(app)
-        self.implicit = [] if self.chosen else implicit_stores(app, self.queues.admin)
+        self.implicit = [] if self.chosen else implicit_stores(app, self.queues)
         self._is_redis = is_redis(app.conf)
         self._has_warned = self._is_redis  # every worker can open the store on its own broker
         if self.chosen:

@@ -103,6 +103,12 @@ class QueueConsumer:
             due_at = dispatcher.jobs.next_due_at()
         return Exchange(deliveries=deliveries, dropped=dropped, next_due_at=due_at)
 
+    def store_signals(self) -> tuple[float, int] | None:
+        """See `Driver.store_signals`. The value also changes with each connection."""
+        driver = self._driver
+        count = None if driver is None else driver.store_signals()
+        return None if count is None else (self.connected_at, count)
+
     def _has_free_slots(self) -> bool:
         return len(self.dispatcher.jobs.by_id) < self.link.slots()
 

@@ -14,6 +14,7 @@ from taskmq.plugins import open_transport
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.support.urls import without_passwords
 from taskmq.transport import Enqueued, Listener, Transport
+from taskmq.worker.idle import IdleGate
 from taskmq_celery.wire.forwarding import ForwardingTransport
 
 from .drivers.base import logger
@@ -42,6 +43,8 @@ class OptionalStore(ForwardingTransport):
         self.name = without_passwords(url)
         self.is_shared, self.may_create = is_shared, may_create
         self.is_open = False
+        self.gate: IdleGate | None = None
+        """Limits how often a waiting worker looks for the store."""
         self._exists, self._open_store = exists, open_store
         self._interval, self._probe_at = interval, 0.0
         self._has_failed = False
@@ -82,7 +85,10 @@ class OptionalStore(ForwardingTransport):
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
     ) -> Listener:
-        if not self.probe():
+        if self.gate is not None and not self.is_open and self.gate.passes():
+            self._probe_at = 0.0
+            self.probe()
+        if not (self.probe() if self.gate is None else self.is_open):
             raise TransportUnavailable(f"{self.name} does not exist")
         return super().listen(queues, jobs, kinds)
 

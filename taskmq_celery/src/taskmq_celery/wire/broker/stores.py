@@ -17,13 +17,16 @@ from taskmq import Transport
 from taskmq.clock import SystemClock
 from taskmq.plugins import open_transport
 from taskmq.transports.amqp.options import Options, parse
+from taskmq.worker.idle import IdleGate
 from taskmq_celery.configuration.broker_urls import BROKERS, STORES, broker_url, store_of_results
 from taskmq_celery.configuration.local_store import existing_file, writable_file
 from taskmq_celery.wire.mode import first_url, is_redis, named_store, wire_of
+from taskmq_celery.wire.polling import idle_interval
 
 from .admin import BrokerAdmin
 from .optional_store import OptionalStore
 from .shared_store import AnnouncedJobs
+from .transport import QueueTransport
 
 __all__ = ["chosen_store", "implicit_stores"]
 
@@ -50,7 +53,7 @@ def chosen_store(app: Any) -> Transport | None:
     return _open(named or broker_url(conf.broker_write_url))
 
 
-def implicit_stores(app: Any, admin: BrokerAdmin) -> list[OptionalStore]:
+def implicit_stores(app: Any, queues: QueueTransport) -> list[OptionalStore]:
     """The stores that were used when none was named. New jobs go to the first possible one."""
     conf, stores = app.conf, []
     scheme = _scheme(conf)
@@ -58,9 +61,11 @@ def implicit_stores(app: Any, admin: BrokerAdmin) -> list[OptionalStore]:
         redis = import_module(REDIS_STORE)
         exists, opener = partial(redis.store_exists, app), partial(redis.open_store, app)
         url = first_url(conf.broker_read_url)
-        return [OptionalStore(url, exists, opener, interval=REDIS_INTERVAL)]
+        store = OptionalStore(url, exists, opener, interval=REDIS_INTERVAL)
+        store.gate = IdleGate(idle_interval(conf), queues.store_signals)
+        return [store]
     if scheme in BROKERS and store_of_results(conf.result_backend):
-        stores.append(_in_result_backend(app, admin))
+        stores.append(_in_result_backend(app, queues.admin))
     elif scheme in STORES:
         url = broker_url(conf.broker_write_url)
         exists, opener = partial(_has_schema, url), partial(_open, url)

@@ -29,6 +29,7 @@ from taskmq.transport import (
 )
 from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.wire.forwarding import ForwardingTransport
+from taskmq_celery.wire.polling import polling_interval
 
 from .admin import BrokerAdmin
 from .consumer import QueueConsumer, WorkerLink
@@ -135,6 +136,13 @@ class QueueTransport(ForwardingTransport):
             with self._lock:
                 self._listeners.add(listener)
         return listener
+
+    def store_signals(self) -> object:
+        """A value that changes whenever a store on this broker may have got a job."""
+        counts = [consumer.store_signals() for consumer in self._consumers.values()]
+        if counts and None not in counts:
+            return counts
+        return time.monotonic() // (polling_interval(self._app.conf) or 1.0)
 
     def _notify(self) -> None:
         with self._lock:

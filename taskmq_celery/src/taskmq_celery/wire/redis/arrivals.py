@@ -2,50 +2,66 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from typing import Any
 
-from taskmq.clock import SystemClock
-from taskmq.plugins import open_transport
+from taskmq.transports.redis.inbound import Lists
 from taskmq.transports.redis.list_watcher import ListWatcher
 from taskmq.transports.redis.options import Options
 from taskmq.transports.redis.server import Server
+from taskmq_celery.wire.polling import check_interval, polling_interval
 
 __all__ = ["Arrivals"]
 
-RECHECK = 1.0
-"""Seconds between two reads of empty lists, in case the watcher's connection is broken."""
-
 
 class Arrivals:
-    """Calls ``wake``, in a thread of its own, when one of the lists gets a message."""
+    """Calls ``wake``, in a thread of its own, when one of the lists gets a message.
 
-    def __init__(self, options: Options, keys: Sequence[str], wake: Callable[[], None]) -> None:
+    Raises `taskmq.errors.TransportError` if it cannot connect.
+    """
+
+    def __init__(
+        self,
+        conf: Any,
+        options: Options,
+        lists: Lists,
+        queues: Sequence[str],
+        wake: Callable[[], None],
+    ) -> None:
+        self.count = 0
+        """How often it has woken the worker."""
         self._wake = wake
-        self._read_at = 0.0
-        listener = open_transport("memory://", clock=SystemClock()).listen()
-        self._watcher = ListWatcher(Server(replace(options, alternates=())), keys, listener)
-        self._watcher.wake = self._on_arrival
+        self._is_due, self._is_waiting = True, False
+        server = Server(replace(options, alternates=()))
+        watch = lists.watch(server, queues, check_interval(conf), polling_interval(conf))
+        self._watcher = ListWatcher(server, watch)
+
+    @property
+    def native_signals(self) -> int | None:
+        """Changes when a native job may have been stored; ``None`` if that cannot be seen."""
+        return self._watcher.signals if self._watcher.is_tracked else None
 
     def take(self) -> bool:
         """Whether to read the lists now. Call `expect` afterwards."""
-        now = time.monotonic()
-        if now < self._read_at:
+        if not self._is_due:
             return False
-        self._read_at = now + RECHECK
+        self._is_due = False
         return True
 
     def expect(self, *, more: bool) -> None:
         """Say whether the read has left messages in the lists."""
         if more:
-            self._read_at = 0.0
-        else:
-            self._watcher.arm()
+            self._is_due = True
+        elif not self._is_waiting:
+            self._is_waiting = True
+            self._watcher.call_back(self._on_arrival)
 
     def close(self) -> None:
         self._watcher.close()
 
     def _on_arrival(self) -> None:
-        self._read_at = 0.0
+        self._watcher.clear()
+        self._is_waiting, self._is_due = False, True
+        self.count += 1
         self._wake()

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import json
 import logging
+import math
 import os
 import time
 import uuid
@@ -28,7 +29,7 @@ from taskmq.worker.process_liveness import has_ended, mark_of_this_process
 
 from .pipelines import Command, Pipelines
 
-__all__ = ["OWNERS", "Claims", "Slot", "live_owners", "recover"]
+__all__ = ["OWNERS", "Claims", "Owner", "Slot", "recover"]
 
 logger = logging.getLogger("celery.worker.consumer.consumer")
 
@@ -42,11 +43,18 @@ class Slot(NamedTuple):
     key: str
 
 
-class _Process(msgspec.Struct):
+class Owner(msgspec.Struct):
     """The value of a lease. It lets workers on the same host see that the owner has exited."""
 
     pid: int
     mark: ProcessMark | None
+
+    def has_exited(self) -> bool:
+        """False if the process cannot be seen from here."""
+        here, there = mark_of_this_process(), self.mark
+        if here and there and (here.boot, here.namespaces) == (there.boot, there.namespaces):
+            return has_ended(self.pid, there)
+        return False
 
 
 class Claims:
@@ -55,20 +63,21 @@ class Claims:
     def __init__(self, prefix: str, lease: float) -> None:
         self.owner = uuid.uuid4().hex
         self._prefix, self._lease = prefix, lease
+        self._lease_ms = max(1, int(lease * 1000))
         self._key = f"{prefix}{OWNERS}:{self.owner}"
-        self._process = msgspec.json.encode(_Process(os.getpid(), mark_of_this_process()))
+        self._process = msgspec.json.encode(Owner(os.getpid(), mark_of_this_process()))
         self._counts = Counter[str]()
         self._retired = Counter[str]()
         self._free: defaultdict[str, list[Slot]] = defaultdict(list)
         self._unanswered: list[Slot] = []
-        self._renew_at = 0.0
+        self._renewed_at = -math.inf
 
     def resume(self, redis: Pipelines) -> None:
         """Go on over a new connection, and return the messages whose claim got no reply."""
         # A command of the old connection may still arrive: no slot that it names is used again.
         self._retired = self._counts.copy()
         self._free.clear()
-        self._renew_at = 0.0
+        self._renewed_at = -math.inf
         self.renew(redis)
         self.release(redis, self._unanswered)
         self._unanswered = []
@@ -103,10 +112,14 @@ class Claims:
             commands += [("LPUSHX", slot.key, payload), ("LTRIM", slot.key, 0, 0)]
         redis.atomically(commands)
 
-    def renew(self, redis: Pipelines) -> None:
-        if time.monotonic() >= self._renew_at:
+    def renew(self, redis: Pipelines, *, is_idle: bool = False) -> None:
+        """With no message held, the lease only shows that a worker without Lua is running."""
+        now = time.monotonic()
+        if now < self._renewed_at + self._lease / (2 if is_idle else 4):
+            return
+        if not (is_idle and redis.call("PEXPIRE", f"{self._key}:lease", self._lease_ms)):
             redis.atomically(self._registration())
-            self._renew_at = time.monotonic() + self._lease / 4
+        self._renewed_at = now
 
     def end(self, redis: Pipelines) -> None:
         """Give up the lease, and return whatever is still held."""
@@ -116,7 +129,7 @@ class Claims:
     def _registration(self) -> list[Command]:
         """Part of every claim, because the owner may have been taken for dead meanwhile."""
         commands: list[Command] = [
-            ("SET", f"{self._key}:lease", self._process, "PX", max(1, int(self._lease * 1000))),
+            ("SET", f"{self._key}:lease", self._process, "PX", self._lease_ms),
             ("SADD", self._prefix + OWNERS, self.owner),
         ]
         if counts := [word for pair in self._counts.items() for word in pair]:
@@ -144,19 +157,15 @@ def _return_messages(redis: Pipelines, slots: Sequence[Slot]) -> bool:
     return redis.atomically([*pushes, ("DEL", *keys)]) is not None
 
 
-def live_owners(redis: Pipelines, prefix: str) -> dict[str, bool]:
-    """Whether each owner of slots is alive."""
-    owners = [each.decode() for each in redis.call("SMEMBERS", prefix + OWNERS)]
-    leases = redis.send([("GET", f"{prefix}{OWNERS}:{owner}:lease") for owner in owners])
-    here = mark_of_this_process() if owners else None
-    return {owner: _is_alive(lease, here) for owner, lease in zip(owners, leases, strict=True)}
-
-
-def recover(redis: Pipelines, prefix: str) -> None:
-    """Return the messages of dead workers to their lists."""
-    dead = [owner for owner, is_alive in live_owners(redis, prefix).items() if not is_alive]
-    if count := sum(_recover_owner(redis, prefix, owner) for owner in dead):
+def recover(redis: Pipelines, prefix: str) -> dict[str, Owner]:
+    """Return the messages of dead workers to their lists. The result is the live owners."""
+    names = [each.decode() for each in redis.call("SMEMBERS", prefix + OWNERS)]
+    keys = [f"{prefix}{OWNERS}:{name}:lease" for name in names]
+    owners = zip(names, map(_live_owner, redis.call("MGET", *keys) if keys else ()), strict=True)
+    alive = {name: owner for name, owner in owners if owner is not None}
+    if count := sum(_recover_owner(redis, prefix, name) for name in names if name not in alive):
         logger.warning("Returned %d messages of dead workers to their queues", count)
+    return alive
 
 
 def _recover_owner(redis: Pipelines, prefix: str, owner: str) -> int:
@@ -165,7 +174,7 @@ def _recover_owner(redis: Pipelines, prefix: str, owner: str) -> int:
     lease = f"{key}:lease"
     while True:
         _, process, fields = redis.send([("WATCH", key, lease), ("GET", lease), ("HGETALL", key)])
-        if _is_alive(process, mark_of_this_process()):
+        if _live_owner(process) is not None:
             redis.call("UNWATCH")
             return count
         if not fields:
@@ -189,14 +198,9 @@ def _slot_of(owner_key: str, source: str, number: int) -> Slot:
     return Slot(source, number, f"{owner_key}:{number}:{source}")
 
 
-def _is_alive(lease: bytes | None, here: ProcessMark | None) -> bool:
-    if lease is None:
-        return False
-    process = msgspec.json.decode(lease, type=_Process)
-    there = process.mark
-    if here and there and (here.boot, here.namespaces) == (there.boot, there.namespaces):
-        return not has_ended(process.pid, there)
-    return True
+def _live_owner(lease: bytes | None) -> Owner | None:
+    owner = None if lease is None else msgspec.json.decode(lease, type=Owner)
+    return None if owner is None or owner.has_exited() else owner
 
 
 def _redelivered(payload: bytes) -> bytes:

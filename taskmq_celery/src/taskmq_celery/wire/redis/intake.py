@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from taskmq.envelope import DAY, Envelope
 from taskmq.errors import TransportError
 from taskmq.model.failures import describe
+from taskmq.records import MaintenanceReport
 from taskmq.transport import (
     Ack,
     DeadLetter,
@@ -32,7 +33,7 @@ from taskmq_celery.message import ID, KEY, MESSAGE
 from taskmq_celery.wire.forwarding import ForwardingTransport, with_fields
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
 
-from .kombu_channel import KombuChannel
+from .list_consumer import ListConsumer
 from .payloads import parse_payload
 from .revocations import is_revoked
 
@@ -69,20 +70,23 @@ class Intake(ForwardingTransport):
         self._order = cycle_by_name(strategy or "round_robin")()
         self._queues: list[str] = []
         self._unsent: list[Settlement] = []
+        self._consumers: set[ListConsumer] = set()
 
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
     ) -> Listener:
-        if not queues:
+        if jobs or kinds or not queues:  # not a worker
             return self._store.listen(queues, jobs, kinds)
-        channel = KombuChannel(self._app, self._store.lists, queues, self._store.push_temporary)
-        try:
-            watcher = self._store.watch(queues, jobs, kinds)
-        except BaseException:
-            channel.close()
-            raise
-        watcher.on_close.append(channel.close)
-        return watcher
+        consumer = ListConsumer(self._app, self._store, queues)
+        consumer.listener.on_close.append(lambda: self._consumers.discard(consumer))
+        self._consumers.add(consumer)
+        return consumer.listener
+
+    def maintain(self, limit: int = 1000) -> MaintenanceReport:
+        report = self._store.maintain(limit)
+        for consumer in tuple(self._consumers):
+            consumer.sweep()
+        return report
 
     def exchange(
         self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None

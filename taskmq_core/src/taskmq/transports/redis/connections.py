@@ -43,13 +43,14 @@ try:
 except ImportError:  # hiredis is missing, or older than 2.1
     pack_command = None
 
-__all__ = ["DeadlineConnection", "checkout", "new_pool"]
+__all__ = ["SUPPORTS_RESP3", "DeadlineConnection", "checkout", "new_pool"]
 
 UNLIMITED = 2**31
 """Connections in a pool. redis-py 8 would refuse the 101st concurrent thread or greenlet."""
 TIMEOUT_TOLERANCE = 0.01
 """Seconds by which a socket's timeout may differ from the deadline. A change is a system call."""
 CAN_CHANGE_TIMEOUT = hasattr(Connection, "update_current_socket_timeout")  # redis-py 7 and later
+SUPPORTS_RESP3 = not redis.__version__.startswith("4.")
 NEEDS_COMMAND_NAME = tuple(map(int, redis.__version__.split(".")[:2])) < (5, 3)
 
 
@@ -137,7 +138,9 @@ class DeadlineConnection(_Base):  # type: ignore[misc]  # see _Base
                 raise
         # redis-py 8 relies on select.poll if it was imported before eventlet removed that.
         try:
-            reply = super().read_response(timeout=timeout, disconnect_on_error=False)
+            reply = super().read_response(
+                timeout=timeout, disconnect_on_error=False, push_request=True
+            )
         except redis.TimeoutError:
             return False
         self.early_replies.append(reply)
@@ -246,7 +249,7 @@ def _settings(options: Options, protocol: int) -> dict[str, Any]:
         "socket_timeout": options.timeout,
         "retry": Retry(NoBackoff(), 0),
     }
-    if not redis.__version__.startswith("4."):  # redis-py 4 has no choice: it speaks RESP2
+    if SUPPORTS_RESP3:
         settings["protocol"] = protocol
     if options.unix_socket is None:
         settings["socket_connect_timeout"] = options.connect_timeout

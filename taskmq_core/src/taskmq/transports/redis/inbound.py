@@ -16,8 +16,9 @@ from taskmq.envelope import Sealed
 from taskmq.transport import Delivery, Enqueued, Exchange, Reservation, Settlement
 
 from .enqueue import enqueue
-from .list_watcher import ListWatcher
+from .list_watcher import ListWatcher, Watch
 from .options import Options
+from .server import Server
 from .transport import RedisTransport
 from .wire import encode
 
@@ -54,6 +55,18 @@ class Lists(msgspec.Struct, kw_only=True):
         base = self.keys.get(queue) or self.prefix + queue
         return {step: base + end for step, end in zip(self.steps, self.suffixes, strict=True)}
 
+    def watch(
+        self,
+        server: Server,
+        queues: Sequence[str],
+        check_interval: float,
+        poll_interval: float | None,
+    ) -> Watch:
+        """The lists of these queues, and the channels that announce their stored jobs."""
+        keys = [key for queue in queues for key in self.of(queue).values()]
+        channels = [server.name(f"queue:{queue}") for queue in queues]
+        return Watch(keys, channels, check_interval, poll_interval, len(queues) > 1)
+
 
 def wrapped_message(envelope: bytes) -> bytes | None:
     """The message inside the envelope of an inbound job; ``None`` for any other envelope."""
@@ -66,7 +79,6 @@ class InboundStore(RedisTransport):
     def __init__(self, options: Options, clock: Clock, lists: Lists) -> None:
         super().__init__(options, clock)
         self.lists = lists
-        self._watchers: set[ListWatcher] = set()
 
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         return enqueue(self._server, sealed, self._now(), lists=self.lists) if sealed else []
@@ -84,21 +96,14 @@ class InboundStore(RedisTransport):
         arguments["lists"] = self.lists
         if unrecorded:
             arguments["unrecorded"] = [(each.job_id, each.token) for each in unrecorded]
-        answer = self._exchanged(*self._server.send("exchange", encode(arguments)))
-        if reservation is not None and len(answer.deliveries) < reservation.limit:
-            for watcher in tuple(self._watchers):
-                watcher.arm()
-        return answer
+        return self._exchanged(*self._server.send("exchange", encode(arguments)))
 
     def watch(
-        self, queues: Sequence[str], jobs: Sequence[str], kinds: Sequence[str]
+        self, queues: Sequence[str], check_interval: float, poll_interval: float | None
     ) -> ListWatcher:
-        """Like `listen`, and also wakes for messages in the lists of these queues."""
-        keys = [key for queue in queues for key in self.lists.of(queue).values()]
-        watcher = ListWatcher(self._server, keys, self.listen(queues, jobs, kinds))
-        watcher.on_close.append(lambda: self._watchers.discard(watcher))
-        self._watchers.add(watcher)
-        return watcher
+        """Like ``listen(queues)``, and also wakes for messages in the lists of these queues."""
+        watch = self.lists.watch(self._server, queues, check_interval, poll_interval)
+        return ListWatcher(self._server, watch, lambda: self.listen(queues))
 
     def claim(self, key: str, owner: str, ttl: float) -> bool:
         """Whether ``owner`` is the first to claim a key, which then expires after ``ttl``."""

@@ -56,8 +56,8 @@ class Link(Protocol):
     def session(self, action: Callable[[DeadlineConnection], T]) -> T:
         """Lend one connection to ``action``. It is closed if ``action`` raises."""
 
-    def subscriber(self) -> AbstractConnection:
-        """An open RESP2 connection, which the caller disconnects."""
+    def subscriber(self, protocol: int) -> AbstractConnection:
+        """An open connection in this version of RESP, which the caller disconnects."""
 
     def pubsub(self, channel: bytes) -> PubSub:
         """A `PubSub` that has requested ``channel``, which the caller closes."""
@@ -156,8 +156,8 @@ class ServerLink:
         if isinstance(error, redis.TimeoutError):
             self.close()  # idle connections may be half-open too: each would time out
 
-    def subscriber(self) -> AbstractConnection:
-        return checkout(new_pool(self._options, PUBSUB_PROTOCOL))
+    def subscriber(self, protocol: int) -> AbstractConnection:
+        return checkout(new_pool(self._options, protocol))
 
     def pubsub(self, channel: bytes) -> PubSub:
         pubsub = PubSub(new_pool(self._options, PUBSUB_PROTOCOL))
@@ -190,8 +190,8 @@ class RoutingLink(ABC):
     def session(self, action: Callable[[DeadlineConnection], T]) -> T:
         return self.route(lambda server: server.session(action))
 
-    def subscriber(self) -> AbstractConnection:
-        return self.route(ServerLink.subscriber)
+    def subscriber(self, protocol: int) -> AbstractConnection:
+        return self.route(lambda server: server.subscriber(protocol))
 
     def pubsub(self, channel: bytes) -> PubSub:
         return self.route(lambda server: server.pubsub(channel))

@@ -243,9 +243,9 @@ class Server:
             "or use another namespace"
         )
 
-    def subscriber(self) -> AbstractConnection:
+    def subscriber(self, protocol: int) -> AbstractConnection:
         """A connection for a listener. Raises what the driver raises."""
-        return self._link.subscriber()
+        return self._link.subscriber(protocol)
 
     def pubsub(self, channel: bytes) -> PubSub:
         """A `PubSub` that has requested ``channel``. Raises what the driver raises."""

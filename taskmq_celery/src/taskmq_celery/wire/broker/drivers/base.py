@@ -102,6 +102,10 @@ class Driver(ABC):
         """Keep the broker from taking messages back. Returns those that it cannot keep."""
         return []
 
+    def store_signals(self) -> int | None:
+        """A count that changes when a store on this broker gets a job; ``None`` if unknown."""
+        return None
+
     def can_recover(self, error: Exception) -> bool:
         """Whether a new connection may help."""
         errors = (OSError, *self.connection.connection_errors)

@@ -10,22 +10,28 @@ from functools import cached_property
 from typing import Any
 
 from kombu.utils.scheduling import cycle_by_name
+from redis import ResponseError
 
 from taskmq import Config
+from taskmq.errors import TransportUnavailable
+from taskmq.worker.idle import IdleGate
 from taskmq_celery.wire.broker.fetched import NOTES, Fetched
+from taskmq_celery.wire.kombu_sockets import close_idle_sockets
 from taskmq_celery.wire.messages import BrokerMessage, MalformedMessage
+from taskmq_celery.wire.polling import idle_interval, polling_interval
 from taskmq_celery.wire.priorities import priority_step
 from taskmq_celery.wire.redis.arrivals import Arrivals
-from taskmq_celery.wire.redis.claims import Claims, live_owners, recover
+from taskmq_celery.wire.redis.claims import Claims, Owner, recover
 from taskmq_celery.wire.redis.diagnosis import connection_findings
-from taskmq_celery.wire.redis.kombu_channel import KombuChannel
+from taskmq_celery.wire.redis.fanout import FanoutReader
+from taskmq_celery.wire.redis.kombu_queues import KombuQueues
 from taskmq_celery.wire.redis.native_store import stranded_jobs
 from taskmq_celery.wire.redis.payloads import parse_payload
 from taskmq_celery.wire.redis.pipelines import Options, Pipelines, is_temporary
 from taskmq_celery.wire.redis.settings import PLACEHOLDER_TAG, connection_options, list_layout
 from taskmq_celery.worker import lease_settings
 
-from .base import Demand, logger
+from .base import BEAT_QUEUE, REVOKED_QUEUE, Demand, logger
 from .claiming import ClaimingDriver
 
 __all__ = ["RedisDriver"]
@@ -49,11 +55,21 @@ class RedisDriver(ClaimingDriver):
         self._subscription = ExitStack()
         self._arrivals: Arrivals | None = None
         self._fanout: Pipelines | None = None
-        self._stranded_at = 0.0
+        self._queues: KombuQueues | None = None
+        self._gate = IdleGate(idle_interval(app.conf), self._activity)
+        self._others: list[Owner] = []
+        self._others_at = self._stranded_at = 0.0
+
+    @cached_property
+    def channel(self) -> Any:
+        """It only encodes and decodes messages, so it needs no socket."""
+        self.connection.ensure_connection(max_retries=len(self.connection.alt), interval_start=0)
+        close_idle_sockets(self.connection.default_channel)
+        return self.connection.default_channel
 
     @cached_property
     def _options(self) -> Options:
-        self.connection.ensure_connection(max_retries=len(self.connection.alt), interval_start=0)
+        _ = self.channel  # kombu finds the server that answers
         return connection_options(self.app, self.connection)
 
     @cached_property
@@ -62,27 +78,31 @@ class RedisDriver(ClaimingDriver):
 
     @cached_property
     def _claims(self) -> Claims:
-        lease = lease_settings(self.app.conf).get("lease", Config().lease)
-        claims: Claims = self.learned.setdefault("claims", Claims(self._lists.prefix, lease))
+        claims: Claims = self.learned.setdefault("claims", Claims(self._lists.prefix, self._lease))
         claims.resume(self._redis)
         return claims
+
+    @cached_property
+    def _lease(self) -> float:
+        return lease_settings(self.app.conf).get("lease", Config().lease)
 
     # -- consuming
 
     def subscribe(self, queues: Mapping[str, Any]) -> None:
         self._subscription.close()
-        self.queues, self._arrivals = dict(queues), None
+        self.queues, self._arrivals, self._queues = dict(queues), None, None
         self._order.update(list(queues))
         if queues:
             self._claims.renew(self._redis)
-            channel = KombuChannel(self.app, self._lists, list(queues), self._push_temporary)
-            self._subscription.callback(channel.close)
-            keys = [key for queue in queues for key in self._lists.of(queue).values()]
-            self._arrivals = Arrivals(self._options, keys, self.wake)
+            names = list(queues)
+            self._queues = KombuQueues(self.app, self._lists.prefix, names)
+            fanout = FanoutReader(self.app, self._lists, names, self._push_temporary)
+            self._subscription.callback(fanout.close)
+            self._arrivals = Arrivals(self.app.conf, self._options, self._lists, names, self.wake)
             self._subscription.callback(self._arrivals.close)
 
     def _push_temporary(self, key: str, message: str, ttl: float) -> None:
-        """Called in the thread of the `KombuChannel`."""
+        """Called in the thread of the `FanoutReader`."""
         self._fanout = self._fanout or Pipelines(self._options)
         self._fanout.refresh()
         self._fanout.atomically([("LPUSH", key, message), ("EXPIRE", key, int(ttl))])
@@ -137,7 +157,8 @@ class RedisDriver(ClaimingDriver):
         }
         if not placeholders:
             return found
-        self._stranded_at = min(self._stranded_at, time.monotonic() + 1)
+        self._stranded_at = 0.0
+        self._gate.reopen()
         self.ack(list(placeholders))
         return [each for each in found if each not in placeholders]
 
@@ -149,18 +170,36 @@ class RedisDriver(ClaimingDriver):
         return super().decode(queue, payload, handle)
 
     def keep_alive(self, held: Sequence[Fetched]) -> list[Fetched]:
-        self._claims.renew(self._redis)
+        self._claims.renew(self._redis, is_idle=not held)
         return super().keep_alive(held)
 
     def recover(self) -> None:
-        recover(self._redis, self._lists.prefix)
-        if time.monotonic() >= self._stranded_at:
+        """Local processes are checked on every call. Redis is asked only if that can help."""
+        is_due = self._gate.passes()
+        if is_due and self._queues is not None:
+            with suppress(ResponseError):  # an ACL may hide the keys
+                if self._queues.sweep(self._redis.call):
+                    self._gate.reopen()
+        is_overdue = self._others and time.monotonic() >= self._others_at
+        if is_due or is_overdue or any(other.has_exited() for other in self._others):
+            alive = recover(self._redis, self._lists.prefix)
+            self._others = [one for name, one in alive.items() if name != self._claims.owner]
+            interval = max(self._lease / 4, 6 * (polling_interval(self.app.conf) or 0))
+            self._others_at = time.monotonic() + interval
+        if is_due and time.monotonic() >= self._stranded_at:
             self._stranded_at = time.monotonic() + STRANDED_INTERVAL
             for text in stranded_jobs(self._redis, self._options, list(self.queues)):
                 logger.warning("%s", text)
 
+    def _activity(self) -> int:
+        return self._arrivals.count if self._arrivals else -1
+
+    def store_signals(self) -> int | None:
+        return self._arrivals.native_signals if self._arrivals else None
+
     def can_recover(self, error: Exception) -> bool:
-        return is_temporary(error) or super().can_recover(error)
+        is_outage = isinstance(error, TransportUnavailable) or is_temporary(error)
+        return is_outage or super().can_recover(error)
 
     # -- settling
 
@@ -193,7 +232,11 @@ class RedisDriver(ClaimingDriver):
 
     @contextmanager
     def browse(self, queue: str) -> Iterator[list[Fetched]]:
-        lists = zip(self._lists.of(queue).values(), self._each(queue, "LRANGE", 0, -1), strict=True)
+        keys = list(self._lists.of(queue).values())
+        if queue in (BEAT_QUEUE, REVOKED_QUEUE):  # their messages have no priority
+            del keys[1:]
+        self._redis.refresh()
+        lists = zip(keys, self._redis.send([("LRANGE", key, 0, -1) for key in keys]), strict=True)
         yield [self.decode(queue, one, (key, one)) for key, items in lists for one in items[::-1]]
 
     def remove(self, fetched: Fetched) -> None:
@@ -201,7 +244,8 @@ class RedisDriver(ClaimingDriver):
         self._redis.call("LREM", key, -1, payload)
 
     def depth(self, queue: str) -> int:
-        return sum(self._each(queue, "LLEN"))
+        self._redis.refresh()
+        return sum(self._redis.send([("LLEN", key) for key in self._lists.of(queue).values()]))
 
     def purge(self, queue: str) -> int:
         keys = self._lists.of(queue).values()
@@ -209,13 +253,8 @@ class RedisDriver(ClaimingDriver):
         replies = self._redis.atomically([*(("LLEN", key) for key in keys), ("DEL", *keys)]) or []
         return sum(replies[:-1])
 
-    def _each(self, queue: str, command: str, *arguments: Any) -> list[Any]:
-        self._redis.refresh()
-        return self._redis.send([(command, k, *arguments) for k in self._lists.of(queue).values()])
-
     def reclaim(self) -> int:
-        recover(self._redis, self._lists.prefix)
-        return len(live_owners(self._redis, self._lists.prefix))
+        return len(recover(self._redis, self._lists.prefix))
 
     def findings(self) -> list[str]:
         stranded = stranded_jobs(self._redis, self._options, list(self.app.amqp.queues))

@@ -1,0 +1,66 @@
+"""Keep a worker's kombu connections to Redis few, and notice when they go silent."""
+
+from __future__ import annotations
+
+import time
+from typing import Any
+
+from .mode import is_redis
+from .polling import check_interval
+
+__all__ = ["SubscriptionCheck", "close_idle_sockets", "socket_options"]
+
+TIMEOUT = 5.0
+
+
+def socket_options(conf: Any) -> dict[str, Any]:
+    """Transport options that bound every wait; kombu sets no timeout. Empty for other brokers."""
+    if not is_redis(conf):
+        return {}
+    given = conf.broker_transport_options or {}
+    names = "socket_timeout", "socket_connect_timeout"
+    return {name: given.get(name) or TIMEOUT for name in names}
+
+
+def close_idle_sockets(channel: Any, *, keep_one: bool = False) -> None:
+    """A Redis channel has two pools, and each keeps a socket that it reopens on demand.
+
+    ``keep_one`` spares the pool that publishes.
+    """
+    for pool in (channel.async_pool,) if keep_one else (channel.async_pool, channel.pool):
+        pool.disconnect(inuse_connections=False)
+
+
+class SubscriptionCheck:
+    """Drains a kombu connection that consumes fanout queues on Redis, and tests it when silent.
+
+    kombu does that only in Celery's event loop. The test repeats the subscription, because kombu
+    cannot parse the reply to a plain PING.
+    """
+
+    def __init__(self, conf: Any, connection: Any, channel: Any) -> None:
+        self._connection, self._channel = connection, channel
+        self._interval = check_interval(conf)
+        self._timeout = socket_options(conf).get("socket_timeout", TIMEOUT)
+        self._check_at = time.monotonic() + self._interval
+        self._reply_by: float | None = None
+
+    def drain_events(self, timeout: float) -> None:
+        """Raises ``TimeoutError`` if nothing came, ``ConnectionError`` for a dead connection."""
+        try:
+            self._connection.drain_events(timeout=timeout)
+        except TimeoutError:
+            self._on_silence()
+            raise
+        self._check_at, self._reply_by = time.monotonic() + self._interval, None
+
+    def _on_silence(self) -> None:
+        channel, now = self._channel, time.monotonic()
+        if channel.closed or channel.connection is not self._connection.transport:
+            raise ConnectionError("the connection was replaced")  # by a reply's retry
+        if self._reply_by is not None and now > self._reply_by:
+            raise ConnectionError("the server stopped responding")
+        close_idle_sockets(channel)
+        if self._reply_by is None and now >= self._check_at:
+            self._reply_by = now + self._timeout
+            channel.subclient.psubscribe(*channel.subclient.patterns)

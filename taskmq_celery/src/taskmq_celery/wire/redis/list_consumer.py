@@ -1,0 +1,67 @@
+"""Everything that a worker with Lua keeps for its queues, besides reserving from them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from functools import partial
+from typing import Any
+
+from taskmq.errors import TransportError
+from taskmq.transports.redis.errors import FAILURES
+from taskmq.transports.redis.inbound import InboundStore
+from taskmq_celery.wire.polling import check_interval, polling_interval
+
+from .claims import OWNERS, recover
+from .fanout import FanoutReader
+from .kombu_queues import KombuQueues, log_reconnect
+from .pipelines import Options, Pipelines
+from .settings import connection_options
+
+__all__ = ["ListConsumer"]
+
+
+class ListConsumer:
+    """Declares the queues and watches their lists, until `listener` is closed.
+
+    Raises `TransportError` if it cannot connect.
+    """
+
+    def __init__(self, app: Any, store: InboundStore, queues: Sequence[str]) -> None:
+        self._app, self._store = app, store
+        self._queues = KombuQueues(app, store.lists.prefix, queues)
+        fanout = FanoutReader(app, store.lists, queues, store.push_temporary)
+        try:
+            self.listener = store.watch(
+                queues, check_interval(app.conf), polling_interval(app.conf)
+            )
+        except BaseException:
+            fanout.close()
+            raise
+        self.listener.on_close.append(fanout.close)
+        self.listener.on_reconnect = partial(log_reconnect, app)
+
+    def sweep(self) -> None:
+        """Return the messages of dead Celery workers, and of dead workers without Lua."""
+        is_unfinished = False
+        with suppress(TransportError):  # an ACL may hide the keys
+            is_unfinished = self._queues.sweep(self._store.command)
+        with suppress(TransportError, *FAILURES):
+            is_unfinished = self._recover_claims() or is_unfinished
+        if is_unfinished:
+            self.listener.wake()  # a worker that was woken repeats its maintenance soon
+
+    def _recover_claims(self) -> bool:
+        prefix = self._store.lists.prefix
+        if not self._store.command("EXISTS", prefix + OWNERS):
+            return False
+        with closing(Pipelines(self._server())) as redis:
+            recover(redis, prefix)
+        return True
+
+    def _server(self) -> Options:
+        """kombu finds the server that answers in a failover list."""
+        with self._app.connection_for_read() as connection:
+            if connection.alt:
+                connection.ensure_connection(max_retries=len(connection.alt), interval_start=0)
+            return connection_options(self._app, connection)
