@@ -26,7 +26,7 @@ class Condition:
     sigterm: bool = False
     """The worker gets SIGTERM during the fault, and is replaced after it."""
     shared: tuple[str, ...] = tuple(SHARED)
-    alone: tuple[str, ...] = ()
+    alone: tuple[str, ...] = ("acks-early",)
     workers: int = 1
     worker_options: tuple[str, ...] = ()
     settings: dict[str, Any] = field(default_factory=dict)
@@ -50,7 +50,7 @@ def with_sigterm(outage: Condition) -> Condition:
         seconds=GRACE_PERIOD,
         disconnects=True,
         sigterm=True,
-        shared=("plain", "long", "acks-early", "eta", "retry-storm", "rate-limited", "recovery"),
+        shared=("plain", "long", "eta", "retry-storm", "rate-limited", "recovery"),
         settings=NO_BACKEND,
     )
 
@@ -71,6 +71,7 @@ CONDITIONS = {
     "twenty-clients": Condition(
         prepare=injection.allow_twenty_clients,
         shared=("plain", "recovery"),
+        alone=(),
         workers=2,
         worker_options=QUIET,
         settings=NO_BACKEND,

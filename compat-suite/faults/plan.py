@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 
 from .conditions import CONDITIONS
 from .setups import SETUPS
+from .workloads import WORKLOADS
 
 SHORT = (
     "redis/healthy",
@@ -44,8 +45,9 @@ def scenarios() -> Iterator[Scenario]:
         for name in setup.conditions:
             condition = CONDITIONS[name]
             yield Scenario(setup_name, name, condition.shared)
-            if setup.proxied:
-                yield from (Scenario(setup_name, name, (each,)) for each in condition.alone)
+            for workload in condition.alone:
+                if setup.proxied or not WORKLOADS[workload].needs_proxies:
+                    yield Scenario(setup_name, name, (workload,))
 
 
 def select(

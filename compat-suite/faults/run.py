@@ -5,12 +5,13 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
-from compat.places import short
 from compat.problems import Problem
 from swap.hosts import Host
 from swap.ledger import Event
+from swap.process import Process
 from tests import services
 from tests.services.processes import descendants
 
@@ -35,10 +36,15 @@ def run(scenario: Scenario, host: Host, logs: Path) -> Evidence:
         home = stack.enter_context(services.Home()).path
         broker = SETUPS[scenario.setup].start(stack)
         deployment = stack.enter_context(closing(Deployment(scenario, broker, host, home, logs)))
-        evidence = Run(scenario, broker, deployment, logs).perform()
+        evidence = Run(scenario, broker, deployment).perform()
     if others := {each.implementation for each in evidence.events} - {host.implementation, ""}:
         raise Problem(f"the program ran on {others.pop()}, not on {host.implementation}")
     return evidence
+
+
+def is_ready(worker: Process) -> bool:
+    worker.check_running()
+    return " ready." in worker.output()
 
 
 def private_memory(pid: int) -> int:
@@ -52,9 +58,7 @@ def private_memory(pid: int) -> int:
 
 
 class Run:
-    def __init__(
-        self, scenario: Scenario, broker: RedisBroker, deployment: Deployment, logs: Path
-    ) -> None:
+    def __init__(self, scenario: Scenario, broker: RedisBroker, deployment: Deployment) -> None:
         self._names = set(scenario.workloads)
         self._condition = CONDITIONS[scenario.condition]
         workloads = [WORKLOADS[name] for name in scenario.workloads]
@@ -63,7 +67,6 @@ class Run:
         self._broker = broker
         self._deployment = deployment
         self._ledger = deployment.ledger
-        self._logs = logs
         self._evidence = Evidence()
 
     def perform(self) -> Evidence:
@@ -80,19 +83,17 @@ class Run:
             self._condition.prepare(self._broker)
         if not self._backlog:
             self._deployment.start_workers()
-            self._wait(self._workers_are_ready, START_TIMEOUT / 3)
+            for worker in self._deployment.workers.values():
+                if not self._wait(partial(is_ready, worker), START_TIMEOUT):
+                    raise worker.problem(f"was not ready within {START_TIMEOUT} s")
         self._deployment.start_callers()
         if not self._wait(lambda: self._ledger.keys("ready") == self._names, START_TIMEOUT):
             late = ", ".join(sorted(self._names - self._ledger.keys("ready")))
             raise Problem(f"callers not ready after {START_TIMEOUT} s: {late}")
-        if not self._backlog and not self._workers_are_ready() and self._condition.workers == 1:
-            raise Problem(f"the worker did not start; see {short(self._logs)}")
-        self._deployment.start_workers()
-        time.sleep(QUIET_SECONDS)  # for callers to enter get(), and retries to be published
-
-    def _workers_are_ready(self) -> bool:
-        logs = (self._logs / f"{name}.log" for name in self._deployment.workers)
-        return all(" ready." in log.read_text(errors="replace") for log in logs)
+        if self._backlog:
+            self._deployment.start_workers()
+        else:
+            time.sleep(QUIET_SECONDS)  # for callers to enter get(), and retries to be published
 
     def _inject_fault(self) -> None:
         workers = list(self._deployment.workers.values())
@@ -122,8 +123,8 @@ class Run:
 
         progress, deadline = 0, time.monotonic() + PROGRESS_TIMEOUT
         while not is_done() and time.monotonic() < deadline:
-            self._supervise()
             time.sleep(POLL_INTERVAL)
+            self._supervise()
             if (finished := len(keys("finished"))) > progress:
                 progress, deadline = finished, time.monotonic() + PROGRESS_TIMEOUT
 

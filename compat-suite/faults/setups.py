@@ -19,7 +19,7 @@ class Setup:
     control: str | None = None
     """The setup whose Celery observations are the floor, if Celery cannot run on this one."""
     proxied: bool = True
-    """Workloads that run alone are measured at the proxies."""
+    """Its broker has proxies, which count connections, round trips and reply sizes."""
 
 
 def standalone(stack: ExitStack) -> RedisBroker:

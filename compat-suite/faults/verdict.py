@@ -15,7 +15,7 @@ def regressions(
     if "stuck" in limits:
         # A task that is stuck is no worse than one that Celery lost.
         limits["stuck"] += max(0, celery.get("lost", 0) - shim.get("lost", 0))
-    if condition.disconnects and not workload.acks_early:
+    if condition.disconnects and "task_acks_late" not in workload.settings:
         # An accepted difference: with acks_late unset, delivery is at least once.
         limits.pop("repeated", None)
     if celery.get("lost") or celery.get("stuck"):

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from celery import chain, chord, current_app, group
+from celery import chain, chord, current_app, group, signature
 
 from .program.caller import Caller
 from .program.gates import Gate
@@ -34,12 +34,14 @@ class Workload:
     slots: int = 0
     """Worker processes that it keeps busy."""
     observations: tuple[str, ...] = DELIVERY
-    acks_early: bool = False
-    """Its tasks set ``acks_late=False``, so no fault excuses a second run."""
     backlog: bool = False
     """The worker starts only after the caller is ready."""
     settings: dict[str, Any] = field(default_factory=dict)
     worker_options: tuple[str, ...] = ()
+
+    @property
+    def needs_proxies(self) -> bool:
+        return not {*MEMORY, *ROUND_TRIPS, *IDLE}.isdisjoint(self.observations)
 
 
 def steady(build: Callable[[Caller], Any], count: int, caller: Caller) -> None:
@@ -53,11 +55,11 @@ def steady(build: Callable[[Caller], Any], count: int, caller: Caller) -> None:
         caller.send(build(caller))
 
 
-def long(name: str, caller: Caller) -> None:
+def long(caller: Caller) -> None:
     """One task ends during the fault, and one outlasts it."""
     for gate in (Gate.FAULT, Gate.RELEASE):
-        caller.send(caller.task(name, until=gate.value))
-    steady(lambda caller: caller.task(name), 1, caller)
+        caller.send(caller.task(until=gate.value))
+    steady(Caller.task, 1, caller)
 
 
 def eta(caller: Caller) -> None:
@@ -149,8 +151,10 @@ def idle(caller: Caller) -> None:
 
 def large_backlog(caller: Caller) -> None:
     """Small tasks first, so that an adaptive prefetch has grown when the large ones come."""
-    for payload in [""] * 400 + ["x" * 5 * MEGABYTE] * 24:
-        caller.send(caller.task(payload=payload))
+    for _ in range(600):
+        caller.send(signature("nothing"))
+    for _ in range(30):
+        caller.send(caller.task(payload="x" * 5 * MEGABYTE))
     caller.ready()
 
 
@@ -170,8 +174,7 @@ def _round_trips(build: Callable[[Caller], Any], count: int) -> Workload:
 
 SHARED = {
     "plain": Workload(partial(steady, Caller.task, 10)),
-    "long": Workload(partial(long, "work"), slots=2),
-    "acks-early": Workload(partial(long, "at_most_once"), slots=2, acks_early=True),
+    "long": Workload(long, slots=2),
     "eta": Workload(eta, slots=1),
     "retry-storm": Workload(retry_storm, slots=4),
     "rate-limited": Workload(rate_limited, observations=(*DELIVERY, "places late")),
@@ -190,8 +193,12 @@ NO_BACKEND: dict[str, Any] = {"result_backend": None}
 QUIET = ("--without-gossip", "--without-mingle", "--without-heartbeat")
 """The options that hosted brokers recommend."""
 ALONE = {
+    # On the shim, one such task changes how its worker prefetches all others.
+    "acks-early": Workload(long, slots=2, settings={"task_acks_late": False}),
     "two-slot-storm": Workload(retry_storm),
-    "large-backlog": Workload(large_backlog, observations=DELIVERY + MEMORY, backlog=True),
+    "large-backlog": Workload(
+        large_backlog, observations=DELIVERY + MEMORY, backlog=True, settings=NO_BACKEND
+    ),
     "failures": Workload(failures, observations=DELIVERY + MEMORY, backlog=True),
     "task-trips": _round_trips(Caller.task, 30),
     "chain-trips": _round_trips(lambda caller: chain([caller.task() for _ in range(10)]), 3),
@@ -204,6 +211,6 @@ ALONE = {
         worker_options=QUIET,
     ),
 }
-"""These measure a whole deployment, so each gets its own."""
+"""These measure or configure a whole deployment, so each gets its own."""
 
 WORKLOADS = SHARED | ALONE

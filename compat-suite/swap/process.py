@@ -74,6 +74,9 @@ class Process:
         self._process.wait()
         self._pid_file.unlink(missing_ok=True)
 
+    def output(self) -> str:
+        return self._log.read_text(errors="replace")
+
     def problem(self, what: str) -> Problem:
-        tail = "\n".join(self._log.read_text(errors="replace").splitlines()[-15:])
+        tail = "\n".join(self.output().splitlines()[-15:])
         return Problem(f"{self._log.stem} {what}; the end of {short(self._log)}:\n{tail}")

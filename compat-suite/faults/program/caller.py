@@ -57,7 +57,7 @@ class Caller:
             for key in keys:
                 record("sent", key)
             if "countdown" not in options:
-                self._first_steps.add(keys[0])
+                self._first_steps.update(keys[:1])
         return result
 
     def get(self, result: Any, expected: object = "done") -> None:

@@ -28,9 +28,9 @@ def work(key: str, until: str | None = None, payload: str = "") -> str:
     return execute(key, until)
 
 
-@app.task(name="at_most_once", acks_late=False)
-def at_most_once(key: str, until: str | None = None) -> str:
-    return execute(key, until)
+@app.task(name="nothing")
+def nothing() -> None:
+    """Too short even to write to the ledger."""
 
 
 @app.task(name="limited", rate_limit="3/s")
