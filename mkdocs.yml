@@ -124,3 +124,5 @@ nav:
       - adr/0019-redis-streams.md
       - adr/0020-redis-without-lua.md
       - adr/0021-batched-result-writes.md
+      - adr/0022-a-worker-restores-what-redis-loses.md
+      - adr/0023-retries-go-behind.md

@@ -24,6 +24,7 @@ import taskmq
 from taskmq import JobState, current_task, errors
 from taskmq.codec import Payload
 from taskmq.execution.builtin_tasks import COLLECT, MAP
+from taskmq.model.deliveries import ReleaseInPlace
 from taskmq.transport import Delivery
 from taskmq_celery.execution.worker_lost import worker_lost_message
 
@@ -78,7 +79,7 @@ class CeleryJob(taskmq.Task[..., Any]):
             self._late.add(ctx.id)
             raise errors.JobCancelled("expired")
         if wait > 0:
-            raise errors.ReleaseJob("countdown", delay=wait)
+            raise ReleaseInPlace("countdown", delay=wait)
         # Looked up at every run: a task may be registered again, and its class be patched.
         try:
             return run_job(self._celery_app._tasks[self.name], ctx, args, kwargs)

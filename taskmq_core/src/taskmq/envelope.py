@@ -32,9 +32,11 @@ __all__ = [
     "embed",
     "extract",
     "fingerprint",
+    "has_arguments",
     "load",
     "seal",
     "seal_alike",
+    "without_arguments",
 ]
 
 VERSION = 1
@@ -104,6 +106,7 @@ class Envelope(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc
 
 OWN = ("id", "args", "kwargs", "codec", "after", "feeds", "enqueued_at")
 """The fields in which an envelope may differ from the pattern that it was made of."""
+NOT_KEPT = msgspec.Raw(b"null")
 BYTES_PER_DEPENDENCY = 80
 """The size allowance per dependency, so that dependencies do not count towards the size limit."""
 
@@ -176,6 +179,16 @@ def seal_alike(
         Sealed(envelope, data, capacity, pattern)
         for envelope, data in zip(envelopes, lines, strict=True)
     ]
+
+
+def without_arguments(envelope: Envelope) -> Envelope:
+    """For a dead letter whose arguments are too large to keep."""
+    return msgspec.structs.replace(envelope, args=NOT_KEPT, kwargs=NOT_KEPT)
+
+
+def has_arguments(envelope: Envelope) -> bool:
+    """False after `without_arguments`."""
+    return envelope.args != NOT_KEPT
 
 
 def fingerprint(envelope: Envelope) -> bytes:

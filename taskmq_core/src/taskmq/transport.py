@@ -20,8 +20,11 @@ Rules that all stores follow:
 * *Order.* Within one exchange, settlements come first, in their order, then maintenance, then
   the reservation. A settlement counts although its lease has run out, unless a worker reserved or
   took back the job since; so does `Reserver.extend`.
-* *Position.* A job keeps its place in the store's sequence for life: delayed, retried, released,
-  reclaimed and replayed jobs do not queue up again at the end.
+* *Position.* `RetryLater` and `Defer.behind` move a job to the end of the store's sequence, so
+  jobs that keep retrying cannot starve the others. Delayed, released, reclaimed and replayed jobs
+  keep their place.
+* *Size.* A reservation ends early once its envelopes reach about `MAX_BATCH_BYTES`;
+  `Exchange.next_due_at` is then the present.
 * *Visibility.* ``visible_at`` is the later of now and ``eta`` at enqueue and when dependencies
   are met; now + delay after `RetryLater`, `Nack`, `Defer`; now after unpark and replay; the lease's
   end after a reclaim, or now if that is earlier; unchanged by `Release`. A job is reservable from
@@ -78,8 +81,8 @@ Rules that all stores follow:
   the pause gives them their places back. A pause is forgotten with the last job of its workflow.
 * *Fairness.* In a queue and priority with an `Envelope.fair`, jobs are reserved by start-time fair
   queueing over its keys; those without one are a key of their own, and those that were there
-  before the first come first. A job keeps its turn for life; one that never ran costs its key
-  nothing.
+  before the first come first. A job that moves to the end gets a new turn of its key; one that
+  never ran costs its key nothing.
 * *Replacing.* A replacement envelope brings its task, queue, priority, expiry, ack policy,
   ceiling, limits and result settings (in another queue or priority it has no turn); id, key,
   dependencies and visibility stay as they are.
@@ -94,6 +97,7 @@ import msgspec
 
 from .envelope import Sealed
 from .model.deliveries import (
+    MAX_BATCH_BYTES,
     MAX_TEXT,
     MAX_YIELDS,
     MOST_READIED,
@@ -127,6 +131,7 @@ from .records import (
 )
 
 __all__ = [
+    "MAX_BATCH_BYTES",
     "MAX_TEXT",
     "MAX_YIELDS",
     "MOST_READIED",
@@ -313,7 +318,7 @@ class JobStore(Protocol):
         """Each job, in order; ``None`` for an id that the store does not know."""
 
     def find(self, filter: JobFilter) -> list[JobRecord]:
-        """Jobs that match, oldest first, at most ``filter.limit``."""
+        """Jobs that match, in the store's sequence, at most ``filter.limit``."""
 
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""

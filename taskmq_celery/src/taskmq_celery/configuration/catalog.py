@@ -287,6 +287,7 @@ WITHOUT_DEFAULT = frozenset(
         "dynamodb_endpoint_url",
         "firestore_project",
         "gcs_threadpool_maxsize",
+        "taskmq_dead_letter_bytes",
         "taskmq_dead_letter_expires",
         "taskmq_metrics",
         "taskmq_recent_successes",

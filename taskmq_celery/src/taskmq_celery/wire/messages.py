@@ -86,14 +86,20 @@ class MessageReader:
         self._app, self._trusted = app, trusted
         self._revision: int | None = None
 
-    def read(self, message: BrokerMessage, queue: str, job_id: str | None = None) -> Sealed:
+    def read(
+        self,
+        message: BrokerMessage,
+        queue: str,
+        job_id: str | None = None,
+        enqueued_at: float | None = None,
+    ) -> Sealed:
         """The job for a message from ``queue``. Its id is the task's, unless ``job_id`` is given.
 
         Raises `MalformedMessage`.
         """
         self._load_settings()
         try:
-            envelope = self._envelope(message, queue, job_id)
+            envelope = self._envelope(message, queue, job_id, enqueued_at or time.time())
             return Sealed(envelope, _encode_plain(envelope))
         except MalformedMessage:
             raise
@@ -112,7 +118,9 @@ class MessageReader:
             self._result_ttl = result_ttl(conf.result_expires)
             self._revision = conf.revision
 
-    def _envelope(self, message: BrokerMessage, queue: str, job_id: str | None) -> Envelope:
+    def _envelope(
+        self, message: BrokerMessage, queue: str, job_id: str | None, enqueued_at: float
+    ) -> Envelope:
         headers, stored = message.headers, dict[str, Any]()
         parts = self._plain_json(message)
         if parts is None:
@@ -158,7 +166,7 @@ class MessageReader:
             store_result=keeps_result,
             result_ttl=self._result_ttl if keeps_result else 0.0,
             headers=stored,
-            enqueued_at=time.time(),
+            enqueued_at=enqueued_at,
         )
 
     def _plain_json(self, message: BrokerMessage) -> tuple[msgspec.Raw, ...] | None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -11,12 +12,14 @@ import msgspec
 
 from taskmq.clock import Clock
 from taskmq.codec import CodecRegistry
-from taskmq.envelope import Envelope, Sealed, embed, load
-from taskmq.errors import UnknownJob
+from taskmq.envelope import Envelope, Sealed, embed, has_arguments, load
+from taskmq.errors import DecodeError, MessageError, UnknownJob
 from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import Transport
 
 __all__ = ["DeadLetterBox"]
+
+logger = logging.getLogger("taskmq")
 
 PAGE = 500
 MAX_PRUNED = 1000
@@ -90,11 +93,16 @@ class DeadLetterBox:
 
         ``args``, ``kwargs`` and ``queue`` replace the job's own. An ``expires`` that has passed is
         removed. Raises `UnknownJob`, `EncodeError` and `MessageTooLarge`, and `DecodeError` if only
-        one of ``args`` and ``kwargs`` is given and the other is unreadable. The dead letter is
-        unchanged after an error.
+        one of ``args`` and ``kwargs`` is given and the other is unreadable, or if the arguments
+        were not kept and are not given. The dead letter is unchanged after an error.
         """
-        edit = _Edit(args, kwargs, queue)
-        if not self._replay([self.get(job_id)], edit):
+        edit, letter = _Edit(args, kwargs, queue), self.get(job_id)
+        if (args is None or kwargs is None) and _lacks_arguments(letter):
+            raise DecodeError(
+                f"the arguments of dead letter {job_id} were too large to keep: give both args "
+                "and kwargs to replay it"
+            )
+        if not self._replay([letter], edit):
             raise UnknownJob(f"no dead letter {job_id}")
 
     def replay_all(self, *, queue: str | None = None, task: str | None = None) -> int:
@@ -102,10 +110,16 @@ class DeadLetterBox:
         return self.replay_letters(list(self.list(queue=queue, task=task)))
 
     def replay_letters(self, letters: Sequence[JobRecord]) -> int:
-        """Queue these dead letters again, unchanged. Return how many were still dead letters."""
+        """Queue these dead letters again, unchanged. Return how many were still dead letters.
+
+        Those whose arguments were not kept stay, with a warning.
+        """
+        whole = [letter for letter in letters if not _lacks_arguments(letter)]
+        if skipped := len(letters) - len(whole):
+            logger.warning("%d dead letters stay: their arguments were too large to keep", skipped)
         return sum(
-            self._replay(letters[start : start + PAGE], NO_EDIT)
-            for start in range(0, len(letters), PAGE)
+            self._replay(whole[start : start + PAGE], NO_EDIT)
+            for start in range(0, len(whole), PAGE)
         )
 
     def purge(self, *, queue: str | None = None, task: str | None = None) -> int:
@@ -164,6 +178,13 @@ class _Edit:
 
 
 NO_EDIT = _Edit()
+
+
+def _lacks_arguments(letter: JobRecord) -> bool:
+    try:
+        return not has_arguments(load(letter.envelope))
+    except MessageError:
+        return False
 
 
 def _has_expired(letter: JobRecord, now: float) -> bool:

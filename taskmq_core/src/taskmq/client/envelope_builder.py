@@ -11,7 +11,17 @@ from msgspec.structs import replace
 from taskmq.call import NO_OPTIONS, Call, Pattern, instant
 from taskmq.codec import BUILT_IN, JSON, NO_PAYLOAD_STORE, CodecRegistry
 from taskmq.config import Config
-from taskmq.envelope import DAY, VERSION, Envelope, Sealed, embed, extract, seal, seal_alike
+from taskmq.envelope import (
+    DAY,
+    VERSION,
+    Envelope,
+    Sealed,
+    embed,
+    extract,
+    has_arguments,
+    seal,
+    seal_alike,
+)
 from taskmq.errors import DecodeError, MalformedEnvelope
 from taskmq.model.ids import new_id, new_ids, new_uuid, new_uuids
 from taskmq.model.payload_references import OFFLOADED
@@ -228,6 +238,8 @@ class EnvelopeBuilder:
             args, kwargs = load_json(bytes(envelope.args)), load_json(bytes(envelope.kwargs))
             if type(args) is list and type(kwargs) is dict:
                 return args, kwargs
+        if not has_arguments(envelope):
+            raise DecodeError("the arguments were too large to keep with the dead letter")
         envelope = self.fetch(envelope)
         codec, decode = envelope.codec, self._codecs.decode
         is_json = self._codecs.is_json(codec)

@@ -26,6 +26,7 @@ from taskmq.errors import (
     TaskmqError,
     WorkerLost,
 )
+from taskmq.model.deliveries import ReleaseInPlace
 from taskmq.model.failures import describe, forget_frames, text_of
 from taskmq.retry import DEFAULT_RETRY, Retry, policy_of_job
 from taskmq.states import JobState
@@ -163,7 +164,7 @@ class OutcomeResolver:
         if isinstance(signal, JobCancelled):
             return Revoke(delivery)
         if isinstance(signal, ReleaseJob):
-            return Defer(delivery, signal.delay)
+            return Defer(delivery, signal.delay, behind=not isinstance(signal, ReleaseInPlace))
         given = signal.reason if isinstance(signal, RejectJob) else None
         reason = text_of(given or "rejected")
         cause = _cause_of(signal)

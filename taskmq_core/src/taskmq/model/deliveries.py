@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
 
 import msgspec
 
 from taskmq.codec import Payload
 from taskmq.envelope import Sealed
+from taskmq.errors import ReleaseJob
 from taskmq.records import Dropped, Failure, Loss, Readied
 from taskmq.support.text import storable
 
 __all__ = [
+    "MAX_BATCH_BYTES",
     "MAX_TEXT",
     "MAX_YIELDS",
     "MOST_READIED",
@@ -28,18 +30,22 @@ __all__ = [
     "LeaseStatus",
     "Nack",
     "Release",
+    "ReleaseInPlace",
     "Reservation",
     "RetryLater",
     "Revoke",
     "Settled",
     "Settlement",
+    "goes_behind",
+    "is_full",
 ]
 
 MAX_YIELDS = 100
 """After this many unstarted releases the worker keeps a delivery, so that it cannot starve."""
 MOST_READIED = 1000
 """The maximum length of `Exchange.readied`, so that a reply does not grow with a fan-out."""
-
+MAX_BATCH_BYTES = 4 << 20
+"""An exchange reserves no further job once its envelopes have this size."""
 
 MAX_TEXT = 1000
 """Characters of a settlement's reason or detail that are stored."""
@@ -89,6 +95,11 @@ class Delivery(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """How each unsuccessful dependency ended; ``None`` if there is none."""
 
 
+def is_full(deliveries: Iterable[Delivery]) -> bool:
+    """Whether these deliveries have reached `MAX_BATCH_BYTES`."""
+    return sum([len(delivery.envelope) for delivery in deliveries]) >= MAX_BATCH_BYTES
+
+
 class Reservation(msgspec.Struct, frozen=True, kw_only=True):
     """A worker's request for jobs. ``queues`` maps names to weights; ``limit`` 0 reserves nothing.
 
@@ -131,7 +142,7 @@ class Delegate(msgspec.Struct, frozen=True):
 
 
 class RetryLater(msgspec.Struct, frozen=True):
-    """Failed, and runs again after ``delay``: attempt + 1.
+    """Failed, and runs again after ``delay``, behind the jobs that are stored now: attempt + 1.
 
     ``envelope`` replaces the stored one, and with it queue, priority and expiry.
     """
@@ -177,18 +188,23 @@ class Defer(msgspec.Struct, frozen=True):
 
     With ``park`` the job is marked as waiting for a worker that can run it: `unpark` makes it
     visible at once, and ``park_ttl`` after it was first parked it becomes a dead letter with
-    that reason.
+    that reason. With ``behind`` it gives up its position, as a retry does.
     """
 
     delivery: Delivery
     delay: float
     park: str | None = None
     park_ttl: float | None = None
+    behind: bool = False
 
     def __post_init__(self) -> None:
         _check_delay(self)
         if self.park is not None:
             _clean_text(self, "park")
+
+
+class ReleaseInPlace(ReleaseJob):
+    """A `ReleaseJob` that the task has not asked for, so the job keeps its position."""
 
 
 class Release(msgspec.Struct, frozen=True):
@@ -211,6 +227,13 @@ class Revoke(msgspec.Struct, frozen=True):
 
 Settlement = Ack | Delegate | RetryLater | Nack | DeadLetter | Defer | Release | Expire | Revoke
 """A worker's report of how a delivery ended. Each delivery is settled once."""
+
+
+def goes_behind(settlement: Settlement) -> bool:
+    """Whether the job moves to the end of the store's order."""
+    return isinstance(settlement, RetryLater) or (
+        isinstance(settlement, Defer) and settlement.behind
+    )
 
 
 class Settled(Enum):

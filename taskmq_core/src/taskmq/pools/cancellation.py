@@ -12,7 +12,8 @@ from contextlib import suppress
 from functools import partial
 
 from taskmq.context import CoroutineContext
-from taskmq.errors import JobCancelled, ReleaseJob, SoftTimeLimit
+from taskmq.errors import JobCancelled, SoftTimeLimit
+from taskmq.model.deliveries import ReleaseInPlace
 from taskmq.transport import Delivery
 
 __all__ = ["CoroutineCanceller", "soon"]
@@ -76,7 +77,7 @@ class CoroutineCanceller:
     def give_back(self, given_back: list[Delivery]) -> None:
         """Cancel the coroutine because the shutdown timeout has expired."""
         self.given_back = given_back
-        self._cancel(ReleaseJob("the worker stops"))
+        self._cancel(ReleaseInPlace("the worker stops"))
 
     def _arm(self, task: asyncio.Task[None], context: CoroutineContext) -> None:
         limit = context.envelope.timeout

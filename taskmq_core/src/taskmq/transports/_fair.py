@@ -80,6 +80,10 @@ class FairScheduler:
         self._next[line, key] = turn.end
         return turn
 
+    def renew(self, line: Line, turn: Turn) -> Turn | None:
+        """The next turn of a job that has had ``turn`` and moves to the end of its line."""
+        return self.enter(line, Fair(turn.key or "", UNIT / turn.length))
+
     def _start(self, line: Line, key: str) -> int:
         if (line, key) not in self._next:
             last = self._state_index.last(line, key)

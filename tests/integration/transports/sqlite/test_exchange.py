@@ -161,14 +161,14 @@ def test_envelopes_may_be_replaced_by_smaller_and_by_larger_ones(store: Store) -
     first, *others = (job(id="a", args=_raw(text)) for text in texts)
     store.transport.enqueue([first, job(id="b", args=_raw(large))])
     for sealed, apart in zip(others, (2, 1, 2), strict=True):
-        delivery, other = store.exchange().deliveries
+        delivery, other = sorted(store.exchange().deliveries, key=lambda each: each.job_id)
         store.transport.settle([Release(other), RetryLater(delivery, 0.0, FAILURE, sealed)])
         (record,) = store.transport.get(["a"])
         assert record is not None
         assert record.envelope == sealed.data
         assert store.transport._database.read(_counts)["envelopes"] == apart
     held = store.exchange().deliveries
-    assert held[0].envelope == others[-1].data
+    assert held[-1].envelope == others[-1].data
     store.transport.settle([Ack(delivery) for delivery in held])
     assert store.transport._database.read(_counts)["envelopes"] == 0
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from taskmq.envelope import DAY, Envelope
 from taskmq.errors import TransportError
+from taskmq.model.deliveries import is_full
 from taskmq.model.failures import describe
 from taskmq.records import MaintenanceReport
 from taskmq.transport import (
@@ -26,13 +27,14 @@ from taskmq.transport import (
     Reservation,
     Settlement,
 )
-from taskmq.transports.redis.inbound import InboundStore, wrapped_message
+from taskmq.transports.redis.inbound import InboundStore, taken_at, wrapped_message
 from taskmq_celery.control.revocation import REVOKED_HEADER
 from taskmq_celery.execution.backend_record import NO_RECORD
 from taskmq_celery.message import ID, KEY, MESSAGE
 from taskmq_celery.wire.forwarding import ForwardingTransport, with_fields
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
 
+from .failure_budget import budgeted_failures, dead_letter_bytes
 from .list_consumer import ListConsumer
 from .payloads import parse_payload
 from .revocations import is_revoked
@@ -44,6 +46,8 @@ logger = logging.getLogger("celery.worker.consumer.consumer")
 MAX_ROUNDS = 200
 """Round trips that one exchange spends on messages that cannot run now, such as future ETAs."""
 BEAT_KEY_TTL = 3600.0
+ENVELOPE_WAIT, ENVELOPE_PATIENCE = 5.0, 600.0
+"""Seconds between deliveries of a job without an envelope, and until it is a dead letter."""
 
 
 class _Headers(msgspec.Struct):
@@ -68,6 +72,7 @@ class Intake(ForwardingTransport):
         self._app, self._store, self._reader = app, store, reader
         strategy = (app.conf.broker_transport_options or {}).get("queue_order_strategy")
         self._order = cycle_by_name(strategy or "round_robin")()
+        self._failure_bytes = dead_letter_bytes(app.conf.get("taskmq_dead_letter_bytes"))
         self._queues: list[str] = []
         self._unsent: list[Settlement] = []
         self._consumers: set[ListConsumer] = set()
@@ -101,7 +106,7 @@ class Intake(ForwardingTransport):
             unsent = self._unsent = self._sort(last.deliveries, reservation.lease, ready)
             if not unsent:
                 break
-            room = reservation.limit - len(ready) if rounds_left else 0
+            room = reservation.limit - len(ready) if rounds_left and not is_full(ready) else 0
             try:
                 last = self._call(unsent, replace(self._ordered(reservation), limit=room))
             except TransportError:  # the caller's settlements are done; ours go with the next
@@ -112,7 +117,7 @@ class Intake(ForwardingTransport):
             settled=first.settled[: len(settlements)],
             deliveries=sorted(ready, key=lambda delivery: -delivery.priority),
             dropped=dropped,
-            next_due_at=0.0 if unsent else last.next_due_at,
+            next_due_at=0.0 if unsent or is_full(ready) else last.next_due_at,
         )
 
     def _ordered(self, reservation: Reservation) -> Reservation:
@@ -132,7 +137,8 @@ class Intake(ForwardingTransport):
                 unrecorded.append(settlement.delivery)
                 settlement = Ack(settlement.delivery)
             sent.append(settlement)
-        return self._store.exchange(sent, reservation, unrecorded)
+        budgeted = budgeted_failures(sent, self._app._tasks, self._failure_bytes)
+        return self._store.exchange(sent, reservation, unrecorded, budgeted)
 
     def _sort(
         self, deliveries: Sequence[Delivery], lease: float, ready: list[Delivery]
@@ -152,12 +158,16 @@ class Intake(ForwardingTransport):
         return others
 
     def _admit(self, delivery: Delivery, now: float) -> Delivery | Settlement:
+        if not delivery.envelope:  # evicted; the worker that stored the job may restore it
+            return Defer(delivery, ENVELOPE_WAIT, "envelope_lost", ENVELOPE_PATIENCE)
         payload = wrapped_message(delivery.envelope)
         if payload is None:
             return delivery
         try:
             message = parse_payload(payload)
-            sealed = self._reader.read(message, delivery.queue, delivery.job_id)
+            sealed = self._reader.read(
+                message, delivery.queue, delivery.job_id, taken_at(delivery.envelope)
+            )
         except MalformedMessage as error:
             logger.critical(
                 "Can't decode message body in queue %r: %r. It is kept as dead letter %s",

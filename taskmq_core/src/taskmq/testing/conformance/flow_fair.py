@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections import Counter
 
 from taskmq.model.limits import Fair, Limit
-from taskmq.transport import Ack, Release, RetryLater
+from taskmq.transport import Ack, Nack, Release
 
 from .case import case
 from .checks import equal, holds
-from .subject import FAILURE, Subject
+from .subject import Subject
 
 NEEDS = "fair_turns"
 A, B = Fair("a"), Fair("b")
@@ -119,11 +119,11 @@ def jobs_that_never_ran_are_not_paid_for(subject: Subject) -> None:
 
 @case(NEEDS, "fifo")
 def job_that_comes_back_keeps_its_turn(subject: Subject) -> None:
-    """A released or retried job comes before later ones of its key."""
+    """A released or interrupted job comes before later ones of its key."""
     ids = _fill(subject, 3, A)
     first = subject.take(ids[0])
     subject.done(Release(first))
-    subject.done(RetryLater(subject.take(ids[0]), 0.0, FAILURE))
+    subject.done(Nack(subject.take(ids[0])))
     subject.take(ids[0])
 
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from taskmq.model.limits import Fair, Limit
-from taskmq.transport import Ack, Release, RetryLater
+from taskmq.transport import Ack, Nack, Release
 
 from .case import case
 from .checks import equal
-from .subject import FAILURE, Subject
+from .subject import Subject
 
 ONE = Limit("concurrency", "one", 1)
 SLOW = Limit("rate", "slow", 1, 8.0)
@@ -45,7 +45,7 @@ def job_refused_by_its_second_limit_lets_no_less_urgent_one_pass(subject: Subjec
 def job_that_comes_back_to_a_rate_is_before_later_ones(subject: Subject) -> None:
     """Also if a later one has begun to wait for it meanwhile."""
     first, second = subject.add_many(2, limits=(SLOW,))
-    subject.done(RetryLater(subject.take(first), 1.0, FAILURE))
+    subject.done(Nack(subject.take(first), 1.0))
     subject.clock.advance(1)
     subject.idle()
     for job_id in (first, second):
@@ -58,7 +58,7 @@ def job_that_comes_back_to_its_key_is_before_later_ones(subject: Subject) -> Non
     """Also if a later one was to be next."""
     first = subject.add(limits=(ONE,))
     second = subject.add(limits=(ONE,))
-    subject.done(RetryLater(subject.take(first), 1.0, FAILURE))
+    subject.done(Nack(subject.take(first), 1.0))
     held = subject.take(subject.add(queue="r", limits=(ONE,)), queues=["r"])
     subject.clock.advance(1)
     subject.idle()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from taskmq.states import JobState
-from taskmq.transport import Ack, Defer, Exchange, Release, RetryLater, Settled
+from taskmq.transport import MAX_BATCH_BYTES, Ack, Defer, Exchange, Release, RetryLater, Settled
 
 from .case import case
 from .checks import equal, holds, near, present
@@ -197,3 +197,17 @@ def repeated_reservations_of_nothing_are_harmless(subject: Subject) -> None:
     for _ in range(20):
         subject.idle(queues=["q", "r", "s"])
     equal(list(subject.transport.stats()), [], "no queue came into being")
+
+
+@case()
+def reservation_is_bounded_in_bytes(subject: Subject) -> None:
+    """Large jobs come a few at a time, and the answer says that more can be had at once."""
+    size = MAX_BATCH_BYTES // 8
+    waiting = {subject.add(args=["x" * size]) for _ in range(24)}
+    while waiting:
+        answer = subject.exchange(limit=100)
+        got = {delivery.job_id for delivery in answer.deliveries}
+        holds(0 < len(got) <= 9, f"between 1 and 9 large jobs in one exchange, not {len(got)}")
+        waiting -= got
+        if waiting:
+            near(answer.next_due_at, subject.clock.now(), "next_due_at")

@@ -1,10 +1,13 @@
-"""Retries: a failed attempt runs again, later, in its place, and is remembered."""
+"""Retries: a failed attempt runs again, later, behind the others, and is remembered."""
 
 from __future__ import annotations
 
-from taskmq.records import Failure
+from taskmq.codec import Payload
+from taskmq.envelope import Dependency
+from taskmq.model.limits import Fair
+from taskmq.records import Failure, JobFilter
 from taskmq.states import Event, JobState
-from taskmq.transport import Ack, Nack, RetryLater
+from taskmq.transport import Ack, Defer, Nack, RetryLater, Settled
 
 from .case import case
 from .checks import equal, holds, near
@@ -49,13 +52,47 @@ def retries_have_no_ceiling_in_the_store(subject: Subject) -> None:
 
 
 @case("fifo")
-def retried_job_keeps_its_place(subject: Subject) -> None:
-    """A retry that is due comes before jobs enqueued after it."""
+def retried_job_goes_behind_what_was_stored(subject: Subject) -> None:
+    """A retry comes after the jobs that were stored before it failed, and before later ones."""
     first, second, third = subject.add_many(3)
     subject.done(RetryLater(subject.take(first), 1.0, FAILURE))
+    later = subject.add()
     subject.clock.advance(1)
-    got = [delivery.job_id for delivery in subject.reserve(limit=3)]
-    equal(got, [first, second, third], "the order")
+    got = [delivery.job_id for delivery in subject.reserve(limit=4)]
+    equal(got, [second, third, first, later], "the order")
+
+
+@case("fifo")
+def deferred_job_goes_behind_on_request(subject: Subject) -> None:
+    """``Defer.behind`` gives up the job's place, and the settlement can still be repeated."""
+    first, second = subject.add_many(2)
+    settlement = Defer(subject.take(first), 0.0, behind=True)
+    subject.done(settlement)
+    equal(list(subject.transport.settle([settlement])), [Settled.REPEATED], "the repetition")
+    equal([delivery.job_id for delivery in subject.reserve(limit=2)], [second, first], "the order")
+
+
+@case("fair_turns")
+def retried_job_gets_a_new_turn(subject: Subject) -> None:
+    """Retries of one key do not keep the other keys waiting."""
+    failing = subject.add(fair=Fair("a"))
+    other = subject.add(fair=Fair("b"))
+    subject.done(RetryLater(subject.take(failing), 0.0, FAILURE))
+    equal([delivery.job_id for delivery in subject.reserve(limit=2)], [other, failing], "the order")
+
+
+@case("dependencies")
+def retried_job_keeps_its_inputs_and_envelope(subject: Subject) -> None:
+    """Moving to the end leaves a job whole, whatever the store keeps apart from it."""
+    parent = subject.add(feeds=True)
+    child = subject.add(after=(Dependency(parent, 0),), args=["x" * 100_000], workflow="w")
+    subject.done(Ack(subject.take(parent), Payload("json", b"7")))
+    before = subject.take(child)
+    subject.done(RetryLater(before, 0.0, FAILURE))
+    after = subject.take(child)
+    equal((after.envelope, after.inputs), (before.envelope, before.inputs), "envelope and inputs")
+    members = subject.transport.find(JobFilter(workflow="w"))
+    equal([record.id for record in members], [child], "the workflow's jobs")
 
 
 @case()

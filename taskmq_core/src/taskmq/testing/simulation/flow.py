@@ -67,11 +67,20 @@ class Flow:
             self._present.setdefault(line, UNIT)
         if line not in self._present:
             return
-        key = (fair or NOBODY).key
+        fair = fair or NOBODY
+        self._give_turn(job, fair.key, max(1, round(UNIT / fair.weight)))
+
+    def renew(self, job: Job) -> None:
+        """A job that has a turn gets the next one of its key."""
+        if job.turn is not None:
+            self._give_turn(job, job.turn.key or "", job.turn.end - job.turn.rank)
+
+    def _give_turn(self, job: Job, key: str, length: int) -> None:
+        line = job.line
         turns = [each.turn for each in self._jobs.values() if each.line == line]
         before = [turn.end for turn in turns if turn is not None and turn.key == key]
         rank = max([self._present[line], self._served.get((line, key), 0), *before])
-        job.turn = Turn(rank, rank + max(1, round(UNIT / (fair or NOBODY).weight)), key)
+        job.turn = Turn(rank, rank + length, key)
 
     def forfeit(self, job: Job) -> None:
         """It will not run, and has not: its key has nothing to pay for."""

@@ -166,6 +166,7 @@ class Lifecycle:
         job.attempt += 1
         if settlement.envelope is not None:
             job.redirect(settlement.envelope)
+        self._move_to_end(job)
         self._back(job, Event.RETRY, now, now + settlement.delay)
 
     def _nack(self, job: Job, settlement: Nack, now: float) -> None:
@@ -180,6 +181,8 @@ class Lifecycle:
             job.parked_reason = settlement.park
             job.parked_at = now if job.parked_at is None else job.parked_at
             job.park_ttl = settlement.park_ttl or 0.0
+        if settlement.behind:
+            self._move_to_end(job)
         self._back(job, Event.DEFER, now, now + settlement.delay)
 
     def _release(self, job: Job, settlement: Release, now: float) -> None:
@@ -194,6 +197,13 @@ class Lifecycle:
 
     def _revoke(self, job: Job, settlement: Revoke, now: float) -> None:
         self._end([job], Event.REVOKE, now)
+
+    def _move_to_end(self, job: Job) -> None:
+        if not job.cancel_requested:
+            self._sequence += 1
+            job.sequence = self._sequence
+            self.jobs[job.id] = self.jobs.pop(job.id)
+            self.flow.renew(job)
 
     def _back(self, job: Job, event: Event, now: float, visible_at: float) -> None:
         if job.cancel_requested:

@@ -7,10 +7,11 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from taskmq.model.deliveries import is_full
 from taskmq.model.weighted_turns import Turns
 from taskmq.records import Dropped
 from taskmq.states import TERMINAL, Event, JobState
-from taskmq.transport import Delivery, Reservation
+from taskmq.transport import MAX_BATCH_BYTES, Delivery, Reservation
 from taskmq.transports._fair import FairScheduler, Line, Turn
 from taskmq.transports._gates import Gates, pause_gate
 
@@ -106,7 +107,7 @@ def reserve(store: Store, turns: Turns, wanted: Reservation, now: float) -> list
             _reserve_ready(store, gates, turns, wanted, deliveries, now)
         else:
             _reserve_named(store, gates, wanted, wanted.jobs, deliveries, now)
-        if not gates.refill() or len(deliveries) >= wanted.limit:
+        if not gates.refill() or len(deliveries) >= wanted.limit or is_full(deliveries):
             return deliveries
 
 
@@ -118,7 +119,7 @@ def _reserve_ready(
     deliveries: list[Delivery],
     now: float,
 ) -> None:
-    while (left := wanted.limit - len(deliveries)) > 0:
+    while (left := wanted.limit - len(deliveries)) > 0 and not is_full(deliveries):
         quotas = quotas_left(wanted, deliveries)
         priority = top_priority(store, open_queues(wanted, deliveries))
         if priority is None:
@@ -141,7 +142,7 @@ def _reserve_named(
 ) -> None:
     """These and no others, in this order."""
     for job in [store.jobs[name] for name in names if name in store.jobs]:
-        if len(deliveries) >= wanted.limit:
+        if len(deliveries) >= wanted.limit or is_full(deliveries):
             break
         if job.queue not in open_queues(wanted, deliveries) or not store.is_ready(job):
             continue
@@ -158,12 +159,14 @@ def _take(
     ready = store.lanes[line.queue].ready[line.priority]
     taken: list[Delivery] = []
     turns: list[Turn | None] = []
-    while ready and len(taken) < count:
+    size = 0
+    while ready and len(taken) < count and size < MAX_BATCH_BYTES:
         job = store.jobs[ready.pop()]
         delivery = _try(store, gates, job, wanted, now)
         if delivery is not None:
             taken.append(delivery)
             turns.append(job.turn)
+            size += len(job.data)
     _serve(store, line, turns)
     return taken
 

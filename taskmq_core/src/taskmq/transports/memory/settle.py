@@ -103,6 +103,8 @@ def _retry(store: Store, job: Job, settlement: RetryLater, now: float) -> None:
     if settlement.envelope is not None:
         store.replace(job, settlement.envelope, now)
     job.attempt += 1
+    if not job.cancel_requested:
+        store.move_to_end(job)
     _back(store, job, Event.RETRY, now, visible_at=now + settlement.delay)
 
 
@@ -121,6 +123,8 @@ def _defer(store: Store, job: Job, settlement: Defer, now: float) -> None:
         job.parked_reason = settlement.park
         job.park_ttl = settlement.park_ttl
         job.parked_at = now if job.parked_at is None else job.parked_at
+    if settlement.behind and not job.cancel_requested:
+        store.move_to_end(job)
     _back(store, job, Event.DEFER, now, visible_at=now + settlement.delay)
 
 

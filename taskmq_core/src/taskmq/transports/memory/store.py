@@ -13,10 +13,10 @@ from taskmq.model.documents import Document
 from taskmq.model.limits import concurrency_gate
 from taskmq.records import PausedQueue, PausedWorkflow, WorkerRecord
 from taskmq.states import TERMINAL, Event, JobState, next_state
-from taskmq.transports._fair import Turn
+from taskmq.transports._fair import FairScheduler, Line, Turn
 from taskmq.transports._gates import Lane
 
-from .fair import FairIndex
+from .fair import FairIndex, MemoryFairState
 from .gates import Departure, GateIndex
 from .job import Job
 from .lanes import Lanes
@@ -127,6 +127,19 @@ class Store:
         job.held, job.gate = False, None  # which are those of its old limits
         job.describe(sealed.envelope, sealed.data)
         self._place(job, now)
+
+    def move_to_end(self, job: Job) -> None:
+        """Put a running job behind all others. The `move` that must follow indexes it there."""
+        self._sequence += 1
+        job.sequence = self._sequence
+        self.jobs[job.id] = self.jobs.pop(job.id)
+        if job.workflow is not None:
+            members = self.workflows[job.workflow]
+            members[job.id] = members.pop(job.id)
+        if job.turn is not None:
+            scheduler = FairScheduler(MemoryFairState(self))
+            job.turn = scheduler.renew(Line(job.queue, job.priority), job.turn)
+            self.fair.enter(job)
 
     def reschedule(self, job: Job, now: float, *, visible_at: float) -> None:
         """Make a job that has not started visible at another time."""

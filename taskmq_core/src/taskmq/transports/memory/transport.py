@@ -11,6 +11,7 @@ from typing import Concatenate, ParamSpec, TypeVar
 from taskmq.clock import Clock
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError
+from taskmq.model.deliveries import is_full
 from taskmq.model.documents import Document, DocumentChange
 from taskmq.model.scans import JobScan, ScanPage, page_of
 from taskmq.model.weighted_turns import Turns
@@ -140,6 +141,8 @@ class MemoryTransport:
         deliveries = reserve(store, self._turns, reservation, now)
         dues = (store.lanes[queue].next_due_at() for queue in queues)
         due = min((at for at in dues if at is not None), default=None)
+        if is_full(deliveries):
+            due = now
         return Exchange(
             settled=settled,
             deliveries=deliveries,

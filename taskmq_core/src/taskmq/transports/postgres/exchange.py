@@ -231,8 +231,8 @@ def _document(settlement: Settlement) -> tuple[dict[str, Any], bytes]:
             return {"kind": "nack", "delay": delay, "detail": _text(detail)}, b""
         case DeadLetter(_, reason, failure):
             return {"kind": "dead", "reason": reason, **_failure(failure, f"{reason}: ")}, b""
-        case Defer(_, delay, park, park_ttl):
-            document = {"kind": "defer", "delay": delay}
+        case Defer(_, delay, park, park_ttl, behind):
+            document = {"kind": "defer", "delay": delay, "behind": behind}
             if park:
                 document |= {"park": park, "park_ttl": park_ttl or 0.0}
             return document, b""

@@ -11,6 +11,7 @@ import msgspec
 from taskmq.codec import Payload
 from taskmq.records import Failure, Loss
 from taskmq.transport import (
+    MAX_BATCH_BYTES,
     Ack,
     DeadLetter,
     Defer,
@@ -64,8 +65,8 @@ def settlement_of(settlement: Settlement, max_batch: int | None) -> tuple[Any, .
         case DeadLetter(reason=reason, failure=failure):
             detail = f"{reason}: {_words(failure)}"[:MAX_DETAIL]
             return ("dead", job_id, token, reason, detail, _failure(failure))
-        case Defer(delay=delay, park=park, park_ttl=park_ttl):
-            return ("defer", job_id, token, delay, park or None, park_ttl)
+        case Defer(delay=delay, park=park, park_ttl=park_ttl, behind=behind):
+            return ("defer", job_id, token, delay, park or None, park_ttl, behind)
         case Release():
             return ("release", job_id, token)
         case Expire():
@@ -104,6 +105,7 @@ def reservation_of(wanted: Reservation) -> Arguments:
         "worker": wanted.worker,
         "lease": wanted.lease,
         "limit": wanted.limit,
+        "max_bytes": MAX_BATCH_BYTES,
     }
     if wanted.jobs is not None:
         reservation["jobs"] = list(wanted.jobs)
@@ -141,6 +143,12 @@ class Answer(msgspec.Struct, gc=False):
     lease_until: float = 0.0
     error: str = ""
     """Nothing was done, since jobs that were to be stored are refused; see enqueue.py."""
+    survived: int | None = None
+    """Nothing was done, since the server has lost the steps after this one; see recovery.py."""
+    has_lost_edges: bool = False
+    """Nothing was done, since a settled job could not reach its dependents."""
+    feeding: list[tuple[str, str, bool]] = []
+    """Deliveries that other jobs wait for: the id, the first dependent, whether there are more."""
 
 
 def deliveries_of(

@@ -6,26 +6,33 @@ the id and task of the message's ``headers``, and an envelope that wraps the mes
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from typing import Any
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any, NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from taskmq.clock import Clock
 from taskmq.envelope import Sealed
-from taskmq.transport import Delivery, Enqueued, Exchange, Reservation, Settlement
+from taskmq.errors import TransportUnavailable
+from taskmq.transport import Delivery, Enqueued, Exchange, LeaseStatus, Reservation, Settlement
 
 from .enqueue import enqueue
+from .exchange import Answer
 from .list_watcher import ListWatcher, Watch
 from .options import Options
+from .recovery import Recovery
 from .server import Server
+from .slices import apply_slices
 from .transport import RedisTransport
-from .wire import encode
+from .wire import Arguments, encode, raw_bytes
 
-__all__ = ["InboundStore", "Lists", "wrapped_message"]
+__all__ = ["Budgeted", "InboundStore", "Lists", "taken_at", "wrapped_message"]
 
 HEAD = b'{"v":1,"codec":"inbound","id":'
 PAGE = 1000
+MAX_RESTORES = 4
 DELETE_LIST = (
     "local size = redis.call('LLEN', KEYS[1]) redis.call('UNLINK', KEYS[1]) "
     "local marked = redis.call('HGET', KEYS[2], KEYS[1]) redis.call('HDEL', KEYS[2], KEYS[1]) "
@@ -68,9 +75,24 @@ class Lists(msgspec.Struct, kw_only=True):
         return Watch(keys, channels, check_interval, poll_interval, len(queues) > 1)
 
 
+class Budgeted(NamedTuple):
+    """The dead letters of an exchange that count towards a budget. Older ones make room."""
+
+    max_bytes: int
+    envelopes: Mapping[str, bytes | None]
+    """By job id: the envelope to keep instead of the stored one, or ``None``."""
+
+
 def wrapped_message(envelope: bytes) -> bytes | None:
     """The message inside the envelope of an inbound job; ``None`` for any other envelope."""
     return envelope[envelope.index(b"\n") + 1 : -2] if envelope.startswith(HEAD) else None
+
+
+def taken_at(envelope: bytes) -> float | None:
+    """When the message of an inbound job left its list. Later messages have later times."""
+    end = envelope.index(b',"args":[\n')
+    _, found, number = envelope[:end].rpartition(b',"enqueued_at":')
+    return float(number) if found else None
 
 
 class InboundStore(RedisTransport):
@@ -79,6 +101,7 @@ class InboundStore(RedisTransport):
     def __init__(self, options: Options, clock: Clock, lists: Lists) -> None:
         super().__init__(options, clock)
         self.lists = lists
+        self._recovery = Recovery(self._run, clock)
 
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         return enqueue(self._server, sealed, self._now(), lists=self.lists) if sealed else []
@@ -88,6 +111,7 @@ class InboundStore(RedisTransport):
         settlements: Sequence[Settlement] = (),
         reservation: Reservation | None = None,
         unrecorded: Sequence[Delivery] = (),
+        budgeted: Budgeted | None = None,
     ) -> Exchange:
         """``unrecorded`` are inbound jobs among the successes that are to leave no record."""
         if not settlements and reservation is None:
@@ -96,7 +120,53 @@ class InboundStore(RedisTransport):
         arguments["lists"] = self.lists
         if unrecorded:
             arguments["unrecorded"] = [(each.job_id, each.token) for each in unrecorded]
-        return self._exchanged(*self._server.send("exchange", encode(arguments)))
+        if budgeted is not None:
+            kept = budgeted.envelopes.items()
+            arguments["failure_bytes"] = budgeted.max_bytes
+            arguments["budgeted"] = {name: data is None or raw_bytes(data) for name, data in kept}
+        recovery = self._recovery
+        recovery.audit()
+        arguments["feeding"] = recovery.feeding(settlements) or None
+        answer, handed = self._exchange_restoring(arguments)
+        exchange = self._exchange_of(answer, handed)
+        recovery.record(arguments["marker"]["next"], settlements, reservation, exchange, answer)
+        audit_at, due_at = recovery.next_audit_at(), exchange.next_due_at
+        if reservation is None or audit_at is None or (due_at is not None and due_at <= audit_at):
+            return exchange
+        return replace(exchange, next_due_at=audit_at)
+
+    def _exchange_restoring(self, arguments: Arguments) -> tuple[Answer, Sequence[Any]]:
+        """An exchange that is repeated if jobs have to be restored first."""
+        for _ in range(MAX_RESTORES):
+            arguments["marker"] = self._recovery.marker()
+            data, *handed = self._server.send("exchange", encode(arguments))
+            answer = self._answer_of(data)
+            if answer.survived is not None:
+                self._recovery.restore_all(answer.survived)
+            elif answer.has_lost_edges:
+                self._recovery.restore_edges(arguments.pop("feeding"))
+            else:
+                return answer, handed
+        raise TransportUnavailable(
+            "Redis evicts this worker's tasks as fast as they are stored: raise maxmemory, or set "
+            "maxmemory-policy to noeviction"
+        )
+
+    def extend(self, deliveries: Sequence[Delivery], lease: float) -> list[LeaseStatus]:
+        return self._recovery.statuses(deliveries, partial(super().extend, deliveries, lease))
+
+    def check(self, deliveries: Sequence[Delivery]) -> list[LeaseStatus]:
+        return self._recovery.statuses(deliveries, partial(super().check, deliveries))
+
+    def deregister(self, worker_id: str) -> None:
+        self._recovery.finish()
+        super().deregister(worker_id)
+
+    def _finish_batch(self, name: str) -> None:
+        apply_slices(self._server, name, self._now(), self.lists)
+
+    def _run(self, script: str, arguments: Arguments) -> Any:
+        return self._server.run(script, {"now": self._now(), "lists": self.lists, **arguments})
 
     def watch(
         self, queues: Sequence[str], check_interval: float, poll_interval: float | None

@@ -25,7 +25,15 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "enqueue": (*ALL, "room", "intake", "inbound"),
     "enqueue_one": (),
     "enqueue_plain": (),
-    "exchange": ("marks", "lone", *ALL, "room", "intake", "plain", "settle", "reserve", "inbound"),
+    "stage": READING,
+    "apply_slice": (*ALL, "intake", "inbound"),
+    "exchange": (
+        *("marks", "lone", *ALL, "room", "intake", "plain", "settle", "reserve"),
+        *("inbound", "marker", "failures"),
+    ),
+    "successors": READING,
+    "audit": (*ALL, "inbound", "marker"),
+    "restore": (*ALL, "inbound", "marker"),
     "extend": LANES,
     "get": (*READING, "records"),
     "find": (*READING, "records"),
@@ -37,7 +45,7 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "purge": ALL,
     "replay": ALL,
     "unpark": ALL,
-    "maintain": ALL,
+    "maintain": (*ALL, "marker", "failures"),
     "reclaim": ALL,
     "register": READING,
     "workers": READING,
@@ -54,6 +62,7 @@ COMMANDS: dict[str, tuple[str, ...]] = {
 WHEN_FULL = frozenset(
     {"acquire", "delete", "extend", "maintain", "pause", "pause_workflow", "purge", "reclaim"}
     | {"register", "resume", "resume_workflow", "revoke", "unpark", "write"}
+    | {"apply_slice", "restore"}
 )
 """The scripts that run at ``maxmemory`` too, as `exchange.lua` does: workers and operators need
 them to drain the server."""
@@ -148,5 +157,7 @@ MODULES: dict[str, Callable[[], str] | None] = {
     "settle": None,
     "reserve": None,
     "inbound": None,
+    "marker": None,
+    "failures": None,
 }
 """The files that make functions of a table of their name, and the constants that they need."""

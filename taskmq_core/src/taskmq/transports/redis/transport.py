@@ -45,6 +45,7 @@ from .exchange import LONE, Answer, deliveries_of, is_lone, reservation_of, sett
 from .listener import Hub
 from .options import Options, parse
 from .server import Server
+from .slices import apply_slices
 from .wire import Arguments, encode, encode_record, replacement_of, run_of
 
 if TYPE_CHECKING:
@@ -74,7 +75,7 @@ RESUMED_AT_ONCE = 2000
 
 _decode_answer = msgspec.msgpack.Decoder(Answer).decode
 _decode_report = msgspec.msgpack.Decoder(
-    tuple[int, int, int, int, int, int, list[tuple[str, str, str, str]]]
+    tuple[int, int, int, int, int, int, list[tuple[str, str, str, str]], list[str]]
 ).decode
 _decode_reclaimed = msgspec.msgpack.Decoder(tuple[int, list[tuple[str, str, str, str]]]).decode
 _decode_worker = msgspec.json.Decoder(WorkerRecord).decode
@@ -156,9 +157,15 @@ class RedisTransport:
         return self._exchanged(*self._server.send("exchange", arguments))
 
     def _exchanged(self, data: bytes, *handed: Any) -> Exchange:
+        return self._exchange_of(self._answer_of(data), handed)
+
+    def _answer_of(self, data: bytes) -> Answer:
         answer = _decode_answer(data)
         if answer.error:
             raise refusal(data)
+        return answer
+
+    def _exchange_of(self, answer: Answer, handed: Sequence[Any]) -> Exchange:
         return Exchange(
             settled=[SETTLED[outcome] for outcome in answer.settled] if answer.settled else (),
             deliveries=deliveries_of(answer, *handed) if answer.deliveries else (),
@@ -342,7 +349,9 @@ class RedisTransport:
 
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
         arguments: Arguments = {"now": self._now(), "limit": limit, "memory": WORKER_MEMORY}
-        *counts, dropped = _decode_report(self._server.run("maintain", arguments))
+        *counts, dropped, abandoned = _decode_report(self._server.run("maintain", arguments))
+        for name in abandoned:
+            self._finish_batch(name)
         reclaimed, expired, dead, purged, keys, workers = counts
         return MaintenanceReport(
             reclaimed=reclaimed,
@@ -353,6 +362,9 @@ class RedisTransport:
             workers_forgotten=workers,
             dropped=tuple(Dropped(*each) for each in dropped),
         )
+
+    def _finish_batch(self, name: str) -> None:
+        apply_slices(self._server, name, self._now(), None)
 
     def close(self) -> None:
         self._hub.close()

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Mapping, Sequence
+from contextlib import closing
 from itertools import groupby
 from operator import itemgetter
 from typing import Any
 
 from taskmq.model.weighted_turns import Turns
-from taskmq.transport import Delivery, Reservation
+from taskmq.transport import MAX_BATCH_BYTES, Delivery, Reservation
 from taskmq.transports._gates import Gates, pause_gate
 
 from . import dependencies, fair, patterns
@@ -27,6 +28,7 @@ MOST_HELD = 5_000
 """How many jobs one exchange holds: some 50 ms. If there are more, it has not finished."""
 
 Claimed = tuple[Any, ...]
+ENVELOPE = 10
 CONTROLLED = 11  # whether it has limits or a turn: mostly not, and then nothing more is read
 PARTS = itemgetter(12, 1, 10)  # of an envelope: its pattern, the id, what is in the row
 QUEUE = 13  # in statement ``claim_named`` only
@@ -50,6 +52,7 @@ class Claim:
         self._now = now
         self._gates: Gates | None = None  # until a job with limits is seen
         self._held = 0
+        self._bytes = 0
         self._is_free = not any_paused_workflow(connection)
         self._quotas = dict(wanted.quotas)
 
@@ -61,7 +64,7 @@ class Claim:
     @property
     def is_unfinished(self) -> bool:
         """Whether there may be more that can be had at once."""
-        return self._held >= MOST_HELD
+        return self._held >= MOST_HELD or self._bytes >= MAX_BATCH_BYTES
 
     def run(self, tops: Tops) -> Tops:
         """Lease jobs, level by level or as they are named; the tops that are left."""
@@ -156,9 +159,21 @@ class Claim:
 
     def _select(self, queue: str, level: int | None, count: int) -> list[Claimed]:
         if level is None:
-            return self._connection.execute(SQL["claim"], (queue, self._now, count)).fetchall()
-        values = (queue, level, self._now, count)
-        return self._connection.execute(SQL["claim_level"], values).fetchall()
+            return self._within_size(SQL["claim"], (queue, self._now, count))
+        return self._within_size(SQL["claim_level"], (queue, level, self._now, count))
+
+    def _within_size(self, query: str, values: tuple[object, ...]) -> list[Claimed]:
+        """The first rows of a query, up to the one that fills the batch."""
+        rows: list[Claimed] = []
+        size = self._bytes
+        with closing(self._connection.execute(query, values)) as cursor:
+            for row in cursor:
+                rows.append(row)
+                size += len(row[ENVELOPE] or b"")
+                if size >= MAX_BATCH_BYTES:
+                    break
+        self._bytes = size
+        return rows
 
     def _without_stopped(self, queue: str, rows: list[Claimed]) -> list[Claimed]:
         """Those of some jobs whose workflow is not paused; the others are held."""

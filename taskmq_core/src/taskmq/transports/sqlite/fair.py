@@ -12,7 +12,7 @@ from taskmq.transports._fair import FairScheduler, Line, Turn
 from .rows import json_of_numbers
 from .statements import FAIR as SQL
 
-__all__ = ["any_lines", "enter", "forfeit", "leave", "serve"]
+__all__ = ["any_lines", "enter", "forfeit", "leave", "renew", "serve"]
 
 
 class SqliteFairState:
@@ -56,6 +56,19 @@ def enter(connection: sqlite3.Connection, batch: Iterable[tuple[int, Envelope]])
             entered.append((seq, *line, *turn))
     connection.executemany(SQL["enter"], entered)
     connection.executemany(SQL["set_rank"], [(row[3], row[0]) for row in entered])
+
+
+def renew(connection: sqlite3.Connection, seq: int) -> None:
+    """Give a job that has a turn the next one of its key."""
+    row = connection.execute(SQL["turns"], (json_of_numbers([seq]),)).fetchone()
+    if row is None:
+        return
+    line = Line(*row[:2])
+    turn = FairScheduler(SqliteFairState(connection)).renew(line, Turn(*row[2:]))
+    if turn is not None:
+        connection.execute(SQL["leave"], (seq,))
+        connection.execute(SQL["enter"], (seq, *line, *turn))
+        connection.execute(SQL["set_rank"], (turn.rank, seq))
 
 
 def forfeit(connection: sqlite3.Connection, seqs: str) -> None:

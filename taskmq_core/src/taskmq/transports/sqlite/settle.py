@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from itertools import groupby
 from typing import Any
 
+from taskmq.model.deliveries import goes_behind
 from taskmq.records import Readied
 from taskmq.states import Event, JobState
 from taskmq.transport import (
@@ -25,9 +26,11 @@ from taskmq.transport import (
     Settlement,
 )
 
-from . import dependencies, workflows
+from . import dependencies, fair, workflows
 from .gates import Departure, refill
 from .rows import (
+    DELAYED,
+    READY,
     RUNNING,
     SHORTEST_RUN,
     WAITING,
@@ -38,7 +41,7 @@ from .rows import (
     load,
     update_many,
 )
-from .statements import GATES
+from .statements import ENQUEUE, GATES
 from .statements import SETTLE as SQL
 from .terminal_states import ASKED, back, departures_of, give_up, lose, replace, write_back
 
@@ -239,7 +242,16 @@ def _settle_others(
     for seq, settlement in settlements:
         if isinstance(settlement, Delegate) and rows[seq].phase == WAITING:
             readied += workflows.delegate(connection, seq, settlement.jobs, settlement.to, now)
+        elif goes_behind(settlement) and rows[seq].phase in (READY, DELAYED):
+            _move_to_end(connection, seq)
     return readied, departures
+
+
+def _move_to_end(connection: sqlite3.Connection, seq: int) -> None:
+    (last,) = connection.execute(ENQUEUE["last_seq"]).fetchone()
+    for part in ("job", "envelope", "edges", "node", "turn", "pattern"):
+        connection.execute(SQL[f"move_{part}"], {"old": seq, "new": last + 1})
+    fair.renew(connection, last + 1)
 
 
 def _delegate(row: Row, settlement: Delegate, now: float) -> None:

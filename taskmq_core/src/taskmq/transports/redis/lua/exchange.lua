@@ -3,7 +3,8 @@
 -- The answer: a map in MessagePack (with the ids alone of plain jobs; "lines" has the queue and the
 -- priority of so many that follow each other), the envelopes of the deliveries, and what dependencies
 -- handed to them: the position of the delivery, the dependency, and its result or how it was lost. Or
--- an error alone, as of enqueue.lua, if jobs that a settlement stores are refused.
+-- an error alone, as of enqueue.lua, if jobs that a settlement stores are refused. With ARGS.marker
+-- nothing is done either if the server has lost data (see recovery.py).
 
 local function respect_pauses(queues)
   local names = {}
@@ -30,6 +31,18 @@ local function next_due(names)
   return due
 end
 
+local function has_lost_edges(ids)
+  for _, job in ipairs(Jobs.all(ids)) do
+    if Dependencies.is_damaged(job) then return true end
+  end
+end
+
+if ARGS.marker then
+  local survived = Marker.loss()
+  if survived then return {cmsgpack.pack({survived = survived})} end
+  if ARGS.feeding and has_lost_edges(ARGS.feeding) then return {cmsgpack.pack({has_lost_edges = true})} end
+end
+
 -- A server whose memory is full refuses what may need more, unless a script has begun to write: so
 -- that jobs can still be done and settled then, this begins with a write that needs none.
 call('DEL', KEYS[2])
@@ -46,6 +59,7 @@ if ARGS.settlements then
 end
 local wanted = ARGS.reservation
 if not wanted then
+  if ARGS.marker then Marker.write() end
   commit()
   return {cmsgpack.pack(answer)}
 end
@@ -61,7 +75,7 @@ local leased, is_unfinished
 leased, answer.lines, is_unfinished = Reserve.run(wanted, answer.dropped)
 answer.waiting = Reserve.top()
 answer.due = next_due(names)
-if is_unfinished or is_untidy then answer.due = NOW end
+if is_unfinished or is_untidy or ARGS.lists and Inbound.is_unfinished(wanted) then answer.due = NOW end
 answer.lease_until = NOW + wanted.lease
 answer.deliveries = {}
 local ids, handed = {}, {}
@@ -71,11 +85,16 @@ for index, job in ipairs(leased) do
   else
     ids[index], answer.deliveries[index] = job.id, delivery(job)
     if job.joins then Dependencies.collect(job, index, handed) end
+    if job.child and ARGS.marker then
+      answer.feeding = answer.feeding or {}
+      table.insert(answer.feeding, {job.id, job.child, job.has_more or false})
+    end
   end
 end
 local envelopes = Store.fields('envelopes', ids)
 for index, job in ipairs(messages) do
   answer.deliveries[#ids + index], envelopes[#ids + index] = delivery(job), wrapped[index]
 end
+if ARGS.marker and (ARGS.settlements or #answer.deliveries > 0) then Marker.write() end
 commit()
 return {cmsgpack.pack(answer), envelopes, handed}

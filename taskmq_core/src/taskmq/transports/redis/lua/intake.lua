@@ -1,7 +1,8 @@
 -- Storing new jobs. What may be refused is looked at before anything is changed.
 --
 -- An entry is a job as it is stored, its envelope ("data"), and where there are any its "after"
--- (ids), "key_print" and "key_ttl", "fair" (key, length) and "capacity" (limit, drops).
+-- (ids), "key_print" and "key_ttl", "fair" (key, length) and "capacity" (limit, drops). With
+-- "pending" it waits for more than its "after": see apply_slice.lua.
 
 local planned, keys = {}, {}  -- by this step: jobs by id, and what keys are to stand for
 
@@ -68,7 +69,7 @@ function Intake.store(entries, seq)
     job.seq, job.enqueued_at = seq, NOW
     job.visible_at = math.max(NOW, job.eta or NOW)
     if entry.after then
-      job.state, job.joins, job.pending = 'WAITING', true, #entry.after
+      job.state, job.joins, job.pending = 'WAITING', true, entry.pending or #entry.after
       waiting[#waiting + 1] = {job, entry.after}
     end
     if has_turns or entry.fair then

@@ -23,6 +23,35 @@ function Lanes.ids(members)
   return ids
 end
 
+-- The jobs of some members of a sorted set, which have these ids. A member is removed if its job is
+-- gone or does not belong there: a server that evicts keys can lose a record and keep its indexes.
+function Lanes.jobs_in(key, members, ids, belongs)
+  Jobs.load(ids)
+  local jobs = {}
+  for index, id in ipairs(ids) do
+    local job = Jobs.get(id)
+    if job and belongs(job, members[index]) then
+      jobs[#jobs + 1] = job
+    else
+      Store.write('ZREM', key, members[index])
+    end
+  end
+  return jobs
+end
+
+function Lanes.is_running(job)
+  return job.state == 'RUNNING'
+end
+
+function Lanes.is_unstarted(job)
+  return UNSTARTED[job.state]
+end
+
+-- Whether a job is ready or delayed.
+function Lanes.is_queued(job)
+  return READY[job.state] and not job.held
+end
+
 -- A running job's member of its set. Small sets of short members are stored as lists, each of whose
 -- steps is linear and parses all scores: 20 times slower with the 100 jobs of one worker. Of members
 -- as long as this it is a true set. (Padding alone would have Lua's hashes of them collide.)
@@ -42,7 +71,7 @@ function Lanes.leased(queue, until_then, limit)
   local ids = {}
   local found = Store.ask('ZRANGEBYSCORE', 'leased:' .. queue, '-inf', until_then, 'LIMIT', 0, limit)
   for index, member in ipairs(found) do ids[index] = string.sub(member, 1, (#member - 2) / 3) end
-  return Jobs.all(ids)
+  return Lanes.jobs_in('leased:' .. queue, found, ids, Lanes.is_running)
 end
 
 -- Put a job where its state and its time say. "is_quiet": the caller watches the queue.
@@ -130,7 +159,7 @@ end
 function Lanes.promote(queue, limit)
   local key = 'delayed:' .. queue
   local ids = Store.ask('ZRANGEBYSCORE', key, '-inf', NOW, 'LIMIT', 0, limit)
-  for _, job in ipairs(Jobs.all(ids)) do
+  for _, job in ipairs(Lanes.jobs_in(key, ids, ids, Lanes.is_queued)) do
     Store.write('ZREM', key, job.id)
     Store.write('ZADD', 'ready:' .. queue, 0 - job.priority, Lanes.member(job))
   end

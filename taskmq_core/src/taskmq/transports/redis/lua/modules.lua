@@ -4,7 +4,7 @@
 -- longer than most steps do. LOADERS has what makes them, by the table that they go to.
 local Jobs, Signals, Lanes, Moves, Gates, Passes, Fair = {}, {}, {}, {}, {}, {}, {}
 local Dependencies, Endings, Tidy, Room, Intake, Plain, Settle, Reserve = {}, {}, {}, {}, {}, {}, {}, {}
-local Inbound = {}
+local Inbound, Marker, Failures = {}, {}, {}
 local LOADERS = {}
 local LAZY = {__index = function(module, name)
   setmetatable(module, nil)

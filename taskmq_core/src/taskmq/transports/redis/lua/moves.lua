@@ -41,6 +41,14 @@ function Moves.hold(job, gate)
   Lanes.place(job)
 end
 
+-- Put a running job behind all others. The Moves.move that must follow indexes it there.
+function Moves.to_end(job)
+  job.seq = Store.ask('HINCRBY', 'meta', 'seq', 1)
+  Store.write('ZADD', 'order', job.seq, job.id)
+  if job.workflow then Store.write('ZADD', 'workflow:' .. job.workflow, job.seq, job.id) end
+  if job.rank > 0 then Fair.enter(job, {job.turn_key or '', job.turn_length}) end
+end
+
 -- Make a job that has not started visible at another time.
 function Moves.reschedule(job, visible_at)
   Lanes.remove(job)

@@ -4,18 +4,18 @@
 
 local LANES = {'ready:', 'delayed:', 'held:'}
 local queue, limit = ARGS.queue, ARGS.limit
-local before, ids = 0, {}
+local before, taken, jobs = 0, 0, {}
 for _, lane in ipairs(LANES) do
-  local key, left = lane .. queue, limit - #ids
+  local key, left = lane .. queue, limit - taken
   before = before + Store.ask('ZCARD', key)
   local found = left > 0 and Store.ask('ZRANGE', key, 0, left - 1) or {}
-  if lane == 'ready:' then found = Lanes.ids(found) end
-  for _, id in ipairs(found) do ids[#ids + 1] = id end
+  local ids = lane == 'ready:' and Lanes.ids(found) or found
+  taken = taken + #ids
+  for _, job in ipairs(Lanes.jobs_in(key, found, ids, Lanes.is_unstarted)) do jobs[#jobs + 1] = job end
 end
-local jobs = Jobs.all(ids)
 for _, job in ipairs(jobs) do
   Endings.discard(job)
   Jobs.free_key(job)
 end
 commit()
-return {#jobs, before - #jobs}
+return {#jobs, before - taken}

@@ -7,11 +7,11 @@ local MOST_HELD = 2000  -- in one exchange; if there are more, it has not finish
 local pass, wanted, dropped
 local leased = {}  -- jobs, or the id alone of a plain one
 local lines = {}  -- of those: queue, priority, and how many
-local held = 0
+local held, bytes = 0, 0
 local paused = {}  -- whether a workflow is, by its id
 
 local function is_unfinished()
-  return held >= MOST_HELD
+  return held >= MOST_HELD or bytes >= wanted.max_bytes
 end
 
 local function lease(job)
@@ -72,11 +72,30 @@ local function take_plain(queue, priority, ids, limit)
   return count
 end
 
-local function rest(ids, first)
-  if first == 0 then return ids end
+local function rest(values, first)
+  if first == 0 then return values end
   local behind = {}
-  for index = first + 1, #ids do behind[#behind + 1] = ids[index] end
+  for index = first + 1, #values do behind[#behind + 1] = values[index] end
   return behind
+end
+
+-- The first members of a line and their ids, up to the job that fills the batch.
+local function head_of(key, score, count)
+  local members = Store.ask('ZRANGEBYSCORE', key, score, score, 'LIMIT', 0, count)
+  local ids = Lanes.ids(members)
+  if wanted.limit == 1 then return members, ids end
+  for index = 1, #ids do
+    if bytes >= wanted.max_bytes then
+      members[index], ids[index] = nil, nil
+    else
+      bytes = bytes + Store.ask('HSTRLEN', 'envelopes', ids[index])
+    end
+  end
+  return members, ids
+end
+
+local function is_in_line(job, member)
+  return Lanes.is_queued(job) and Lanes.member(job) == member
 end
 
 -- Lease the first jobs of a line that may run, up to "count".
@@ -84,10 +103,11 @@ local function take(queue, priority, count)
   local key, score, size = 'ready:' .. queue.name, 0 - priority, count
   local taken, missing = {}, count
   while missing > 0 and not is_unfinished() do
-    local ids = Lanes.ids(Store.ask('ZRANGEBYSCORE', key, score, score, 'LIMIT', 0, size))
+    local members, ids = head_of(key, score, size)
     local plain, is_stale = take_plain(queue.name, priority, ids, missing), nil
     missing = missing - plain
-    for _, job in ipairs(Jobs.all(rest(ids, plain))) do
+    local others = plain < #ids and Lanes.jobs_in(key, rest(members, plain), rest(ids, plain), is_in_line)
+    for _, job in ipairs(others or {}) do
       if missing == 0 or is_stale then break end
       local is_leased
       is_leased, is_stale = try(job)

@@ -42,6 +42,13 @@ function APPLY.delegate(job, settlement)
   end
 end
 
+-- Into the queue again, behind the jobs and the messages that are there now.
+local function requeue(job, event, delay)
+  if not job.cancel_requested then Moves.to_end(job) end
+  Endings.back(job, event, NOW + delay)
+  if ARGS.lists and not Lanes.is_over(job) then Inbound.hold_behind_list(job) end
+end
+
 -- detail, failure, delay, and what an envelope brings that replaces the stored one
 function APPLY.retry(job, settlement)
   local detail, failure, delay, fields, envelope = unpack(settlement, 4, 8)
@@ -49,7 +56,7 @@ function APPLY.retry(job, settlement)
   Endings.blame(job, failure)
   if fields then Moves.replace(job, fields, envelope) end
   job.attempt = job.attempt + 1
-  Endings.back(job, 'retry', NOW + delay)
+  requeue(job, 'retry', delay)
 end
 
 function APPLY.nack(job, settlement)
@@ -63,12 +70,19 @@ function APPLY.dead(job, settlement)
     job.expiring_failure = NOW
     Store.write('ZADD', 'failure_ends', NOW + ARGS.failure_ttl, job.id)
   end
+  local budgeted = ARGS.budgeted and ARGS.budgeted[job.id]
+  if budgeted then
+    if budgeted ~= true then Store.write('HSET', 'envelopes', job.id, budgeted) end
+    Failures.count(job, ARGS.failure_bytes)
+  end
 end
 
 function APPLY.defer(job, settlement)
-  local delay, park, park_ttl = unpack(settlement, 4, 6)
-  if ARGS.lists and delay == 0 and not park and Inbound.give_back(job) then return end
+  local delay, park, park_ttl, behind = unpack(settlement, 4, 7)
+  local is_unchanged = delay == 0 and not park and not behind
+  if ARGS.lists and is_unchanged and Inbound.give_back(job) then return end
   job.deliveries = job.deliveries - 1
+  if behind then return requeue(job, 'defer', delay) end
   if park then
     job.parked_reason, job.park_ttl = park, park_ttl
     job.parked_at = job.parked_at or NOW

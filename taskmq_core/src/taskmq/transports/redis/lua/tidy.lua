@@ -46,7 +46,9 @@ function Tidy.drop_expired(queues, limit, dropped)
     local left = limit - #expired
     local ids = left > 0
       and Store.ask('ZRANGEBYSCORE', 'expiring:' .. queue, '-inf', NOW, 'LIMIT', 0, left) or {}
-    for _, job in ipairs(Jobs.all(ids)) do expired[#expired + 1] = job end
+    for _, job in ipairs(Lanes.jobs_in('expiring:' .. queue, ids, ids, Lanes.is_unstarted)) do
+      expired[#expired + 1] = job
+    end
   end
   if #expired > 0 then
     Endings.end_all(expired, 'expire')

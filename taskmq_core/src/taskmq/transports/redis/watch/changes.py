@@ -14,6 +14,9 @@ from .transaction import Command, chunked
 
 __all__ = ["Changes"]
 
+LARGE = 16 << 10
+"""Once a job of more bytes was stored, workers read the sizes of jobs before they load them."""
+
 
 class Changes:
     """Groups changes into one command per key and kind."""
@@ -44,6 +47,8 @@ class Changes:
             self._ended.append(job_id)
             return
         self._values += self._keys.job(job_id), data
+        if before is None and len(data) > LARGE:
+            self._values += self._keys.large, "1"
         member = member_of(job)
         for name, score in has.items():
             if had.get(name) != score:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Sequence
+from itertools import accumulate
 from typing import Any
 
 from msgspec.structs import replace
 
 from taskmq.envelope import Sealed
+from taskmq.model.deliveries import MAX_BATCH_BYTES, goes_behind
 from taskmq.model.weighted_turns import Turns
 from taskmq.records import Readied
 from taskmq.states import JobState
@@ -53,14 +55,13 @@ def exchange(
     timed = indexes_of(queues, "leased", "delayed", "expiring")
     reads: list[Command] = [("HKEYS", keys.paused), *(first_of(keys, index) for index in timed)]
     reads += [first_of(keys, f"ready:{queue}", max(limit, 1)) for queue in queues]
-    if ids:
-        reads.append(("MGET", *map(keys.job, ids)))
+    reads.append(("MGET", keys.large, *map(keys.job, ids)))
 
     def step(transaction: Transaction) -> Exchange:
         store = WorkingSet(transaction, failure_ttl)
         paused, *replies = transaction.replies
-        if ids:
-            store.accept(ids, replies.pop())
+        large, *records = replies.pop()
+        store.accept(ids, records)
         answer = _settle(store, settlements, new_jobs)
         if wanted is None:
             store.save()
@@ -71,15 +72,16 @@ def exchange(
         deadlines = Deadlines(store, timed, replies[: len(timed)])
         dropped = deadlines.tidy(queues)
         heads = dict(zip(queues, replies[len(timed) :], strict=True))
-        deliveries = _reserve(store, allowed, heads, turns) if limit > 0 else []
+        deliveries = _reserve(store, allowed, heads, turns, large) if limit > 0 else []
         store.save()
         _announce_leases(transaction, deliveries, deadlines, database.server.sender())
         due, waiting = _commit(transaction, queues, open_queues(allowed, deliveries))
+        is_cut_short = large and waiting is not None and len(deliveries) < limit
         return replace(
             answer,
             deliveries=deliveries,
             dropped=dropped,
-            next_due_at=due,
+            next_due_at=transaction.now if is_cut_short else due,
             waiting_priority=waiting,
         )
 
@@ -102,9 +104,10 @@ def _new_jobs(settlements: Sequence[Settlement], max_batch: int | None) -> list[
 
 def _settle(store: WorkingSet, settlements: Sequence[Settlement], new: list[Sealed]) -> Exchange:
     transaction = store.transaction
+    if count := len(new) + sum(map(goes_behind, settlements)):
+        (last,) = transaction.read([("INCRBY", transaction.keys.sequence, str(count))])
+        store.number_from(last, count)
     if new:
-        (last,) = transaction.read([("INCRBY", transaction.keys.sequence, str(len(new)))])
-        store.number_from(last, len(new))
         store.load_for(new)
     store.load_dependents(store.loaded.values())
     settled = [settle(store, settlement, transaction.now) for settlement in settlements]
@@ -117,11 +120,13 @@ def _settle(store: WorkingSet, settlements: Sequence[Settlement], new: list[Seal
 
 
 def _reserve(
-    store: WorkingSet, wanted: Reservation, heads: dict[str, Any], turns: Turns
+    store: WorkingSet, wanted: Reservation, heads: dict[str, Any], turns: Turns, large: object
 ) -> list[Delivery]:
     now = store.transaction.now
     if wanted.jobs is None:
         members = _choose(_lines(store, wanted, heads), wanted, turns)
+        if large and len(members) > 1:
+            members = _within_size(store.transaction, members)
         return [lease(store, job, wanted, now) for job in store.load_members(members)]
     store.load(wanted.jobs)
     deliveries: list[Delivery] = []
@@ -131,6 +136,12 @@ def _reserve(
         if job is not None and job.is_ready and job.queue in open_queues(wanted, deliveries):
             deliveries.append(lease(store, job, wanted, now))
     return deliveries
+
+
+def _within_size(transaction: Transaction, members: list[bytes]) -> list[bytes]:
+    """The first members, up to the job that fills the batch."""
+    sizes = transaction.read([("STRLEN", transaction.keys.job(id_of(each))) for each in members])
+    return members[: bisect_left(list(accumulate(sizes)), MAX_BATCH_BYTES) + 1]
 
 
 def _lines(store: WorkingSet, wanted: Reservation, heads: dict[str, Any]) -> dict[str, Line]:

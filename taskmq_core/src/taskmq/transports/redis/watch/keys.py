@@ -16,6 +16,7 @@ class Keys:
         self.paused = f"{prefix}paused"
         self.leases = f"{prefix}leases"
         self.bulk = f"{own}bulk"
+        self.large = f"{own}large"
         self.sequence = f"{own}sequence"
         self.queues = f"{own}queues"
         self.workers = f"{own}workers"

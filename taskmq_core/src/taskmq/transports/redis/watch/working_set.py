@@ -121,7 +121,7 @@ class WorkingSet(Store):
         return [value for reply in replies[len(guard) :] for value in reply]
 
     def number_from(self, last: int, count: int) -> None:
-        """New jobs get the ``count`` sequence numbers that end with ``last``."""
+        """New jobs, and those that move to the end, get the ``count`` numbers up to ``last``."""
         self._sequence = last - count
 
     # -- what the rules call -------------------------------------------------------------------
@@ -136,6 +136,10 @@ class WorkingSet(Store):
         self.loaded[job.id] = job
         self._place(job, now)
         return job
+
+    def move_to_end(self, job: Job) -> None:
+        self._sequence += 1
+        job.sequence = self._sequence
 
     def extend(self, job: Job, lease_until: float) -> None:
         job.lease_until = lease_until

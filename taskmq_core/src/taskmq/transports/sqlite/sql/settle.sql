@@ -107,3 +107,27 @@ FROM jobs WHERE id IN (SELECT value FROM json_each(?));
 -- name: extend
 -- Let leases end at another instant.
 UPDATE jobs SET due_at = ? WHERE seq IN (SELECT value FROM json_each(?));
+
+-- name: move_job
+-- Give a job another place. The five statements that follow move what belongs to it.
+UPDATE jobs SET seq = :new WHERE seq = :old;
+
+-- name: move_envelope
+-- Its large envelope.
+UPDATE envelopes SET seq = :new WHERE seq = :old;
+
+-- name: move_edges
+-- Its dependencies.
+UPDATE edges SET child = :new WHERE child = :old;
+
+-- name: move_node
+-- Its conditions.
+UPDATE nodes SET seq = :new WHERE seq = :old;
+
+-- name: move_turn
+-- Its turn.
+UPDATE turns SET seq = :new WHERE seq = :old;
+
+-- name: move_pattern
+-- The range of its envelope's pattern.
+UPDATE patterns SET last = :new WHERE seq = (SELECT pattern FROM jobs WHERE seq = :new);

@@ -39,6 +39,43 @@ BEGIN
     RETURN v_tops;
 END $$;
 
+-- How many of the first `p_count` ready jobs fit a batch that has `bytes` so far, and its size with
+-- them. The job that fills the batch is included. The bound is taskmq.transport.MAX_BATCH_BYTES.
+CREATE OR REPLACE FUNCTION taskmq.fitting(
+    p_queue text, p_level integer, p_count integer, INOUT bytes bigint, OUT count integer,
+    OUT is_full boolean
+) LANGUAGE plpgsql AS $$
+DECLARE
+    v_most CONSTANT bigint := 4194304;
+    v_sizes integer[];
+    v_total bigint;
+    v_size integer;
+BEGIN
+    IF p_level IS NULL THEN
+        SELECT array_agg(size), sum(size) INTO v_sizes, v_total FROM (
+            SELECT octet_length(envelope) AS size FROM taskmq.jobs
+            WHERE phase = 2 AND queue = p_queue ORDER BY priority DESC, rank, seq LIMIT p_count) AS head;
+    ELSE
+        SELECT array_agg(size), sum(size) INTO v_sizes, v_total FROM (
+            SELECT octet_length(envelope) AS size FROM taskmq.jobs
+            WHERE phase = 2 AND queue = p_queue AND priority = p_level
+            AND (rank, seq) >= (0, (SELECT taskmq.scan_floor(p_queue, p_level)))
+            ORDER BY rank, seq LIMIT p_count) AS head;
+    END IF;
+    is_full := bytes + coalesce(v_total, 0) >= v_most;
+    IF NOT is_full THEN
+        bytes := bytes + coalesce(v_total, 0);
+        count := p_count;
+        RETURN;
+    END IF;
+    count := 0;
+    FOREACH v_size IN ARRAY coalesce(v_sizes, '{}') LOOP
+        EXIT WHEN bytes >= v_most;
+        bytes := bytes + v_size;
+        count := count + 1;
+    END LOOP;
+END $$;
+
 -- List jobs that have just been leased, and give them as the worker gets them.
 CREATE OR REPLACE FUNCTION taskmq.handed(p_seqs bigint[])
 RETURNS SETOF taskmq.answer LANGUAGE plpgsql AS $$

@@ -45,6 +45,8 @@ DECLARE
     v_all integer := 0;
     v_before integer;
     v_held integer := 0;
+    v_bytes bigint := 0;
+    v_is_full boolean := false;
     v_left integer := p_limit;
     v_until double precision;
     v_gated boolean := false;
@@ -148,7 +150,7 @@ BEGIN
     END IF;
     <<rounds>>
     LOOP
-        WHILE v_left > 0 AND v_held < 5000 LOOP
+        WHILE v_left > 0 AND v_held < 5000 AND NOT v_is_full LOOP
             IF cardinality(v_tops) = 1 THEN
                 v_top := v_tops[1];
             ELSE
@@ -223,7 +225,12 @@ BEGIN
                 );
             END IF;
             FOREACH i IN ARRAY v_level LOOP
-                CONTINUE WHEN v_taken[i] < 1;
+                CONTINUE WHEN v_taken[i] < 1 OR v_is_full;
+                IF p_limit > 1 THEN
+                    SELECT * INTO v_bytes, v_got, v_is_full FROM taskmq.fitting(
+                        p_queues[i], CASE WHEN v_by_level THEN v_top END, v_taken[i], v_bytes);
+                    v_taken[i] := v_got;
+                END IF;
                 v_handout := nextval('taskmq.handouts_id_seq');
                 v_handouts := v_handouts || v_handout;
                 IF v_alone THEN
@@ -248,7 +255,9 @@ BEGIN
                 v_left := v_left - v_got;
                 v_left_of[i] := v_left_of[i] - v_got;
             END LOOP;
-            IF NOT v_by_level AND v_left > 0 AND v_held < 5000 AND coalesce(v_left_of[1] > 0, true) THEN
+            IF NOT v_by_level AND v_left > 0 AND v_held < 5000 AND NOT v_is_full
+                AND coalesce(v_left_of[1] > 0, true)
+            THEN
                 v_tops := ARRAY[NULL]::integer[];  -- the one queue gave all it had
                 EXIT;
             END IF;
@@ -264,7 +273,7 @@ BEGIN
         v_changed := v_changed || v_ready || v_later;
         EXIT WHEN cardinality(v_ready) = 0;
         v_tops := taskmq.tops(p_queues, v_left_of, p_now);
-        EXIT WHEN v_left < 1 OR v_held >= 5000;
+        EXIT WHEN v_left < 1 OR v_held >= 5000 OR v_is_full;
     END LOOP;
 
     IF EXISTS (SELECT 1 FROM taskmq.edges) THEN
@@ -304,7 +313,7 @@ BEGIN
         FROM taskmq.survey(p_queues, p_now);
     END IF;
     v_next_due := least(v_visible_at, v_lease_end, CASE WHEN v_all > 0 THEN v_until END);
-    IF v_held >= 5000 OR least(v_visible_at, v_lease_end, v_expires_at) <= p_now THEN
+    IF v_held >= 5000 OR v_is_full OR least(v_visible_at, v_lease_end, v_expires_at) <= p_now THEN
         v_next_due := p_now;
     END IF;
     SELECT max(top) INTO v_top FROM unnest(v_tops) AS t (top);

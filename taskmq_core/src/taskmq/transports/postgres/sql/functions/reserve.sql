@@ -36,6 +36,9 @@ BEGIN
         p_alone OR EXISTS (SELECT 1 FROM taskmq.special) OR EXISTS (SELECT 1 FROM taskmq.paused)
         OR coalesce(least(v_next_due, v_head.deadlines[3]) <= v_now, false)
         OR v_top IS NOT NULL AND coalesce(taskmq.scan_hints() ? p_queue, false));
+    IF v_is_plain AND v_top IS NOT NULL AND p_limit > 1 THEN
+        v_is_plain := NOT (taskmq.fitting(p_queue, NULL, p_limit, 0)).is_full;
+    END IF;
     IF NOT v_is_plain OR v_top IS NOT NULL AND p_limit > 0
         AND NOT pg_try_advisory_xact_lock_shared(hashtext('taskmq'), 0)
     THEN

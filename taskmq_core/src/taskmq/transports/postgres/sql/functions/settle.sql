@@ -92,6 +92,25 @@ BEGIN
     END IF;
 END $$;
 
+-- Put a job behind all others in the store's order, with a new turn if it has one.
+CREATE OR REPLACE FUNCTION taskmq.move_to_end(r taskmq.jobs) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    v_seq CONSTANT bigint := nextval('taskmq.jobs_seq_seq');
+    t taskmq.turns;
+BEGIN
+    UPDATE taskmq.jobs SET seq = v_seq WHERE seq = r.seq;
+    IF r.workflow IS NOT NULL THEN
+        UPDATE taskmq.members SET seq = v_seq WHERE workflow = r.workflow AND seq = r.seq;
+    END IF;
+    IF r.dependencies > 0 THEN
+        UPDATE taskmq.edges SET child = v_seq WHERE child = r.seq;
+    END IF;
+    IF r.rank > 0 THEN
+        DELETE FROM taskmq.turns WHERE seq = r.seq RETURNING * INTO t;
+        PERFORM taskmq.take_turn(v_seq, r.queue, r.priority, t.key, 1048576.0 / t.length);
+    END IF;
+END $$;
+
 -- Everything else, one by one. `blob` has the envelopes that replace others.
 CREATE OR REPLACE FUNCTION taskmq.settle_others(
     p_now double precision, p_settlements json, p_blob bytea, INOUT queues text[],
@@ -109,9 +128,9 @@ BEGIN
     freed := '{}';
     FOR s IN SELECT value FROM json_array_elements(p_settlements) WITH ORDINALITY AS e (value, n) ORDER BY n LOOP
         v_kind := s->>'kind';
+        -- By id: a job that has moved to the end is no longer at the place that its token names.
         SELECT * INTO r FROM taskmq.jobs
-        WHERE seq = (s->>'token')::bigint >> 20 AND token = (s->>'token')::bigint AND id = s->>'id'
-        FOR UPDATE;
+        WHERE id = s->>'id' AND token = (s->>'token')::bigint FOR UPDATE;
         IF NOT FOUND OR r.state <> 'RUNNING' THEN
             outcomes := outcomes || CASE WHEN r.settled_as = v_kind THEN 1 ELSE 2 END;
             CONTINUE;
@@ -199,6 +218,9 @@ BEGIN
                 r := taskmq.ended(r, 'REVOKED', p_now);
         END CASE;
         PERFORM taskmq.save(r);
+        IF r.phase IN (2, 3) AND (v_kind = 'retry' OR (s->>'behind')::boolean) THEN
+            PERFORM taskmq.move_to_end(r);
+        END IF;
         IF r.phase IN (1, 5) THEN
             v_lost := v_lost || r.id;
         ELSE

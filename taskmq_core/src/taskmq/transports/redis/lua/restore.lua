@@ -1,0 +1,73 @@
+-- Store a worker's copies of jobs where the server has lost them. See recovery.py.
+--
+-- Each of ARGS.entries has the "id", the "envelope", the job's "dependents", its "edges" (pairs of a
+-- dependency and what it has handed over, or false), and "is_lost": whether a missing record was lost
+-- and not deleted. A job that was delivered has its "job" fields, one that waits its stored "record".
+-- ARGS.marker is written if given, and ARGS.unmark deleted. The answer: how many records were stored.
+
+local PROGRESS = {
+  'state', 'token', 'attempt', 'deliveries', 'reclaims', 'worker', 'visible_at', 'lease_until',
+  'queue', 'priority', 'task',
+}
+local stored = 0
+
+local function insert(job, id)
+  job.id, job.child, job.has_more = id, nil, nil
+  job.has_history, job.has_failure, job.lost, job.losses = nil, nil, nil, nil
+  job.rank, job.turn_key, job.turn_length = nil, nil, nil
+  job.seq = Store.ask('HINCRBY', 'meta', 'seq', 1)
+  job.enqueued_at = job.enqueued_at or NOW
+  Store.write('HSET', 'meta', 'version', 1)
+  Store.write('ZADD', 'order', job.seq, id)
+  if job.workflow then Store.write('ZADD', 'workflow:' .. job.workflow, job.seq, id) end
+  stored = stored + 1
+  return Jobs.add(job)
+end
+
+local function restore_waiting(entry, job)
+  if not job then
+    job = insert(cmsgpack.unpack(entry.record), entry.id)
+    Lanes.place(job)
+  end
+  if job.state ~= 'WAITING' then return end
+  Dependencies.relink(job, entry.dependents)
+  Dependencies.repair(job, entry.edges)
+end
+
+local function restore_delivered(entry, job)
+  local copy = entry.job
+  if job and job.token > copy.token then return end  -- another worker has taken it
+  local is_older = job and (job.token < copy.token or job.state == 'RUNNING' and copy.state ~= 'RUNNING')
+  if job then
+    Lanes.remove(job)
+  else
+    job = insert(copy, entry.id)
+    Inbound.adopt(job, entry.envelope)
+  end
+  if is_older then
+    for _, name in ipairs(PROGRESS) do job[name] = copy[name] end
+    job.gate, job.pending, job.delegated_to = nil, nil, nil
+    Store.write('HSET', 'envelopes', job.id, entry.envelope)
+    stored = stored + 1
+  end
+  if not job.gate then job.held, job.behind = nil, nil end
+  if job.state == 'RUNNING' then
+    job.started_at, job.lease_until = job.started_at or NOW, NOW + entry.lease
+  end
+  Jobs.save(job)
+  Lanes.place(job)
+  Dependencies.relink(job, entry.dependents)
+  Dependencies.repair(job, entry.edges)
+end
+
+for _, entry in ipairs(ARGS.entries) do
+  local job = Jobs.get(entry.id)
+  if job and not Lanes.is_over(job) or not job and entry.is_lost then
+    Store.ask('HSETNX', 'envelopes', entry.id, entry.envelope)
+    if entry.record then restore_waiting(entry, job) else restore_delivered(entry, job) end
+  end
+end
+if ARGS.marker then Marker.write() end
+if ARGS.unmark then Marker.delete(ARGS.unmark) end
+commit()
+return stored

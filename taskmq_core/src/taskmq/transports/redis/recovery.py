@@ -1,0 +1,339 @@
+"""Restore a worker's jobs after Redis has lost them to eviction, a flush or an older snapshot.
+
+The worker keeps copies of the jobs that it holds, of those that it gave back with a delay, and of
+the jobs that wait for either. A missing job alone proves nothing: another worker may have finished
+it. So each exchange stores a rising step number in a marker beside the jobs, and checks the last
+one first. If the marker is gone or older, the jobs of later steps were lost, and the copies are
+stored again. Audits find keys that were evicted alone, and copies that are no longer needed.
+
+See docs/adr/0022.
+"""
+
+from __future__ import annotations
+
+import logging
+import secrets
+import threading
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+
+from taskmq.clock import Clock
+from taskmq.codec import Payload
+from taskmq.envelope import load
+from taskmq.errors import MessageError, TransportError
+from taskmq.transport import (
+    MAX_BATCH_BYTES,
+    Delivery,
+    Exchange,
+    LeaseStatus,
+    Reservation,
+    Settled,
+    Settlement,
+)
+
+from .copies import Copies, Delivered, Successor
+from .exchange import Answer
+from .wire import Arguments, decode_stored, fields_of, raw_bytes
+
+__all__ = ["Recovery"]
+
+logger = logging.getLogger("taskmq.redis")
+
+GONE, INTACT, DAMAGED = range(3)
+"""The statuses of lua/audit.lua."""
+AUDIT_INTERVAL = 1.0
+"""Seconds between audits, at least. A job that another worker finishes in this time can run again
+if the server loses its data just then."""
+JOIN_AUDIT_INTERVAL = 5.0
+MAX_AUDIT_BACKOFF = 60.0
+PAGE = 500
+"""Jobs in one script."""
+MAX_AUDITED = 10 * PAGE
+
+Copy = Delivered | Successor
+Run = Callable[[str, Arguments], Any]
+"""Runs a script, with the store's time and lists among its arguments."""
+
+
+class Recovery:
+    """Thread-safe. Methods raise `TransportError` unless they say otherwise."""
+
+    def __init__(self, run: Run, clock: Clock) -> None:
+        self._run, self._clock = run, clock
+        self._copies = Copies()
+        self._lock = threading.RLock()
+        self._name = f"\0marker:{secrets.token_hex(8)}"  # no job id has a control character
+        self._step = self._stored_step = self._restorations = 0
+        self._audited_at = self._joins_audited_at = float("-inf")
+        self._unread: list[str] = []  # deliveries whose successors are not copied yet
+
+    # -- around an exchange --------------------------------------------------------------------
+
+    def marker(self) -> Arguments:
+        """``ARGS.marker`` for the next step."""
+        with self._lock:
+            self._step += 1
+            expected = self._stored_step if self._copies else 0
+            return {"name": self._name, "expected": expected, "next": self._step}
+
+    def feeding(self, settlements: Sequence[Settlement]) -> list[str]:
+        """The ids of the settled jobs that have successors."""
+        with self._lock:
+            if not self._copies.successors:
+                return []
+            found = [self._copies.leased.get(each.delivery.job_id) for each in settlements]
+            return [copy.delivery.job_id for copy in found if copy and copy.dependents]
+
+    def record(
+        self,
+        step: int,
+        settlements: Sequence[Settlement],
+        wanted: Reservation | None,
+        exchange: Exchange,
+        answer: Answer,
+    ) -> None:
+        """Update the copies after an exchange. Does not raise."""
+        if not settlements and not exchange.deliveries:
+            return
+        with self._lock:
+            copies, now = self._copies, self._clock.now()
+            self._stored_step = max(self._stored_step, step)
+            for settlement, status in zip(settlements, exchange.settled, strict=True):
+                copy = copies.take_leased(settlement.delivery)
+                if copy is not None and status is not Settled.LEASE_LOST:
+                    copies.settle(copy, settlement, step, now)
+            for readied in exchange.readied:
+                copies.drop_results(readied.job_id)
+            for delivery in exchange.deliveries:
+                if wanted is not None and delivery.envelope:
+                    copies.add_leased(Delivered(delivery, step, wanted.worker, wanted.lease))
+            for job_id, first, has_more in answer.feeding:
+                if copy := copies.leased.get(job_id):
+                    self._link(copy, first, has_more=has_more)
+            with suppress(TransportError):  # `audit` tries again
+                self._read_successors()
+
+    def _link(self, copy: Delivered, first: str, *, has_more: bool) -> None:
+        is_known = len(copy.dependents) > 1 or not has_more
+        copy.dependents = copy.dependents if has_more and is_known else (first,)
+        if not is_known or first not in self._copies.successors:
+            self._unread.append(copy.delivery.job_id)
+
+    def _read_successors(self) -> None:
+        copies = self._copies
+        running, waiting = [each for each in self._unread if each in copies.leased], list[str]()
+        while running or waiting:
+            arguments = {"running": running, "waiting": waiting[:PAGE]}
+            left, found = self._run("successors", {**arguments, "max_bytes": MAX_BATCH_BYTES})
+            for name, names, *stored in found:
+                job_id, dependents = name.decode(), _texts(names)
+                if not stored:
+                    copies.leased[job_id].dependents = dependents
+                    continue
+                record, envelope, after = stored
+                after = _texts(after) or _dependencies_of(record, envelope)
+                copy = Successor(job_id, dependents, record, envelope, after, self._stored_step)
+                if not copies.add_successor(copy):
+                    left, waiting = [], []
+            more = dict.fromkeys([*waiting[PAGE:], *_texts(left)])
+            running, waiting = [], [each for each in more if each not in copies.successors]
+        self._unread = []
+
+    # -- leases --------------------------------------------------------------------------------
+
+    def statuses(
+        self, deliveries: Sequence[Delivery], ask: Callable[[], list[LeaseStatus]]
+    ) -> list[LeaseStatus]:
+        """The answer of ``ask``, in which a lease is lost only if the job has not vanished."""
+        before = self._restorations
+        statuses = ask()
+        if LeaseStatus.LOST not in statuses:
+            self.audit()
+            return statuses
+        with self._lock:
+            self._audit([], [])
+            if self._restorations != before:
+                statuses = ask()
+            for delivery, status in zip(deliveries, statuses, strict=True):
+                if status is LeaseStatus.LOST:
+                    self._copies.take_leased(delivery)
+        return statuses
+
+    # -- audits --------------------------------------------------------------------------------
+
+    def next_audit_at(self) -> float | None:
+        """When the worker should call again, although the store may have nothing due."""
+        with self._lock:
+            due = self._copies.next_audit_at()
+            return None if due is None else max(due, self._audited_at + AUDIT_INTERVAL)
+
+    def audit(self) -> bool:
+        """Check the copies that are due; whether any was restored. Does not raise."""
+        now = self._clock.now()
+        if now < self._audited_at + AUDIT_INTERVAL or not self._lock.acquire(blocking=False):
+            return False
+        before, copies = self._restorations, self._copies
+        try:
+            joins: list[Successor] = []
+            if now >= self._joins_audited_at + JOIN_AUDIT_INTERVAL:
+                self._joins_audited_at, joins = now, list(copies.joins.values())
+                if copies.successors:
+                    copies.drop_unneeded_successors()
+            due = copies.take_due(now, MAX_AUDITED)
+            for copy in due:
+                overdue = now - (copy.due_at or now)
+                copies.audit_at(copy, now + min(overdue / 4, MAX_AUDIT_BACKOFF))
+            if due or joins or self._unread:
+                self._audited_at = now
+                self._read_successors()
+                self._audit_pages(due, joins)
+        except TransportError as error:
+            logger.debug("cannot audit this worker's jobs: %s", error)
+        finally:
+            self._lock.release()
+        return self._restorations != before
+
+    def finish(self) -> None:
+        """Leave every copy intact in the store, and delete the marker: the worker stops."""
+        with self._lock:
+            copies = self._copies
+            if not self._stored_step or copies.leased:
+                return
+            self._audit_pages(list(copies.delayed.values()), list(copies.joins.values()))
+            self._run("restore", {"entries": [], "unmark": self._name})
+            self._copies, self._stored_step = Copies(), 0
+
+    def _audit_pages(self, delayed: Sequence[Delivered], joins: Sequence[Successor]) -> None:
+        for start in range(0, max(len(delayed), len(joins)), PAGE):
+            self._audit(delayed[start : start + PAGE], joins[start : start + PAGE])
+
+    def _audit(self, delayed: Sequence[Delivered], joins: Sequence[Successor]) -> None:
+        arguments = {
+            "marker": self.marker(),
+            "delayed": [(each.delivery.job_id, each.delivery.token) for each in delayed],
+            "joins": [(each.id, next(iter(each.results))) for each in joins],
+        }
+        survived, statuses = self._run("audit", arguments)
+        if survived >= 0:
+            self.restore_all(survived)
+            return
+        audited: list[Copy] = [*delayed, *joins]
+        damaged: list[Copy] = []
+        for copy, status in zip(audited, statuses, strict=True):
+            if status == DAMAGED:
+                damaged.append(copy)
+            elif status == GONE and isinstance(copy, Delivered):
+                self._copies.drop_delayed(copy.delivery.job_id)
+            elif status == GONE and isinstance(copy, Successor):
+                self._copies.drop_results(copy.id)
+        if damaged:
+            self._restore(damaged, self._step)
+
+    # -- restoring -----------------------------------------------------------------------------
+
+    def restore_all(self, survived: int) -> None:
+        """The server has lost the records that were stored after the step ``survived``."""
+        with self._lock:
+            copies = self._copies
+            # A job's dependents come before it, so that they are there when it runs.
+            successors = copies.needed_successors()[::-1]
+            delivered = [*copies.leased.values(), *copies.delayed.values()]
+            count = self._restore([*successors, *delivered], survived)
+            marker = self.marker()
+            self._run("restore", {"entries": [], "marker": marker})
+            self._stored_step = marker["next"]
+        logger.warning(
+            "Redis has lost data (eviction, a flush, a restart or a failover); this worker has "
+            "stored %d of its tasks again. Tasks that no worker had taken may be lost",
+            count,
+        )
+
+    def restore_edges(self, job_ids: Iterable[str]) -> None:
+        """Let the end of these leased jobs reach their dependents again."""
+        with self._lock:
+            copies = self._copies
+            leased = [copies.leased[job_id] for job_id in job_ids if job_id in copies.leased]
+            direct = dict.fromkeys(each for copy in leased for each in copy.dependents)
+            waiting = [copies.successors[each] for each in direct if each in copies.successors]
+            self._restore([*waiting, *leased], self._step)
+
+    def _restore(self, copies: Sequence[Copy], survived: int) -> int:
+        self._restorations += 1
+        pages = _pages(copies, survived)
+        return sum(self._run("restore", {"entries": entries}) for entries in pages)
+
+
+def _texts(values: Iterable[bytes]) -> list[str]:
+    return [value.decode() for value in values]
+
+
+def _dependencies_of(record: bytes, envelope: bytes) -> list[str]:
+    """Of a waiting job whose edges were evicted before they could be copied."""
+    if target := decode_stored(record).delegated_to:
+        return [target]
+    try:
+        return [need.job for need in load(envelope).after]
+    except MessageError:
+        return []
+
+
+def _pages(copies: Iterable[Copy], survived: int) -> Iterator[list[Arguments]]:
+    page: list[Arguments] = []
+    size = 0
+    for copy in copies:
+        try:
+            entry = _of_delivered(copy) if isinstance(copy, Delivered) else _of_successor(copy)
+        except MessageError:  # it could not have run
+            continue
+        page.append({**entry, "dependents": copy.dependents, "is_lost": copy.step > survived})
+        size += len(entry["envelope"])
+        if len(page) == PAGE or size >= MAX_BATCH_BYTES:
+            yield page
+            page, size = [], 0
+    if page:
+        yield page
+
+
+def _of_delivered(copy: Delivered) -> Arguments:
+    delivery = copy.delivery
+    waiting = "RETRYING" if delivery.attempt > 1 else "QUEUED"
+    job = {
+        **msgspec.to_builtins(fields_of(load(delivery.envelope))),
+        "queue": delivery.queue,
+        "priority": delivery.priority,
+        "state": "RUNNING" if copy.due_at is None else waiting,
+        "visible_at": copy.due_at or delivery.lease_until - copy.lease,
+        "token": delivery.token,
+        "attempt": delivery.attempt,
+        "deliveries": delivery.deliveries,
+        "reclaims": delivery.reclaims,
+        "worker": copy.worker,
+    }
+    return {
+        "id": delivery.job_id,
+        "job": job,
+        "lease": copy.lease,
+        "envelope": raw_bytes(delivery.envelope),
+        "edges": [(name, _edge(value)) for name, value in (delivery.inputs or {}).items()],
+    }
+
+
+def _of_successor(copy: Successor) -> Arguments:
+    results = copy.results
+    return {
+        "id": copy.id,
+        "record": raw_bytes(copy.record),
+        "envelope": raw_bytes(copy.envelope),
+        "edges": [
+            (name, name in results and _edge(results[name]))
+            for name in dict.fromkeys([*copy.dependencies, *results])
+        ],
+    }
+
+
+def _edge(result: Payload | None) -> msgspec.Raw:
+    """What a dependency that has succeeded hands over, as lua/dependencies.lua stores it."""
+    return raw_bytes(b"+" if result is None else b"=%b\0%b" % (result.codec.encode(), result.data))
