@@ -16,6 +16,7 @@ from .batch_limit import check_batch_size
 from .plain import is_plain, one_of, runs_of
 from .receipts import Receipt, with_receipt
 from .server import Server
+from .slices import enqueue_in_slices, needs_slices
 from .wire import encode, entry_of
 
 __all__ = ["enqueue", "refusal"]
@@ -28,7 +29,11 @@ def enqueue(
 ) -> list[Enqueued]:
     """See `taskmq.transport.Producer.enqueue`. ``lists``: see inbound.py."""
     if len(sealed) > 1:
-        check_batch_size(sealed, server.max_batch)
+        is_sliced = needs_slices(sealed)
+        if server.max_batch or not is_sliced:
+            check_batch_size(sealed, server.max_batch)
+        if is_sliced:
+            return enqueue_in_slices(server, sealed, now, lists)
     if all_plain(sealed, is_plain):
         answer = _send_once(server, sealed, *_plain_command(sealed, now))
         if answer != TURNS:

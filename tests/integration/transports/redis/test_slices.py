@@ -1,0 +1,127 @@
+"""A large workflow is stored by several short scripts, and takes effect as a whole."""
+
+import pytest
+import redis
+
+from taskmq.codec import Payload
+from taskmq.envelope import VERSION, Dependency, Envelope, seal
+from taskmq.errors import TransportUnavailable, UnknownDependency
+from taskmq.records import JobFilter
+from taskmq.testing import FakeClock
+from taskmq.transport import Ack, Reservation
+from taskmq.transports.redis import from_url, slices
+from taskmq.transports.redis.server import Server
+
+pytestmark = pytest.mark.integration
+
+PARTS = [f"part-{number}" for number in range(25)]
+
+
+@pytest.fixture
+def clock():
+    return FakeClock()
+
+
+@pytest.fixture
+def store(redis_url, clock, monkeypatch):
+    monkeypatch.setattr(slices, "SLICE", 4)
+    made = from_url(redis_url, clock=clock)
+    yield made
+    made.close()
+
+
+def job(name, *after):
+    needs = tuple(Dependency(each, 0, collect=True) for each in after)
+    fields = {"workflow": "w", "after": needs, "store_result": False, "result_ttl": 0.0}
+    return seal(Envelope(v=VERSION, id=name, task="t", queue="q", **fields), 1 << 20)
+
+
+def fan_in(*first):
+    return [*(job(name, *first) for name in PARTS), job("body", *PARTS)]
+
+
+def reserve(store):
+    return store.reserve(Reservation(queues={"q": 1}, worker="w", lease=600, limit=100))
+
+
+def finish(store, deliveries):
+    store.settle([Ack(each, Payload("json", b"1")) for each in deliveries])
+
+
+def run_to_the_end(store):
+    parts = reserve(store)
+    assert [each.job_id for each in parts] == PARTS
+    finish(store, parts)
+    (body,) = reserve(store)
+    assert sorted(body.inputs) == sorted(PARTS)
+    finish(store, [body])
+    assert store.find(JobFilter()) == []
+
+
+def before_call(monkeypatch, script, number, action):
+    """Run ``action`` before the producer's ``number``-th call of a script."""
+    send, calls = Server.send, []
+
+    def counted(self, command, *values, **options):
+        calls.append(command)
+        if command == script and calls.count(script) == number:
+            action()
+        return send(self, command, *values, **options)
+
+    monkeypatch.setattr(Server, "send", counted)
+
+
+def disconnect():
+    raise TransportUnavailable("the connection was reset")
+
+
+def test_nothing_runs_before_the_whole_graph_is_stored(store, monkeypatch):
+    seen = []
+    before_call(monkeypatch, "apply_slice", 14, lambda: seen.append(list(reserve(store))))
+    assert all(each.created for each in store.enqueue(fan_in()))
+    assert seen == [[]]
+    run_to_the_end(store)
+
+
+def test_a_failed_upload_stores_nothing_and_can_be_repeated(store, redis_url, monkeypatch):
+    before_call(monkeypatch, "stage", 5, disconnect)
+    with pytest.raises(TransportUnavailable):
+        store.enqueue(fan_in())
+    assert store.find(JobFilter()) == []
+    with redis.Redis.from_url(redis_url) as client:
+        assert [client.ttl(key) > 0 for key in client.keys("*staged:*")] == [True]
+    store.enqueue(fan_in())
+    run_to_the_end(store)
+
+
+def test_an_upload_that_the_server_has_lost_stores_nothing(store, redis_url, monkeypatch):
+    with redis.Redis.from_url(redis_url) as client:
+        before_call(monkeypatch, "stage", 5, client.flushdb)
+        with pytest.raises(TransportUnavailable, match="nothing was stored"):
+            store.enqueue(fan_in())
+        assert client.keys("*staged*") == client.keys("*jobs") == []
+
+
+@pytest.mark.parametrize("number", [2, 9, 16])
+def test_a_worker_finishes_what_a_producer_has_committed(store, clock, monkeypatch, number):
+    before_call(monkeypatch, "apply_slice", number, disconnect)
+    store.enqueue(fan_in())
+    clock.advance(slices.ABANDONED_AFTER)
+    store.maintain()
+    run_to_the_end(store)
+
+
+def test_a_repeated_batch_changes_nothing(store):
+    store.enqueue(fan_in())
+    assert not any(each.created for each in store.enqueue(fan_in()))
+    run_to_the_end(store)
+
+
+def test_dependencies_outside_the_batch_are_checked_and_awaited(store):
+    with pytest.raises(UnknownDependency, match="waits for job first"):
+        store.enqueue(fan_in("first"))
+    store.enqueue([job("first")])
+    store.enqueue(fan_in("first"))
+    (first,) = reserve(store)
+    finish(store, [first])
+    run_to_the_end(store)
