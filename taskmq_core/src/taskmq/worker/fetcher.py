@@ -95,6 +95,11 @@ class Fetcher:
         self._quotas.watch(queues)
 
     @property
+    def held_bytes(self) -> int:
+        """The size of the deliveries that are not settled yet."""
+        return self._keeper.bytes
+
+    @property
     def is_answered(self) -> bool:
         """Whether the store answered last time."""
         return not self._backoff.failures
@@ -103,9 +108,7 @@ class Fetcher:
         """Send what is unsent and reserve up to ``limit`` (``None``: reserve nothing, look at
         nothing). ``None`` if the store did not answer. Raises `StoreCorrupt`, `SchemaMismatch`.
         """
-        settlements, self.unsent = self.unsent, []
-        if self._backoff.failures:
-            settlements, self.unsent = split_by_size(settlements)
+        settlements, self.unsent = split_by_size(self.unsent)
         self.sending = settlements
         if settlements:
             self._quotas.let_go(settlement.delivery for settlement in settlements)

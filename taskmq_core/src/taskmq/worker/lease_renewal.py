@@ -61,11 +61,15 @@ class LeaseKeeper:
         self._checked: dict[int, Delivery] = {}  # what was held at the last check
         self._lock = threading.Lock()
         self._failing = False
+        self.bytes = 0
+        """The size of the envelopes that are held."""
 
     def hold(self, deliveries: Iterable[Delivery]) -> None:
         """Keep these from now on."""
         with self._lock:
-            self._held.update({id(delivery): delivery for delivery in deliveries})
+            new = {id(each): each for each in deliveries if id(each) not in self._held}
+            self._held.update(new)
+            self.bytes += sum([len(each.envelope) for each in new.values()])
             if self._publish is not None:
                 self._publish(self._held.values())
 
@@ -76,7 +80,7 @@ class LeaseKeeper:
         with self._lock:
             gone = [id(settlement.delivery) for settlement in settlements]
             for key in gone:
-                self._held.pop(key, None)
+                self._forget(key)
             if self.recalls:
                 for key in gone:
                     self.recalls.pop(key, None)
@@ -214,8 +218,15 @@ class LeaseKeeper:
         """Whether it is still held here; one that is lost is not from now on."""
         with self._lock:
             if status is LeaseStatus.LOST:
-                return self._held.pop(id(delivery), None) is not None
+                return self._forget(id(delivery))
             return id(delivery) in self._held
+
+    def _forget(self, key: int) -> bool:
+        """Whether the delivery was held. The caller has the lock."""
+        delivery = self._held.pop(key, None)
+        if delivery is not None:
+            self.bytes -= len(delivery.envelope)
+        return delivery is not None
 
 
 def _progress(context: RunningJob | None) -> str:

@@ -121,6 +121,7 @@ class Loop:
         self._lowest = 0  # priority of the least urgent delivery that may be unstarted
         self._look = True  # the store may have something that we have not seen
         self._due_at: float | None = None  # app's clock: when the store has something by itself
+        self._turn_at: float | None = None  # app's clock: when a rate-limited job is due
         self._moved_at = 0.0  # when the pool last started or finished something, as far as known
         self._stalled = False  # nothing has finished for so long that whatever runs is long
         self._leave_at: float | None = None  # end of the shutdown timeout, once stopping
@@ -150,6 +151,8 @@ class Loop:
         if self._inbox.stop and (self._leave_at is None or self._inbox.stop_within is not None):
             self._begin_to_stop()
         self._give_back()
+        if self._throttle:
+            self._advance_lines(may_hold=not until_idle)
         self._exchange_if_needed()
         if self._is_finished(until_idle):
             return True
@@ -169,7 +172,9 @@ class Loop:
             self._interrupt(self._pool.abort())
             self._collect()  # what ended just before
         self._fetcher.unsent += map(interrupted_settlement, self._taken.drop_all())
-        if self._fetcher.unsent and self._fetcher.exchange(None) is None:
+        while self._fetcher.unsent and self._fetcher.exchange(None) is not None:
+            pass  # large results take several exchanges
+        if self._fetcher.unsent:
             logger.warning(
                 "%d outcomes could not be stored; these jobs run again when their leases end",
                 len(self._fetcher.unsent),
@@ -224,7 +229,8 @@ class Loop:
             self._exchange(limit)
 
     def _room(self, stuck: int) -> int:
-        wanted = max(0, self._prefetch.target(stuck) - self.in_pool)
+        held_bytes = self._fetcher.held_bytes if self.in_pool else 0
+        wanted = max(0, self._prefetch.target(stuck, held_bytes) - self.in_pool)
         return self._taken.room(wanted) if self._taken else wanted
 
     def _exchange(self, limit: int | None) -> None:
@@ -233,17 +239,20 @@ class Loop:
         self._wakeups.prepare()
         self._look = False
         wanted = limit + self._throttle.extra if limit else limit
+        asked_at = self._app.clock.now() if self._throttle else 0.0
         answer = self._fetcher.exchange(wanted)
+        if answer is not None and self._throttle:
+            self._throttle.confirm_deferrals()
         if answer is None or limit is None:
             self._look = True
         else:
             self._look = len(answer.deliveries) >= (wanted or 0)
-            self._receive(answer, limit)
+            self._receive(answer, limit, asked_at)
 
-    def _receive(self, answer: Exchange, limit: int) -> None:
+    def _receive(self, answer: Exchange, limit: int, asked_at: float) -> None:
         deliveries = answer.deliveries
-        if self._throttle and deliveries:
-            deliveries = self._hold_back(deliveries, limit)
+        if self._throttle:
+            deliveries = self._hold_back(deliveries, limit, asked_at)
         self._due_at = answer.next_due_at
         if self._due_at is not None:
             self._due_at = max(self._due_at, self._app.clock.now() + PAST_DUE)
@@ -255,18 +264,34 @@ class Loop:
         if waiting is not None and self._lowest < waiting and self._pool.unstarted():
             self._release_below(waiting)
 
-    def _hold_back(self, deliveries: Sequence[Delivery], limit: int) -> Sequence[Delivery]:
-        """Those that may start; the others go back."""
-        passed, put_off = self._throttle.sort(deliveries)
-        unsent = self._fetcher.unsent
-        unsent += [Defer(delivery, seconds) for delivery, seconds in put_off]
-        unsent += map(Release, passed[limit:])  # more was asked for than there is room
-        self._throttle.refund(passed[limit:])
-        self._look = self._look or bool(unsent)
-        if self._app.emitter.active:
-            self._app.emitter.emit(*(self._deferred(delivery) for delivery, _ in put_off))
-            self._report_released(passed[limit:], BEHIND)
-        return passed[:limit]
+    def _hold_back(
+        self, deliveries: Sequence[Delivery], limit: int, asked_at: float
+    ) -> Sequence[Delivery]:
+        """Those that may start. Rate-limited ones wait in their lines; the others go back."""
+        passed, surplus = self._throttle.sort(
+            deliveries, limit, asked_at, is_drained=not self._look
+        )
+        self._fetcher.unsent += map(Release, surplus)  # more was asked for than there is room
+        self._report_released(surplus, BEHIND)
+        self._look = self._look or bool(surplus)
+        return passed
+
+    def _advance_lines(self, *, may_hold: bool) -> None:
+        """Start the rate-limited jobs whose turn has come, and defer those that wait long."""
+        if self._leave_at is None:
+            started = self._throttle.take(self._room(self._stuck()))
+            if started := started and list(self._passed(started)):
+                self._submit(started)
+            elif self._turn_at is not None and self._app.clock.now() >= self._turn_at:
+                self._look = True  # the first job of a line has not returned
+        may_hold = may_hold and self._leave_at is None
+        self._defer_surplus(self._prefetch.spare(self.in_pool) if may_hold else 0)
+
+    def _defer_surplus(self, most_held: int) -> None:
+        deferred = self._throttle.defer_surplus(most_held)
+        self._fetcher.unsent += [Defer(delivery, seconds) for delivery, seconds in deferred]
+        if deferred and self._app.emitter.active:
+            self._app.emitter.emit(*(self._deferred(delivery) for delivery, _ in deferred))
 
     def _passed(self, deliveries: Sequence[Delivery]) -> Sequence[Delivery]:
         """The deliveries that no hook refuses or takes."""
@@ -306,9 +331,13 @@ class Loop:
             enough, seconds = self._prefetch.batch(self.in_pool, self._stuck())
             if enough > 1 and self._inbox.wait(seconds, enough):
                 return
-        if len(self._inbox):
+        if len(self._inbox) or self._has_unsent_work():
             return
         until, watches = [deadline or FOREVER, self._leave_at or FOREVER], False
+        has_room = self._throttle and self._room(self._stuck())
+        self._turn_at = self._throttle.next_at() if has_room else None
+        if self._turn_at is not None:
+            until.append(self._monotonic() + self._turn_at - self._app.clock.now())
         if self._pool.unstarted():
             until.append(self._moved_at + self._prefetch.long)
         if self._fetcher.resume_at > self._monotonic():
@@ -326,8 +355,14 @@ class Loop:
             self._wakeups.watch()
         self._inbox.wait(seconds)
 
+    def _has_unsent_work(self) -> bool:
+        """Whether the next round has something for the store, which is available."""
+        is_pending = self._fetcher.unsent or self._throttle.has_arrivals
+        return bool(is_pending) and self._fetcher.resume_at <= self._monotonic()
+
     def _is_finished(self, until_idle: bool) -> bool:
-        if self.in_pool or self._taken or self._fetcher.unsent or len(self._inbox):
+        is_busy = self.in_pool or self._taken or self._throttle.has_arrivals
+        if is_busy or self._fetcher.unsent or len(self._inbox):
             return self._leave_at is not None and self._monotonic() >= self._leave_at
         if self._leave_at is not None:
             return True
@@ -347,6 +382,7 @@ class Loop:
             leave_at = self._monotonic() + timeout - min(CLEANUP_TIME, timeout / 10)
             self._leave_at = min(leave_at, self._leave_at or FOREVER)
         self._release(self._pool.withdraw(), "the worker stops")
+        self._defer_surplus(0)
 
     def _interrupt(self, deliveries: list[Delivery]) -> None:
         self.interrupted = len(deliveries)
@@ -399,6 +435,10 @@ class Loop:
         revoked = [one for one in parted if why[id(one)] is Recall.REVOKED]
         self.in_pool -= len(revoked)
         self._fetcher.unsent += map(self._fetcher.revoke_unstarted, revoked)
+        for one in self._throttle.withdraw([delivery for delivery, _ in recalled]):
+            is_revoked = why[id(one)] is Recall.REVOKED
+            settlement = self._fetcher.revoke_unstarted(one) if is_revoked else Release(one)
+            self._fetcher.unsent.append(settlement)
 
     def _release(self, deliveries: list[Delivery], reason: str) -> None:
         self.in_pool -= len(deliveries)

@@ -15,6 +15,8 @@ __all__ = ["GATHER", "HORIZON", "Prefetch"]
 
 HORIZON = 0.02
 """Seconds of work to hold in advance."""
+MAX_HELD_BYTES = 8 << 20
+"""While the deliveries that a worker holds are larger, only free slots get new ones."""
 GATHER = 0.001
 """Seconds for which outcomes may wait for others to be settled with them."""
 GATHER_ALL = 0.01
@@ -70,10 +72,14 @@ class Prefetch:
         else:
             self.mean += (batch - self.mean) * (1 - (1 - WEIGHT) ** count)
 
-    def target(self, stuck: int = 0) -> int:
+    def target(self, stuck: int = 0, held_bytes: int = 0) -> int:
         """How many deliveries to hold, running ones included."""
-        ahead = self._per_slot() * (self.slots - stuck)
+        ahead = self._per_slot() * (self.slots - stuck) if held_bytes < MAX_HELD_BYTES else 0
         return min(self._ceiling, self.slots + ahead)
+
+    def spare(self, held: int) -> int:
+        """How many more deliveries the configuration allows beside ``held``."""
+        return max(0, self._ceiling - held)
 
     def surplus(self, held: int, unstarted: int, stuck: int) -> int:
         """How many of the unstarted deliveries another worker should have instead.

@@ -1,33 +1,81 @@
 """Enforce per-worker rate limits (``rate_scope="worker"``) of tasks and queues.
 
-The store knows nothing of them. What comes too early is put off: given back as deferred, until the
-moment at which this worker can run it if nothing else comes. So each job that waits costs the store
-one more write a minute at most, and none of it a slot, an attempt or a delivery.
+The store knows nothing of them. Limited jobs wait in a line, in the order in which they were
+enqueued. The worker holds those whose turn comes within a few seconds, and defers the others in the
+store, so they cost no slot, attempt or delivery and do not block other tasks. A deferred job keeps
+its place in the line. It returns shortly before its turn, or earlier in case the limit has changed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import itertools
+import math
+from bisect import bisect_left, insort
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any
 
 from taskmq.clock import Clock
 from taskmq.config import QueueConfig
-from taskmq.envelope import load
+from taskmq.envelope import Envelope, load
 from taskmq.errors import MalformedEnvelope, UnsupportedVersion
-from taskmq.model.limits import Limit, Rate, following, opens_at, rate_of, room
+from taskmq.model.limits import Limit, Rate, following, opens_at, rate_of
 from taskmq.tasks import Task
-from taskmq.transport import Delivery
+from taskmq.transport import MAX_BATCH_BYTES, Delivery
 
 __all__ = ["Throttle"]
 
-LONGEST = 60.0
-"""Seconds for which a job is put off at most: so that a worker that joins gets its share."""
+SHORTEST_PERIOD = 4.0
+"""Seconds after which the first deferred jobs of a line return."""
+HOLD = 2 * SHORTEST_PERIOD
+"""Seconds before its turn from which a job is held. Another worker may win one round."""
+LONGEST = 64.0
+"""The same for the last jobs of a long line."""
+RETURNS_PER_SECOND = 25
+BYTES_PER_SECOND = 2 << 20
+"""A job's period grows with its position: the jobs before it could return at these rates."""
 MOST_EXTRA = 500
 """How many deliveries are asked for beyond the free slots, at most."""
+GRACE = 0.2
+"""Seconds after its time from which a job that the store does not have is taken to be gone."""
+LONGEST_WAIT = 5.0
+"""Seconds after its time from which the line does not wait for a job in any case."""
+
+
+@dataclass(slots=True, order=True)
+class _Entry:
+    """A job in a line."""
+
+    order: tuple[int, float, int]
+    job_id: str = field(compare=False)
+    delivery: Delivery | None = field(default=None, compare=False)
+    """``None`` while it is deferred."""
+    may_hold: bool = field(default=False, compare=False)
+    returns_at: float = field(default=0.0, compare=False)
+
+
+class _Line:
+    """The jobs under the same limits, in order."""
+
+    def __init__(self) -> None:
+        self.entries: list[_Entry] = []
+        self.in_hand: list[_Entry] = []
+        self.by_id: dict[str, _Entry] = {}
+        self.shared_until = 0.0
+        """Other workers take jobs of this line, so waiting for a deferred one may be in vain."""
+
+    def remove(self, entry: _Entry) -> None:
+        del self.entries[bisect_left(self.entries, entry)], self.by_id[entry.job_id]
+        if entry.delivery is not None:
+            del self.in_hand[bisect_left(self.in_hand, entry)]
+
+
+Key = tuple[str | None, str | None]
+"""The queue and the task of a line, each if it has a limit."""
 
 
 class Throttle:
-    """Admits deliveries under their rate limits, or computes how long to defer them."""
+    """Used by the worker's loop alone, apart from `keep`."""
 
     def __init__(
         self,
@@ -45,12 +93,18 @@ class Throttle:
             for name, declared in queues.items()
             if declared.rate_limit is not None and declared.rate_scope == "worker"
         }
+        self._with_quota = {name for name, each in queues.items() if each.max_running is not None}
         self._clock = clock
         self._until: dict[str, float] = {}
-        self._put_off_until: dict[str, float] = {}
+        self._lines: dict[Key, _Line] = {}
+        self._arrivals = itertools.count()
+        self._asked_at = self._drained_at = 0.0
+        self._unsent: list[tuple[_Entry, float]] = []  # deferred, with their delays
+        self.has_arrivals = False
+        """Whether deliveries have entered a line since `defer_surplus`."""
         self.extra = 0
-        """How many more deliveries to ask for than there is room: as many as were put off last
-        time, and as many again, so that what is behind them comes soon."""
+        """How many more deliveries to ask for than there is room: twice as many as had to wait
+        last time, so that what is behind them comes soon."""
 
     def keep(self, task: str, rate: Rate | None) -> bool:
         """Set a task's rate, or remove it with ``None``. Returns whether it changed.
@@ -68,56 +122,194 @@ class Throttle:
         return True
 
     def __bool__(self) -> bool:
-        """Whether there is any rate to keep."""
-        return bool(self._tasks or self._queues)
+        """Whether there is any rate to keep, or any job in a line."""
+        return bool(self._tasks or self._queues or self._lines)
 
     def sort(
-        self, deliveries: Sequence[Delivery]
-    ) -> tuple[list[Delivery], list[tuple[Delivery, float]]]:
-        """Split deliveries into those that may start and those to defer, with their delays."""
+        self, deliveries: Sequence[Delivery], room: int, asked_at: float, *, is_drained: bool
+    ) -> tuple[list[Delivery], list[Delivery]]:
+        """Take the deliveries of an exchange that began at ``asked_at``. Returns at most ``room``
+        that may start, and the unlimited ones beyond those. ``is_drained``: the store had no more.
+        """
+        self._asked_at = asked_at
+        if is_drained:
+            self._drained_at = asked_at
+        free = [delivery for delivery in deliveries if not self._enter(delivery)]
+        self.has_arrivals = self.has_arrivals or len(free) < len(deliveries)
+        started = self.take(room)
+        self.extra = min(MOST_EXTRA, 2 * max(0, len(deliveries) - len(free) - len(started)))
+        places = {id(delivery): place for place, delivery in enumerate(deliveries)}
+        passed = [*started, *free[: room - len(started)]]
+        # Limited jobs stay in their line's order; the others keep their places among them.
+        ordered = sorted(passed, key=lambda each: (-each.priority, places.get(id(each), -1)))
+        is_limited, in_order = {id(each) for each in started}, iter(started)
+        merged = [next(in_order) if id(each) in is_limited else each for each in ordered]
+        return merged, free[room - len(started) :]
+
+    def take(self, room: int) -> list[Delivery]:
+        """The held deliveries that may start now, at most ``room``."""
+        now, started = self._clock.now(), list[Delivery]()
+        self._drop_missing(now)
+        while len(started) < room:
+            heads = [
+                (line.in_hand[0], key)
+                for key, line in self._lines.items()
+                if self._has_next(key, now) and self._opens_at(key, now) <= now
+            ]
+            if not heads:
+                break
+            entry, key = min(heads, key=lambda head: head[0])
+            for limit in self._limits_of(key):
+                self._until[limit.gate] = following(limit, self._until.get(limit.gate, 0.0), now)
+            self._lines[key].remove(entry)
+            started += [entry.delivery] if entry.delivery else []
+        return started
+
+    def next_at(self) -> float | None:
+        """When a held delivery may start, or the store should be asked for the job before it."""
         now = self._clock.now()
-        passed: list[Delivery] = []
-        put_off: list[tuple[Delivery, float]] = []
-        for delivery in deliveries:
-            limits = list(self._limits_of(delivery))
-            if all(room(limit, self._until.get(limit.gate, 0.0), now) for limit in limits):
-                self._charge(limits, now)
-                passed.append(delivery)
-            else:
-                put_off.append((delivery, self._deferral(limits, now) - now))
-        self.extra = min(MOST_EXTRA, 2 * len(put_off))
-        return passed, put_off
+        return min(
+            (
+                self._opens_at(key, now)
+                if self._has_next(key, now)
+                else max(line.entries[0].returns_at, now) + GRACE
+                for key, line in self._lines.items()
+                if line.in_hand
+            ),
+            default=None,
+        )
+
+    def defer_surplus(self, most_held: int) -> list[tuple[Delivery, float]]:
+        """Give up the deliveries that are not to be held; each with the delay for its `Defer`."""
+        now, deferred = self._clock.now(), list[tuple[Delivery, float]]()
+        self.has_arrivals = False
+        for key, line in self._lines.items():
+            interval = max((limit.interval for limit in self._limits_of(key)), default=0.0)
+            opens, kept, size = self._opens_at(key, now), list[_Entry](), 0
+            turns = math.ceil((now + HOLD - opens) / interval) if interval else most_held
+            wanted = max(0, min(most_held, turns))
+            for entry in line.in_hand:
+                if (delivery := entry.delivery) is None:
+                    continue
+                if entry.may_hold and len(kept) < wanted and size < MAX_BATCH_BYTES:
+                    kept.append(entry)
+                    size += len(delivery.envelope)
+                    continue
+                position = bisect_left(line.entries, entry)
+                lead = wanted / 2 if entry.may_hold else 0
+                turn = opens + max(position - lead, position / 2) * interval
+                due = max(min(turn, _next_round(now, position, delivery)), now + GRACE / 20)
+                entry.delivery, entry.returns_at = None, math.inf
+                self._unsent.append((entry, due - now))
+                deferred.append((delivery, due - now))
+            line.in_hand = kept
+            most_held -= len(kept)
+        return deferred
+
+    def confirm_deferrals(self) -> None:
+        """The store has the deferrals, and counts their delays from about now."""
+        now = self._clock.now()
+        for entry, delay in self._unsent:
+            entry.returns_at = now + delay
+        self._unsent = []
+
+    def withdraw(self, deliveries: Collection[Delivery]) -> list[Delivery]:
+        """Take these deliveries out of their lines; returns those that were held."""
+        found: list[Delivery] = []
+        for delivery, line in itertools.product(deliveries, self._lines.values()):
+            entry = line.by_id.get(delivery.job_id)
+            if entry is not None and entry.delivery is delivery:
+                line.remove(entry)
+                found.append(delivery)
+        return found
 
     def refund(self, deliveries: Iterable[Delivery]) -> None:
-        """Return the rate budget of deliveries that are released unstarted."""
+        """Return the rate budget of deliveries that are released unstarted, and give them their
+        places in line back."""
         if not self:
             return
         for delivery in deliveries:
-            for limit in self._limits_of(delivery):
-                self._until[limit.gate] = self._until.get(limit.gate, 0.0) - limit.interval
+            if (found := self._read(delivery)) is not None:
+                for limit in self._limits_of(found[0]):
+                    self._until[limit.gate] = self._until.get(limit.gate, 0.0) - limit.interval
+                entry = self._entry_of(delivery, *found)
+                entry.returns_at = self._clock.now() + GRACE
 
-    def _limits_of(self, delivery: Delivery) -> Iterator[Limit]:
-        if delivery.queue in self._queues:
-            yield self._queues[delivery.queue]
-        if self._tasks:
-            try:
-                task = load(delivery.envelope).task
-            except (MalformedEnvelope, UnsupportedVersion):
-                return  # it will not run
-            if task in self._tasks:
-                yield self._tasks[task]
+    def _read(self, delivery: Delivery) -> tuple[Key, Envelope] | None:
+        """The line and the envelope of a limited delivery."""
+        if not self._tasks and delivery.queue not in self._queues:
+            return None
+        try:
+            envelope = load(delivery.envelope)
+        except (MalformedEnvelope, UnsupportedVersion):
+            return None  # it will not run
+        queue = delivery.queue if delivery.queue in self._queues else None
+        task = envelope.task if envelope.task in self._tasks else None
+        return ((queue, task), envelope) if queue or task else None
 
-    def _charge(self, limits: Iterable[Limit], now: float) -> None:
-        for limit in limits:
-            self._until[limit.gate] = following(limit, self._until.get(limit.gate, 0.0), now)
+    def _enter(self, delivery: Delivery) -> bool:
+        """Take a delivery in hand, if it is limited."""
+        found = self._read(delivery)
+        if found is None:
+            return False
+        key, envelope = found
+        entry = self._entry_of(delivery, key, envelope)
+        if entry.delivery is None:
+            insort(self._lines[key].in_hand, entry)
+        entry.delivery = delivery
+        # A crash would lose an at-most-once job, and a held job uses up its queue's quota.
+        entry.may_hold = envelope.ack != "on_receipt" and delivery.queue not in self._with_quota
+        return True
 
-    def _deferral(self, limits: Iterable[Limit], now: float) -> float:
-        """Until all let it pass, behind those that were put off before."""
+    def _entry_of(self, delivery: Delivery, key: Key, envelope: Envelope) -> _Entry:
+        line = self._lines.get(key) or self._lines.setdefault(key, _Line())
+        entry = line.by_id.get(delivery.job_id)
+        if entry is None:
+            # By a time that all workers agree on. A retry goes behind what is there now.
+            queued_at = max(envelope.enqueued_at, envelope.eta or 0.0)
+            is_late = delivery.attempt > 1 or bool(envelope.after)
+            order = -delivery.priority, self._clock.now() if is_late else queued_at
+            entry = _Entry((*order, next(self._arrivals)), delivery.job_id)
+            line.by_id[delivery.job_id] = entry
+            insort(line.entries, entry)
+        return entry
+
+    def _drop_missing(self, now: float) -> None:
+        """Forget the first jobs of each line that have not returned: they ended elsewhere."""
+        overdue = max(self._drained_at - GRACE, self._asked_at - LONGEST_WAIT)
+        for key, line in list(self._lines.items()):
+            entries = line.entries
+            while entries and entries[0].delivery is None and entries[0].returns_at <= overdue:
+                line.remove(entries[0])
+                line.shared_until = now + LONGEST
+            if not entries and line.shared_until <= now:
+                del self._lines[key]
+
+    def _has_next(self, key: Key, now: float) -> bool:
+        """Whether the job that is to start next in a line is in hand."""
+        line = self._lines[key]
+        if not line.in_hand:
+            return False
+        is_first = line.in_hand[0] is line.entries[0]
+        return is_first or now < line.shared_until or not self._limits_of(key)
+
+    def _limits_of(self, key: Key) -> list[Limit]:
+        found = self._queues.get(key[0] or ""), self._tasks.get(key[1] or "")
+        return [limit for limit in found if limit is not None]
+
+    def _opens_at(self, key: Key, now: float) -> float:
         at = now
-        for limit in limits:
-            behind = self._put_off_until.get(limit.gate, 0.0) + limit.interval
-            at = max(at, opens_at(limit, self._until.get(limit.gate, 0.0)), behind)
-        at = min(at, now + LONGEST)
-        for limit in limits:
-            self._put_off_until[limit.gate] = at
+        for limit in self._limits_of(key):
+            # A raised limit does not wait out the interval of the old one.
+            until = min(self._until.get(limit.gate, 0.0), now + limit.burst * limit.interval)
+            self._until[limit.gate] = until
+            at = max(at, opens_at(limit, until))
         return at
+
+
+def _next_round(now: float, position: int, delivery: Delivery) -> float:
+    """The next multiple of a job's period. Periods are powers of two, so no job returns before one
+    that is ahead of it, whichever worker has deferred them."""
+    seconds = position * max(1 / RETURNS_PER_SECOND, len(delivery.envelope) / BYTES_PER_SECOND)
+    period = min(LONGEST, 2.0 ** math.ceil(math.log2(max(seconds, SHORTEST_PERIOD))))
+    return (now // period + 1) * period

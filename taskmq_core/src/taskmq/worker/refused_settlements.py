@@ -27,7 +27,7 @@ FATAL = (StoreCorrupt, SchemaMismatch)
 """Waiting does not mend these: they end the worker."""
 REFUSED = "settlement_refused"
 """The reason of a dead letter whose real outcome could not be stored."""
-RETRY_BYTES = 8 << 20
+MAX_RESULT_BYTES = 8 << 20
 
 
 @dataclass
@@ -113,11 +113,11 @@ def _ascii(text: object) -> str:
 
 
 def split_by_size(settlements: list[Settlement]) -> tuple[list[Settlement], list[Settlement]]:
-    """What to send after a failure, and the rest: large results together may be what timed out."""
+    """What to send in one exchange, and the rest: large results together block the store."""
     size = 0
     for number, settlement in enumerate(settlements):
         if isinstance(settlement, Ack) and settlement.result is not None:
             size += len(settlement.result.data)
-        if number and size > RETRY_BYTES:
+        if number and size > MAX_RESULT_BYTES:
             return settlements[:number], settlements[number:]
     return settlements, []
