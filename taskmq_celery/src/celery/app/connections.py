@@ -103,6 +103,7 @@ class Connected:
             store_connection,
             tls_from_url,
         )
+        from taskmq_celery.configuration.url_options import url_options
 
         conf, either = self.conf, self.either
         make: Callable[..., Any] = self.amqp.Connection
@@ -120,11 +121,12 @@ class Connected:
             "transport": transport or conf.broker_transport,
             "failover_strategy": failover_strategy or conf.broker_failover_strategy,
         }
+        options = {**(conf.broker_transport_options or {}), **(transport_options or {})}
+        url_timeout, options = url_options(url, options)
         times: dict[str, Any] = {
-            "connect_timeout": either("broker_connection_timeout", connect_timeout),
+            "connect_timeout": either("broker_connection_timeout", url_timeout, connect_timeout),
             "heartbeat": heartbeat,  # only for callers that send them
         }
-        options = {**(conf.broker_transport_options or {}), **(transport_options or {})}
         if str(url).startswith("sqla"):  # SQLAlchemy refuses options that it does not know
             options = {k: v for k, v in options.items() if k not in ("lease", "state")}
         connection = make(

@@ -179,7 +179,7 @@ def _broker(
 
 
 KNOWN_TO_KOMBU = frozenset(
-    {"connect_timeout", "credential_provider", "heartbeat", "insist", "login_method", "password"}
+    {"credential_provider", "heartbeat", "insist", "login_method", "password"}
     | {"port", "ssl", "transport", "userid", "virtual_host"}
 )
 """What kombu reads from the query of a URL, besides ``ssl_…``. It fails at anything else."""
@@ -197,12 +197,22 @@ def connection_url(url: Any) -> Any:
 def _without_ours(url: str) -> str:
     place, mark, query = url.partition("?")
     given = parse_qsl(query, keep_blank_values=True)
-    kept = [each for each in given if each[0] in KNOWN_TO_KOMBU or each[0].startswith("ssl_")]
+    kept = [
+        (name, _as_kombu_spells(name, value))
+        for name, value in given
+        if name in KNOWN_TO_KOMBU or name.startswith("ssl_")
+    ]
     if url.startswith(("sqla", "mongodb")):  # their drivers read the query themselves
         kept = [each for each in given if each[0] not in ("schema", "state")]
-    if not mark or len(kept) == len(given):
+    if not mark or kept == given:
         return url
     return f"{place}?{urlencode(kept)}" if kept else place
+
+
+def _as_kombu_spells(name: str, value: str) -> str:
+    if name == "ssl_cert_reqs":
+        return CERTIFICATES.get(value.lower(), value)
+    return "false" if (name, value) == ("ssl_check_hostname", "0") else value
 
 
 def tls_from_url(url: Any) -> dict[str, Any] | None:
