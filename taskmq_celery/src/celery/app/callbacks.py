@@ -15,7 +15,7 @@ from celery import canvas, states
 from celery.app.context import Context
 from celery.app.hooks import has_publish_hooks
 from celery.app.outages import requeue_on_outage
-from celery.app.outcomes import continue_canvas
+from celery.app.outcomes import continue_canvas, is_from_message
 from celery.app.stepwise import as_steps
 from celery.backends.arity import takes_new_style
 from celery.canvas.walking import is_canvas
@@ -89,6 +89,9 @@ def _send_successors(app: Any, request: Any, retval: Any, task_id: str) -> None:
 
 
 def _send(app: Any, request: Any, signature: Any, argument: Any, **options: Any) -> Any:
+    is_single = type(signature) is canvas.Signature
+    if is_single and is_from_message(request) and not signature.options.get("task_id"):
+        signature.set(task_id=uuid())  # every attempt must publish the same task
     publish = partial(app.amqp._retry_publish, signature.apply_async, (argument,), **options)
     return continue_canvas(request, publish)
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import errno
 import time
+from collections import Counter
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any, TypeVar
@@ -17,6 +18,7 @@ from celery.exceptions import Reject
 from celery.utils.log import get_logger
 
 from .publishing import as_messages
+from .republishing import resuming
 from .stepwise import as_steps, is_step, may_repeat
 
 __all__ = ("can_requeue", "is_outage", "requeue_on_outage", "reraise_outage")
@@ -72,10 +74,11 @@ def requeue_on_outage(request: Any, action: Callable[[], T]) -> T:
     Raises ``Reject(requeue=True)`` if the outage lasts, and any other error at once.
     """
     token, once = _can_requeue.set(True), may_repeat(request)
+    published = Counter[Any]()
     try:
         for pause in BACKOFF:
             try:
-                with as_messages(), as_steps(is_step(request), once=once):
+                with as_messages(), as_steps(is_step(request), once=once), resuming(published):
                     return action()
             except Exception as error:
                 if not is_outage(error):

@@ -22,12 +22,13 @@ from celery.utils.functional import maybe_list
 from celery.utils.saferepr import saferepr
 from taskmq_celery.engine import engine_for
 from taskmq_celery.graph import Graph, Inherited, Place, free_ids
-from taskmq_celery.graph.submission import Policy, like, submit, submit_call
+from taskmq_celery.graph.submission import LAST_CHANCE, Policy, like, submit, submit_call
 from taskmq_celery.message import CHORD, PRIORITY, REPRS, Message
 from taskmq_celery.wire.messages import EMBEDDED
 from taskmq_celery.wire.mode import Wire, wire_of
 from taskmq_celery.wire.priorities import engine_priority
 
+from .backend_outages import wait_for_backend
 from .configured import properly_configured
 from .destinations import destination
 from .drafts import can_have_draft, draft_of, keep_draft
@@ -289,7 +290,7 @@ def _store(
 def _policy_of(app: Celery, options: Mapping[str, Any]) -> Policy:
     """How often, and after how long, a call with these options is stored again. It is asked for
     only where the store cannot be reached."""
-    said = {name: options.get(name) for name in ("retry", "retry_policy")}
+    said = {name: options.get(name) for name in ("ignore_result", "retry", "retry_policy")}
     return partial(_policy_with, app, said)
 
 
@@ -297,7 +298,10 @@ def _policy_with(app: Celery, options: Mapping[str, Any]) -> dict[str, Any] | No
     conf, retry = app.conf, options.get("retry")
     if not (conf.task_publish_retry if retry is None else retry):
         return None
-    return policy_with(conf, options.get("retry_policy"))
+    policy = policy_with(conf, options.get("retry_policy"))
+    if not (options.get("ignore_result") or conf.task_ignore_result):
+        policy[LAST_CHANCE] = partial(wait_for_backend, app)
+    return policy
 
 
 def arguments_of(args: Any, kwargs: Any) -> tuple[Any, Any]:

@@ -48,7 +48,7 @@ class Template(NamedTuple):
     queue: str
     headers: Mapping[str, Any]
     properties: Mapping[str, Any]
-    push: Callable[[bytes], bool]
+    push: Callable[[Mapping[str, Any], bytes], bool]
 
 
 def push_from_template(
@@ -80,18 +80,17 @@ def push_from_template(
         "delivery_tag": os.urandom(16).hex(),
     }
     try:
-        payload = _encode_payload(
-            {
-                "body": base64.b64encode(_encode_body((args, kwargs, NO_CANVAS)).encode()).decode(),
-                "content-encoding": "utf-8",
-                "content-type": "application/json",
-                "headers": headers,
-                "properties": properties,
-            }
-        )
+        message = {
+            "body": base64.b64encode(_encode_body((args, kwargs, NO_CANVAS)).encode()).decode(),
+            "content-encoding": "utf-8",
+            "content-type": "application/json",
+            "headers": headers,
+            "properties": properties,
+        }
+        payload = _encode_payload(message)
     except Exception:  # kombu's path raises the error that callers expect
         return False
-    return template.push(payload)
+    return template.push(message, payload)
 
 
 def keep_template(

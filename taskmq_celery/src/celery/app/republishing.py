@@ -7,7 +7,9 @@ would be lost. So a message that the broker refuses is sent again, a limited num
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
@@ -17,7 +19,7 @@ from kombu.utils.functional import retry_over_time
 if TYPE_CHECKING:
     from .amqp import AMQP
 
-__all__ = ("policy_with", "publish_again", "retry_publish")
+__all__ = ("policy_with", "publish_again", "resuming", "retry_publish", "unless_published")
 
 logger = logging.getLogger(__name__)
 
@@ -26,6 +28,33 @@ MOST = 3
 
 _callback_publish_retry: ContextVar[bool] = ContextVar("callback_publish_retry", default=False)
 """Whether messages that are published here are to be sent again, one by one."""
+_attempt: ContextVar[tuple[Counter[Any], Counter[Any]] | None] = ContextVar("attempt", default=None)
+"""By task id, the messages that all attempts have published, and those that this one has passed."""
+
+
+@contextmanager
+def resuming(published: Counter[Any]) -> Iterator[None]:
+    """One attempt to publish several messages. It skips those that earlier attempts have counted
+    in ``published``, such as the first members of a group."""
+    token = _attempt.set((published, Counter()))
+    try:
+        yield
+    finally:
+        _attempt.reset(token)
+
+
+def unless_published(task_id: Any, publish: Callable[[], Any]) -> Any:
+    """Call ``publish``, unless `resuming` skips this message."""
+    attempt = _attempt.get()
+    if attempt is None:
+        return publish()
+    published, passed = attempt
+    answer = None
+    if passed[task_id] == published[task_id]:
+        answer = publish()
+        published[task_id] += 1
+    passed[task_id] += 1
+    return answer
 
 
 def policy_with(conf: Any, changes: Mapping[str, Any] | None) -> dict[str, Any]:

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import AbstractContextManager, nullcontext
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from kombu.common import Broadcast
 
 from celery import signals
 from celery.utils.quorum_queues import detect_quorum_queues
+from taskmq_celery.wire.scripting import known
 
-from .republishing import _callback_publish_retry, policy_with, publish_again
+from .backend_outages import outlasting
+from .connections import REDIS_TRANSPORTS
+from .republishing import _callback_publish_retry, policy_with, publish_again, unless_published
 
 if TYPE_CHECKING:
     from .amqp import AMQP, task_message
@@ -81,10 +86,16 @@ def send_task_message(
         "headers": sent_headers,
         **properties,
     }
-    if retry and _callback_publish_retry.get():
-        published = publish_again(amqp, producer, policy, body, sent)
-    else:
-        published = producer.publish(body, retry=retry, retry_policy=policy, **sent)
+
+    def publish() -> Any:
+        with _deduplicated(conf, producer):
+            if retry and _callback_publish_retry.get():
+                return publish_again(amqp, producer, policy, body, sent)
+            send = partial(producer.publish, body, retry=retry, retry_policy=policy, **sent)
+            is_awaited = retry and not sent_headers.get("ignore_result")
+            return outlasting(amqp.app, send) if is_awaited else send()
+
+    published = unless_published(properties.get("correlation_id"), publish)
     if signals.after_task_publish.receivers:
         signals.after_task_publish.send(headers=sent_headers, **told)
     if signals.task_sent.receivers:
@@ -95,6 +106,16 @@ def send_task_message(
         event["exchange"] = getattr(exchange or getattr(queue, "exchange", None), "name", exchange)
         dispatcher.publish("task-sent", event, producer, retry=retry, retry_policy=policy)
     return published
+
+
+def _deduplicated(conf: Any, producer: Any) -> AbstractContextManager[None]:
+    """On Redis, a publish that is repeated after a lost reply pushes one message."""
+    connection = getattr(producer, "connection", None)
+    if getattr(connection, "transport_cls", None) not in REDIS_TRANSPORTS:
+        return nullcontext()
+    from taskmq_celery.wire.redis.pushes import pushing_once  # needs redis-py
+
+    return pushing_once(may_use_lua=known(conf) != "denied")
 
 
 def _place(

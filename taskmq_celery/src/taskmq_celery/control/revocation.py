@@ -17,6 +17,7 @@ from taskmq.errors import MessageError
 from taskmq.records import JobFilter, JobRecord
 from taskmq_celery.engine import engine_for, translated
 from taskmq_celery.execution.dropped_tasks import job_of, report_dropped
+from taskmq_celery.graph.pauses import through_pauses
 from taskmq_celery.message import stamp_values, stamps_of
 from taskmq_celery.results import custom_states
 from taskmq_celery.results.records import records_of
@@ -45,7 +46,8 @@ def revoke(app: Any, job_ids: list[str], *, terminate: bool = False, signum: int
     for job_id in job_ids if terminate and signum != SIGTERM else ():
         custom_states.write(app, SIGNALS, job_id, str(int(signum)))
     with translated():
-        done = engine_for(app).transport.revoke(job_ids, terminate=terminate)
+        store = engine_for(app).transport
+        done = through_pauses(app.conf, lambda: store.revoke(job_ids, terminate=terminate))
     ended = _ended_records(app, list(compress(job_ids, done)))
     report_dropped(app, [record.id for record in ended])
     for record in ended:

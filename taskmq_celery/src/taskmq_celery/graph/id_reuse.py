@@ -8,6 +8,8 @@ from typing import Any
 from taskmq.states import TERMINAL
 from taskmq_celery.engine import engine_for, translated
 
+from .pauses import through_pauses
+
 __all__ = ["free_ids"]
 
 
@@ -19,7 +21,9 @@ def free_ids(app: Any, ids: Iterable[str]) -> frozenset[str]:
         return frozenset()
     with translated():
         store = engine_for(app).transport
-        found = [one for one in store.get(wanted) if one is not None]
+        found = [
+            one for one in through_pauses(app.conf, lambda: store.get(wanted)) if one is not None
+        ]
         done = [one.id for one in found if one.state in TERMINAL]
         if done:
             store.forget(done)

@@ -1,13 +1,14 @@
 """Store the jobs of a workflow atomically.
 
-While the store cannot be reached this is tried again, as ``task_publish_retry_policy`` says. Jobs
-have ids, so that one whose answer got lost is not stored twice.
+While the store cannot be reached this is tried again, as ``task_publish_retry_policy`` says. A
+repeat after a lost reply stores nothing twice: jobs have ids, and Redis keeps a receipt.
 """
 
 from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, TypeVar
 
 import msgspec
@@ -17,12 +18,13 @@ from kombu.utils.uuid import uuid
 import taskmq
 from taskmq.errors import IdempotencyConflict, TransportUnavailable
 from taskmq.states import TERMINAL
-from taskmq_celery.engine import engine_for, job_named, translated
+from taskmq_celery.engine import CeleryEngine, engine_for, job_named, translated
 from taskmq_celery.message import Message, call_of, renamed
 
 from . import Graph, ttl_of
+from .pauses import through_pauses
 
-__all__ = ["Policy", "like", "model_for", "submit", "submit_call"]
+__all__ = ["LAST_CHANCE", "Policy", "like", "model_for", "submit", "submit_call"]
 
 T = TypeVar("T")
 
@@ -30,6 +32,8 @@ Policy = Callable[[], Mapping[str, Any] | None]
 """Gives ``max_retries`` (``None``: no end) and ``interval_start``, ``interval_step``,
 ``interval_max`` (seconds), or ``None``: it is tried once."""
 RETRY_POLICY_KEYS = ("max_retries", "interval_start", "interval_step", "interval_max")
+LAST_CHANCE = "last_chance"
+"""A policy's optional function that says, after the last retry, whether to try once more."""
 
 
 def once() -> None:
@@ -51,10 +55,11 @@ def submit(app: Any, graph: Graph, *, unfinished: bool = False, policy: Policy =
             return
         calls = graph.calls(app, engine, unfinished=unfinished)
         if calls:
+            store = partial(through_pauses, app.conf, partial(engine.submit_many, calls))
             try:
-                engine.submit_many(calls)
+                store()
             except TransportUnavailable as error:
-                _again(lambda: engine.submit_many(calls), error, policy)
+                _again(store, error, policy)
 
 
 def call_for(app: Any, engine: taskmq.App, message: Message) -> taskmq.Call[Any]:
@@ -77,14 +82,15 @@ def like(
     return msgspec.structs.replace(model, id=job_id, args=tuple(args), kwargs=kwargs)
 
 
-def submit_call(engine: taskmq.App, call: taskmq.Call[Any], policy: Policy = once) -> None:
+def submit_call(engine: CeleryEngine, call: taskmq.Call[Any], policy: Policy = once) -> None:
     """Store one job that waits for no other, in one round trip. Raises as `submit` does."""
+    store = partial(through_pauses, engine.celery_conf, partial(engine.submit, call))
     with translated():
         try:
-            created = engine.submit(call).created
+            created = store().created
         except TransportUnavailable as error:
             # Whether it is new says nothing then: the first time may have stored it.
-            _again(lambda: engine.submit(call), error, policy)
+            _again(store, error, policy)
         except IdempotencyConflict:  # somebody else has stored it, whatever the arguments were
             if not call.with_.key:
                 raise
@@ -119,5 +125,10 @@ def _again(store: Callable[[], T], error: TransportUnavailable, policy: Policy) 
         return store()
 
     pace = {name: said[name] for name in RETRY_POLICY_KEYS if name in said}
-    stored: T = retry_over_time(attempt, TransportUnavailable, **pace)
+    try:
+        stored: T = retry_over_time(attempt, TransportUnavailable, **pace)
+    except TransportUnavailable:
+        if LAST_CHANCE not in said or not said[LAST_CHANCE]():
+            raise
+        return store()
     return stored

@@ -17,6 +17,7 @@ __all__ = [
     "Wire",
     "broker_kind",
     "first_url",
+    "has_socket_timeout",
     "is_plain_broker",
     "is_redis",
     "is_redis_without_lua",
@@ -91,6 +92,12 @@ def first_url(urls: Any) -> str:
     if not urls:
         return "amqp://"
     return str(urls[0] if isinstance(urls, (list, tuple)) else urls).partition(";")[0]
+
+
+def has_socket_timeout(conf: Any) -> bool:
+    """Whether the settings limit how long a call waits for the broker's reply."""
+    in_url = _query(first_url(conf.broker_write_url)).keys() & {"socket_timeout", "timeout"}
+    return bool(in_url or (conf.broker_transport_options or {}).get("socket_timeout"))
 
 
 def is_signed(conf: Any) -> bool:

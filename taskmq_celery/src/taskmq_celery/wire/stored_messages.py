@@ -12,6 +12,7 @@ from taskmq.envelope import Sealed
 from taskmq.states import TERMINAL
 from taskmq_celery.control.revocation import REVOKED_HEADER
 from taskmq_celery.engine import engine_for, translated
+from taskmq_celery.graph.pauses import through_pauses
 from taskmq_celery.message import job_priority
 
 from .messages import BrokerMessage, MessageReader
@@ -30,7 +31,7 @@ def store_message(app: Any, message: BrokerMessage, queue: str, *, once: bool = 
     """
     with translated():
         store, job = engine_for(app).transport, _job(app, message, queue)
-        if store.enqueue([job])[0].created:
+        if through_pauses(app.conf, lambda: store.enqueue([job]))[0].created:
             return
         task_id, headers = job.envelope.id, message.headers
         (old,) = store.get([task_id])

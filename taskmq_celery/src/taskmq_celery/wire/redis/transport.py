@@ -3,24 +3,30 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from taskmq.clock import SystemClock
-from taskmq.errors import TransportError
+from taskmq.envelope import Sealed
+from taskmq.errors import StoreFull, TransportError, TransportUnavailable
 from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.states import JobState
-from taskmq.transport import Transport
+from taskmq.transport import Enqueued, Transport
 from taskmq.transports.redis.inbound import InboundStore
 from taskmq.transports.redis.options import Options, parse
+from taskmq.transports.redis.receipts import Receipt, with_receipt
+from taskmq_celery.graph.pauses import through_pauses
 from taskmq_celery.wire.forwarding import ForwardingTransport
 from taskmq_celery.wire.messages import MessageReader
 from taskmq_celery.wire.priorities import priority_step
 
 from . import revocations
 from .backlog import Backlog
+from .connection_limit import ConnectionLimit
 from .intake import Intake
+from .pushes import identity_of, push_command
 from .result_writer import ResultWriter, recent_successes
 from .settings import list_layout, store_options
 from .unprefixed import with_unprefixed_store
@@ -68,23 +74,42 @@ class RedisWire(ForwardingTransport):
         self.result_writer = ResultWriter(jobs, self.store, options, recent_successes(app.conf))
         super().__init__(self.result_writer)
         self.backlog = Backlog(app, self.store, self.inner, reader)
+        self._limit = ConnectionLimit(app.conf.broker_pool_limit, options)
+        self._conf, self._may_push = app.conf, True
 
-    def pusher(self, queue: str, priority: Any) -> Callable[[bytes], bool]:
-        """A function that pushes an encoded message to a queue, and says whether it could."""
+    def pusher(self, queue: str, priority: Any) -> Callable[[Mapping[str, Any], bytes], bool]:
+        """A function that pushes a message, given also as encoded, and says whether it could.
+
+        If not, the caller publishes it through kombu, which takes over the receipt.
+        """
         lists = self.store.lists
         key = lists.of(queue)[priority_step(lists.steps, priority)]
 
-        def push(payload: bytes) -> bool:
+        def send(payload: bytes, receipt: Receipt) -> None:
+            with self._limit:
+                self.store.command(*push_command(lists.prefix, key, payload, receipt))
+
+        def push(message: Mapping[str, Any], payload: bytes) -> bool:
+            if not self._may_push:
+                return False
             try:
-                self.store.command("LPUSH", key, payload)
-            except TransportError:
+                identify = partial(identity_of, key, message)
+                through_pauses(self._conf, lambda: with_receipt(identify, partial(send, payload)))
+            except TransportError as error:
+                self._may_push = isinstance(error, (TransportUnavailable, StoreFull))
                 return False
             return True
 
         return push
 
+    def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
+        with self._limit:
+            return self.inner.enqueue(sealed)
+
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
-        return [each and self.backlog.readable(each) for each in self.inner.get(job_ids)]
+        with self._limit:
+            records = self.inner.get(job_ids)
+        return [each and self.backlog.readable(each) for each in records]
 
     def find(self, filter: JobFilter) -> list[JobRecord]:
         return self.backlog.find(filter)
