@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from tests.waiting import wait_for
 
 BACKEND = """
 import os
@@ -62,6 +63,8 @@ def test_a_result_is_written_and_the_task_is_over_whenever_its_process_dies(
     if pool == "threads":  # the worker itself died
         assert first.exit_code() == 9
         program.worker("-P", pool, "-c", "1", DIES=when)
+    log = program.folder / "runs"  # the first result can be read before the task has run again
+    wait_for(lambda: log.exists() and log.read_text().count("run") >= 2, "the second run")
     value, state, stored, runs = program.ask(ASK.format(id=task_id))
     assert (value, state, stored) == ("done", "SUCCESS", "SUCCESS")
     assert runs.count("run") == 2

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import itertools
 import time
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, cast, overload
 
 from .admin.control import author
-from .client.result_watcher import timed_out, unknown
+from .client.result_watcher import outage_pause, timed_out, unknown, unreachable
 from .codec import SKIPPED
 from .envelope import Envelope, load
 from .errors import (
@@ -17,6 +19,7 @@ from .errors import (
     RemoteError,
     ResultError,
     ResultTimeout,
+    TransportUnavailable,
 )
 from .model import progress
 from .model.argument_conversion import convert
@@ -34,6 +37,7 @@ if TYPE_CHECKING:
 __all__ = ["Result"]
 
 R = TypeVar("R")
+T = TypeVar("T")
 JUST_SUBMITTED = 0.003
 """Seconds after submission during which a job is assumed to be unfinished."""
 MAX_SKIP_CHAIN = 1000
@@ -114,8 +118,8 @@ class Result(Generic[R]):
         """Block until the job is finished, whatever the outcome.
 
         The store wakes the caller. With ``poll``, the job is also read at that interval in seconds.
-        Raises `ResultTimeout` after ``timeout`` seconds and `UnknownJob` for an id the store
-        does not know.
+        The wait goes on across an outage of the store. Raises `ResultTimeout` after ``timeout``
+        seconds and `UnknownJob` for an id the store does not know.
         """
         if poll is not None:
             positive("poll", poll)
@@ -128,7 +132,7 @@ class Result(Generic[R]):
     def get(self, timeout: float | None = None, *, propagate: bool) -> R | ResultError: ...
 
     def get(self, timeout: float | None = None, *, propagate: bool = True) -> R | ResultError:
-        """Block for the return value.
+        """Block for the return value, also across an outage of the store.
 
         Raises `RemoteError` (failed), `JobExpired`, `JobRevoked`, `JobSkipped`, `UnknownJob`,
         `ResultTimeout` after ``timeout`` seconds, and `ResultError` if the job succeeded but its
@@ -212,6 +216,7 @@ class _Wait:
         self._result = result
         self._poll = poll
         self._timeout = timeout
+        self._deadline = None if timeout is None else time.monotonic() + timeout
 
     def run(self) -> JobRecord:
         """The finished job. Raises `ResultTimeout` and `UnknownJob`."""
@@ -238,15 +243,15 @@ class _Wait:
         return age < JUST_SUBMITTED
 
     def _listen(self) -> JobRecord:
-        deadline = None if self._timeout is None else time.monotonic() + self._timeout
-        listener = self._result.app.job_store.listen(jobs=[self._result.id])
+        store, ids = self._result.app.job_store, [self._result.id]
+        listener = self._retried(lambda: store.listen(jobs=ids))
         try:
             while True:
                 listener.clear()
                 record = self._read()
                 if record.state in TERMINAL:
                     return record
-                left = None if deadline is None else deadline - time.monotonic()
+                left = self._time_left()
                 if left is not None and left <= 0:
                     raise timed_out(record, self._timeout)
                 listener.wait(left if self._poll is None else min(self._poll, left or self._poll))
@@ -256,8 +261,22 @@ class _Wait:
         finally:
             listener.close()
 
+    def _time_left(self) -> float | None:
+        return None if self._deadline is None else self._deadline - time.monotonic()
+
+    def _retried(self, call: Callable[[], T]) -> T:
+        failures = itertools.count()
+        while True:
+            try:
+                return call()
+            except TransportUnavailable as error:
+                pause, left = outage_pause(next(failures), error), self._time_left()
+                if left is not None and left <= 0:
+                    raise unreachable(self._result.id, self._timeout, error) from error
+                time.sleep(pause if left is None else min(pause, left))
+
     def _read(self) -> JobRecord:
-        record = self._result.record
+        record = self._retried(lambda: self._result.record)
         if record is None:
             raise unknown(self._result.id)
         return record

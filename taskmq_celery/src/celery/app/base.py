@@ -403,8 +403,12 @@ class Celery(Configured, Connected, Declared, Subscriptable):
             producer = self.amqp.Producer(connection, auto_declare=False)
         # Before anything is stored: it tells of a wrong setting of the backend.
         result: AsyncResult = (result_cls or self.AsyncResult)(task_id)
-        if _reports_progress(task_type) and not options["ignore_result"] and parent is None:
-            symbol_by_name("celery.app.message_publishing:subscribe")(self.backend, task_id)
+        backend = self.backend
+        if is_awaited := getattr(backend, "_caller_waits", False) is True:
+            backend._caller_waits = False
+        is_awaited = is_awaited or _reports_progress(task_type)
+        if is_awaited and not options["ignore_result"] and parent is None:
+            symbol_by_name("celery.app.message_publishing:subscribe")(backend, task_id)
         options.update(
             countdown=countdown,
             eta=eta,
@@ -432,7 +436,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         sent = self.amqp.publish(name, args, kwargs, options)
         result.ignored = sent.ignored
         if sent.is_message:
-            result._published_at = time.monotonic()
+            result._checked_at = time.monotonic()
         if sent.id != task_id:  # a header says so
             result.id = sent.id
         if add_to_parent and parent is not None:

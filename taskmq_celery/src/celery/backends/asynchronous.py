@@ -23,8 +23,9 @@ from kombu.utils.compat import detect_environment
 
 from celery import states
 from celery.exceptions import TimeoutError
+from celery.result.bulk import read_together
 from celery.utils.log import get_logger
-from taskmq_celery.results.waiting import RESULT_POLL_INTERVAL
+from taskmq_celery.results import fallback
 
 from .waiting import EngineWaits
 
@@ -257,8 +258,9 @@ class AsyncBackendMixin(EngineWaits):
     ) -> Any:
         """Wait for a result; gives its value or raises its error."""
         self._ensure_not_eager()
+        look = self._poller([result], kwargs.get("on_message"))
         for _ in self._wait_for_pending(result, **kwargs):
-            pass
+            look()
         return result.maybe_throw(callback=callback, propagate=propagate)
 
     def _wait_for_pending(
@@ -283,10 +285,8 @@ class AsyncBackendMixin(EngineWaits):
     ) -> Iterator[tuple[Any, Any]]:
         """Ids and records of a result's members, as they come."""
         self._ensure_not_eager()
-        if kwargs.get("on_message") is None and self._in_engine(result):
-            waits = kwargs.get("timeout"), kwargs.get("interval", 0.5), kwargs.get("on_interval")
-            yield from self._iter_engine(result, *waits)
-            return
+        if kwargs.get("on_message") is None:
+            read_together(result.results)
         bucket: deque[Any] = deque()
         for each in result.results:
             if getattr(each, "_cache", self) is None:
@@ -297,21 +297,34 @@ class AsyncBackendMixin(EngineWaits):
                 bucket.append(each)  # there already, or a group, whose members are asked for later
         while bucket:
             yield self._pair(bucket.popleft())
-        looked = time.monotonic()
+        look = self._poller(result.results, kwargs.get("on_message"))
         for _ in self._wait_for_pending(result, no_ack=no_ack, **kwargs):
-            if time.monotonic() - looked >= RESULT_POLL_INTERVAL and self._polls_both:
-                self._poll_for_missed(result)
-                looked = time.monotonic()
+            look()
             while bucket:
                 yield self._pair(bucket.popleft())
         while bucket:
             yield self._pair(bucket.popleft())
 
-    def _poll_for_missed(self, result: Any) -> None:
-        """Find results that were not announced: only the engine has them, or they came early."""
-        left = [each.id for each in result.results if getattr(each, "_cache", self) is None]
-        for meta in self._finished_anywhere(left).values() if left else ():
-            self.result_consumer.on_state_change(meta, None)
+    def _poller(self, results: Iterable[Any], on_message: Any) -> Callable[[], None]:
+        """A function that now and then looks for outcomes which were not announced: they came
+        early, or only the engine has them. It does not block on a server that is silent."""
+        schedule = fallback.Schedule()
+        reads_backend = on_message is None  # a stored result must not overtake its updates
+
+        def look() -> None:
+            nonlocal reads_backend
+            if not self.asks_engine or not schedule.take_turn():
+                return
+            left = [each.id for each in results if getattr(each, "_cache", self) is None]
+            ended = fallback.ended_among(self.app, left)  # first: workers write the backend first
+            reads_backend = reads_backend and self.result_consumer.read_missed()
+            for each in results:
+                if getattr(each, "_cache", self) is None and each.id in ended:
+                    meta = each._told(ended[each.id])
+                    if on_message is None or meta is ended[each.id]:
+                        self.result_consumer.on_state_change({**meta, "task_id": each.id}, None)
+
+        return look
 
     def _pair(self, node: Any) -> tuple[Any, Any]:
         return (node.id, node._cache) if hasattr(node, "_cache") else (node.id, node.children)
@@ -364,6 +377,10 @@ class BaseResultConsumer:
     def _reconnect(self) -> None:
         """Connect again."""
 
+    def read_missed(self) -> bool:
+        """Hand over awaited records that are stored already. False: the server is silent."""
+        return True
+
     # -- connections -------------------------------------------------------------------------
 
     @contextmanager
@@ -373,11 +390,14 @@ class BaseResultConsumer:
         try:
             yield
         except self._connection_errors:
-            try:
-                self._reconnect()
-            except self._connection_errors as error:
-                logger.critical(E_RETRY_LIMIT_EXCEEDED)
-                raise RuntimeError(E_RETRY_LIMIT_EXCEEDED) from error
+            self._reconnect_or_raise()
+
+    def _reconnect_or_raise(self) -> None:
+        try:
+            self._reconnect()
+        except self._connection_errors as error:
+            logger.critical(E_RETRY_LIMIT_EXCEEDED)
+            raise RuntimeError(E_RETRY_LIMIT_EXCEEDED) from error
 
     def _after_fork(self) -> None:
         self.buckets = {}

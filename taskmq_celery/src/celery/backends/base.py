@@ -114,6 +114,8 @@ class Backend(Chords):
     """Whether workers write records through this class."""
     asks_engine = True
     """Whether the engine's records are beside those that this class reads."""
+    _caller_waits = False
+    """Whether the last task was waited for right after it was published."""
 
     retry_policy: ClassVar[Any] = {
         "max_retries": 20,

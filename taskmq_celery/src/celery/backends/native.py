@@ -18,6 +18,7 @@ from celery.exceptions import TimeoutError
 from celery.result import result_from_tuple
 from celery.result.polling import poll
 from taskmq_celery.results import custom_states, progress, records, waiting
+from taskmq_celery.results.retries import retried
 from taskmq_celery.wire.mode import Wire, broker_kind, wire_of
 
 from .store_chords import StoreChords
@@ -37,10 +38,10 @@ class NativeBackend(StoreChords):
 
     def _get_task_meta_for(self, task_id: str) -> dict[str, Any]:
         with properly_configured():
-            meta = records.meta(self.app, task_id)
+            meta = retried(lambda: records.meta(self.app, task_id))
             if meta["status"] in self.READY_STATES:
                 return meta
-            noted = custom_states.read(self.app, TASK, task_id)
+            noted = retried(lambda: custom_states.read(self.app, TASK, task_id))
         return meta if noted is None else {**meta, **self.decode_result(noted)}
 
     get_task_meta_for = _get_task_meta_for
@@ -107,9 +108,8 @@ class NativeBackend(StoreChords):
         ids = list(task_ids)
         with properly_configured():
             found = records.ended_among(self.app, ids)
-            noted = custom_states.read_many(
-                self.app, TASK, [each for each in ids if each not in found]
-            )
+            others = [each for each in ids if each not in found]
+            noted = retried(lambda: custom_states.read_many(self.app, TASK, others))
         metas = {task_id: self.decode_result(payload) for task_id, payload in noted.items()}
         return found | {k: meta for k, meta in metas.items() if meta["status"] in self.READY_STATES}
 
@@ -127,7 +127,7 @@ class NativeBackend(StoreChords):
         def finished(ids: list[str]) -> dict[str, dict[str, Any]]:
             found = self._finished(ids)  # first, so that no update comes after the result
             if on_message is not None:
-                for payload in progress.read_new(self.app, ids, seen):
+                for payload in retried(lambda: progress.read_new(self.app, ids, seen)):
                     on_message(self.decode_result(payload))
             return found
 

@@ -26,6 +26,7 @@ from celery.canvas import maybe_signature
 from celery.exceptions import BackendStoreError, ChordError, ImproperlyConfigured
 from celery.utils.log import get_logger
 from celery.utils.time import humanize_seconds
+from taskmq_celery.results.retries import is_waiting, limited_pause
 
 from . import base, redis_transactions
 from .asynchronous import AsyncBackendMixin
@@ -220,9 +221,20 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         self, max_retries: int | None, exc: BaseException, intervals: Any, retries: int
     ) -> float:
         """Tell that the connection is lost; seconds until the next attempt."""
-        pause: float = next(intervals)
+        pause = limited_pause(next(intervals), exc)
         logger.error(E_LOST, retries, max_retries or "Inf", humanize_seconds(pause, "in "))
         return pause
+
+    def _repeatable(self, command: Callable[..., Any], *args: Any) -> Any:
+        """Run a command that is safe to repeat: by the retry policy while the caller waits for a
+        result, and otherwise once more, since the connection may have been cut while idle."""
+        if is_waiting():
+            return self.ensure(command, args)
+        try:
+            return command(*args)
+        except _redis.ConnectionError:
+            self.client.connection_pool.disconnect(inuse_connections=False)
+            return command(*args)
 
     # -- records -----------------------------------------------------------------------------
 
@@ -231,10 +243,10 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
             self.result_consumer.consume_from(task_id)
 
     def get(self, key: Any) -> Any:
-        return self.client.get(key)
+        return self._repeatable(self.client.get, key)
 
     def mget(self, keys: Any) -> Any:
-        return self.client.mget(keys)
+        return self._repeatable(self.client.mget, keys)
 
     def _set_with_state(self, key: Any, value: Any, state: Any) -> Any:
         kept = self.failure_expires if state == states.FAILURE else self.expires
@@ -296,13 +308,13 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         self.result_consumer.cancel_for(task_id)
 
     def delete(self, key: Any) -> Any:
-        return self.client.delete(key)
+        return self._repeatable(self.client.delete, key)
 
     def incr(self, key: Any) -> Any:
         return self.client.incr(key)
 
     def expire(self, key: Any, value: Any) -> Any:
-        return self.client.expire(key, value)
+        return self._repeatable(self.client.expire, key, value)
 
     # -- chords ------------------------------------------------------------------------------
 
@@ -317,9 +329,12 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
 
     def reopen_chord(self, group_id: str) -> None:
         """Forget that a chord with this id has finished: it is being applied again."""
-        self.delete(self.get_key_for_group(group_id, ".c"))
+        self.ensure(self.delete, (self.get_key_for_group(group_id, ".c"),))
 
     def set_chord_size(self, group_id: str, chord_size: int) -> None:
+        self.ensure(self._set_chord_size, (group_id, chord_size))
+
+    def _set_chord_size(self, group_id: str, chord_size: int) -> None:
         with self.client.pipeline() as pipe:
             pipe.delete(self.get_key_for_group(group_id, ".c"))
             pipe.set(
@@ -332,7 +347,8 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
     def _set_chord_key(self, key: Any, value: Any) -> None:
         if len(value) > self._MAX_STR_VALUE_SIZE:
             raise BackendStoreError("value too large for Redis backend")
-        self.client.set(key, value, ex=self.prepare_expires(self.chord_expires, int) or None)
+        expires = self.prepare_expires(self.chord_expires, int) or None
+        self.ensure(partial(self.client.set, key, value, ex=expires), ())
 
     def apply_chord(self, header_result_args: Any, body: Any, **kwargs: Any) -> None:
         """A header with groups in it is saved: their results are joined later."""

@@ -7,7 +7,7 @@ import socket
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from celery import states
@@ -19,15 +19,21 @@ __all__ = ("ResultConsumer",)
 
 logger = get_logger("celery.backends.redis")
 
+READ_TIMEOUT = 0.5
+"""Seconds for a read that must not delay the caller's timeout."""
+
 
 class ResultConsumer(BaseResultConsumer):
     """Receives records by subscription."""
 
     _pubsub: Any = None
+    _is_broken = False
+    """Whether the subscriptions were lost with their connection."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         self._connection_errors = self.backend.connection_errors
+        self._ensure = self.backend.ensure
         self._get_key_for_task = self.backend.get_key_for_task
         self.subscribed_to: set[Any] = set()
         self._pubsub_lock = threading.RLock()
@@ -66,8 +72,11 @@ class ResultConsumer(BaseResultConsumer):
         try:
             while self._depth == 1 and self._pending_unsubscribe and self._pubsub is not None:
                 keys, self._pending_unsubscribe = self._pending_unsubscribe, set()
-                with self.reconnect_on_error():
+                try:
                     self._pubsub.unsubscribe(*keys)
+                except self._connection_errors:
+                    with suppress(*self._connection_errors):  # then the next wait reconnects
+                        self._reconnect_pubsub()
         except Exception:
             if not quietly:
                 raise
@@ -79,27 +88,50 @@ class ResultConsumer(BaseResultConsumer):
             self._subscribe(self._get_key_for_task(initial_task_id))
 
     def stop(self) -> None:
+        self._is_broken = False
         if self._pubsub is not None:
             self._pubsub.close()
             self._pubsub = None
 
     def _reconnect(self) -> None:
-        """Subscribe again; what has ended meanwhile is read."""
-        self._pubsub = None
-        self.backend.client.connection_pool.reset()
-        if self.subscribed_to:
-            for payload in filter(None, self.backend.client.mget(list(self.subscribed_to))):
-                self.on_state_change(self._decode_result(payload), None)
-        with self._locked():
-            self._pending_unsubscribe = set()  # a new connection has no subscriptions
-            self._pubsub = self.backend.client.pubsub(ignore_subscribe_messages=True)
-            if self.subscribed_to:
-                self._pubsub.subscribe(*self.subscribed_to)
-            else:
-                self._pubsub.connection = self._pubsub.connection_pool.get_connection()
-                self._pubsub.connection.register_connect_callback(self._pubsub.on_connect)
+        """Subscribe again, by the backend's retry policy and within the caller's timeout."""
+        self._ensure(self._reconnect_pubsub, ())
 
-    _reconnect_pubsub = _reconnect
+    def _reconnect_pubsub(self) -> None:
+        with self._locked():
+            self._pubsub, self._is_broken = None, True
+            self.backend.client.connection_pool.reset()
+            if self.subscribed_to:
+                for payload in filter(None, self.backend.client.mget(list(self.subscribed_to))):
+                    self.on_state_change(self._decode_result(payload), None)
+            self._pending_unsubscribe = set()  # a new connection has no subscriptions
+            pubsub = self.backend.client.pubsub(ignore_subscribe_messages=True)
+            if self.subscribed_to:
+                pubsub.subscribe(*self.subscribed_to)
+            else:
+                pubsub.connection = _connection_from(pubsub.connection_pool)
+                pubsub.connection.register_connect_callback(pubsub.on_connect)
+            self._pubsub, self._is_broken = pubsub, False
+
+    def _restore(self) -> None:
+        """Reconnect if an earlier wait ended during an outage."""
+        with self._locked():
+            if self._is_broken and self._depth == 1:  # not from a callback of the reconnect
+                self._reconnect_or_raise()
+
+    def read_missed(self) -> bool:
+        """A result may be published just before its subscription takes effect."""
+        keys, pool = list(self.subscribed_to), self.backend.client.connection_pool
+        if not keys or self._is_broken:
+            return True
+        try:
+            payloads = _read_briefly(pool, keys)
+        except self._connection_errors:  # the subscription notices an outage by itself
+            return True
+        for meta in map(self._decode_result, filter(None, payloads or ())):
+            if meta["status"] in states.READY_STATES:
+                self.on_state_change(meta, None)
+        return payloads is not None
 
     def _decode_result(self, payload: Any) -> dict[str, Any]:
         meta: dict[str, Any] = self.backend.decode_result(payload)
@@ -139,6 +171,7 @@ class ResultConsumer(BaseResultConsumer):
         return [meta for meta in known if (meta["task_id"], meta["status"]) not in heard]
 
     def drain_events(self, timeout: float | None = None) -> None:
+        self._restore()
         if self._pubsub is None:
             if timeout:
                 time.sleep(timeout)
@@ -160,6 +193,7 @@ class ResultConsumer(BaseResultConsumer):
         return True
 
     def consume_from(self, task_id: str) -> None:
+        self._restore()
         if self._pubsub is None:
             self.start(task_id)
             return
@@ -188,6 +222,27 @@ class ResultConsumer(BaseResultConsumer):
                     pass  # at its end
         finally:
             self._pubsub_lock.release()
+
+
+def _connection_from(pool: Any) -> Any:
+    try:
+        return pool.get_connection()
+    except TypeError:  # redis-py before 5.3 wants a command's name
+        return pool.get_connection("pubsub")
+
+
+def _read_briefly(pool: Any, keys: list[Any]) -> list[Any] | None:
+    """The values of keys; ``None`` if the server does not answer at once."""
+    connection, values = _connection_from(pool), None
+    try:
+        connection.send_command("MGET", *keys, check_health=False)
+        if connection.can_read(READ_TIMEOUT):
+            values = list(connection.read_response())
+    finally:
+        if values is None:
+            connection.disconnect()
+        pool.release(connection)
+    return values
 
 
 def _readable(pubsub: Any, timeout: float | None) -> bool:

@@ -15,6 +15,7 @@ from kombu.messaging import Consumer
 
 from celery import states
 from celery.utils.log import get_logger
+from taskmq_celery.results.retries import limited_pause
 
 __all__ = ("Inbox", "inbox_for")
 
@@ -105,7 +106,7 @@ class Inbox:
 
     def _open(self, connection: Any) -> None:
         self._disconnect = weakref.finalize(self, _release, connection, os.getpid())
-        connection.ensure_connection(**self._retry_policy)
+        connection.ensure_connection(errback=_before_retry, **self._retry_policy)
         self._queue(connection.default_channel).declare()
         self._connection = connection
 
@@ -164,6 +165,11 @@ class Inbox:
             _put(self._unread, reply, MAX_UNREAD)
         for listener in list(self._listeners):
             listener(reply)
+
+
+def _before_retry(error: Exception, pause: float) -> None:
+    limited_pause(pause, error)  # raises once the caller's timeout has passed
+    logger.warning("Cannot reach the reply queue, retrying: %r", error)
 
 
 def _put(replies: OrderedDict[str, Reply], reply: Reply, limit: int) -> None:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from celery.exceptions import ImproperlyConfigured
 from celery.result import AsyncResult, ResultSet
 from celery.result.polling import poll
-from taskmq_celery.results.records import are_held, ended_among
-from taskmq_celery.results.waiting import wait_many
+from taskmq_celery.results import fallback
 from taskmq_celery.wire.mode import first_url
 
 from .payloads import Payloads
@@ -18,8 +17,7 @@ __all__ = ("EngineWaits", "SyncBackendMixin")
 
 
 class EngineWaits:
-    """Waiting for tasks that the engine runs: it wakes whoever waits, also for those that no
-    worker can tell the backend of."""
+    """Waiting that also finds the outcomes which no worker could write to the backend."""
 
     app: Any
     asks_engine = False
@@ -27,52 +25,43 @@ class EngineWaits:
     READY_STATES: frozenset[str]
     get_task_meta: Callable[..., dict[str, Any]]
 
-    def _in_engine(self, result: Any) -> bool:
-        """Whether every member of a result will end in the engine."""
-        ids = [getattr(each, "id", None) for each in result.results]
-        single = all(isinstance(each, AsyncResult) for each in result.results)
-        return bool(ids) and single and self.asks_engine and are_held(self.app, ids)
+    def _polls_both(self, task_ids: Iterable[str]) -> bool:
+        """Whether these tasks may end in the engine as well as in the backend."""
+        if not self.asks_engine:
+            return False
+        if not first_url(self.app.conf.broker_write_url).startswith("memory"):
+            return True
+        return all(fallback.is_known(self.app, each) for each in task_ids)
 
-    @property
-    def _polls_both(self) -> bool:
-        """Whether a task that the engine does not know yet may end there or in the backend."""
-        return self.asks_engine and not first_url(self.app.conf.broker_write_url).startswith(
-            "memory"
-        )
-
-    def _finished_anywhere(self, task_ids: list[str]) -> dict[str, dict[str, Any]]:
+    def _finished_anywhere(
+        self, task_ids: list[str], *, in_engine: bool = True
+    ) -> dict[str, dict[str, Any]]:
         """The results of finished tasks: the backend's, or else the engine's."""
-        found = ended_among(self.app, task_ids)  # first, since workers write the backend first
+        # The engine comes first, since workers write the backend first.
+        found = fallback.ended_among(self.app, task_ids) if in_engine else {}
         if len(task_ids) > 1:
             return found | dict(self.get_many(task_ids, interval=0, max_iterations=1))
         meta = self.get_task_meta(task_ids[0])
         return {task_ids[0]: meta} if meta["status"] in self.READY_STATES else found
 
-    def _iter_engine(
+    def _poll_both(
         self,
-        result: Any,
+        task_ids: Iterable[str],
         timeout: float | None,
         interval: float,
         on_interval: Callable[[], Any] | None,
-    ) -> Iterator[tuple[Any, Any]]:
-        members: dict[Any, list[Any]] = {}
-        for each in result.results:
-            members.setdefault(each.id, []).append(each)
-        ended = wait_many(
-            self.app,
-            list(members),
-            timeout=timeout,
-            interval=interval,
-            on_interval=on_interval,
-            told=self.get_task_meta,
-        )
-        for task_id, meta in ended:
-            told = self.get_task_meta(task_id)
-            known = told if told["status"] in self.READY_STATES else meta
-            for each in members[task_id]:
-                if each._cache is None:
-                    each._maybe_set_cache(dict(known))  # whoever is to be called back is
-            yield task_id, known
+    ) -> Iterator[tuple[str, dict[str, Any]]]:
+        """Where lookups are rationed, the engine is consulted only now and then."""
+        is_rationed = fallback.lookup_interval(self.app) > 0
+        schedule, is_first = fallback.Schedule(), True
+
+        def finished(ids: list[str]) -> dict[str, dict[str, Any]]:
+            nonlocal is_first
+            in_engine, is_first = is_first or not is_rationed or schedule.take_turn(), False
+            return self._finished_anywhere(ids, in_engine=in_engine)
+
+        pace = timeout, interval, on_interval
+        return poll(self.app, finished, task_ids, *pace, wakeups=not is_rationed)
 
 
 class SyncBackendMixin(EngineWaits):
@@ -92,9 +81,6 @@ class SyncBackendMixin(EngineWaits):
     ) -> Iterator[tuple[Any, Any]]:
         """Ids and records of a result's members, as they end; groups among them at once."""
         self._ensure_not_eager()
-        if on_message is None and self._in_engine(result):
-            yield from self._iter_engine(result, timeout, interval, on_interval)
-            return
         members: dict[Any, list[Any]] = {}
         for each in result.results:
             if isinstance(each, ResultSet):
@@ -105,10 +91,8 @@ class SyncBackendMixin(EngineWaits):
                 members.setdefault(each.id, []).append(each)
         if not members:
             return
-        if on_message is None and self._polls_both:
-            finished = poll(
-                self.app, self._finished_anywhere, members, timeout, interval, on_interval
-            )
+        if on_message is None and self._polls_both(members):
+            finished = self._poll_both(members, timeout, interval, on_interval)
         else:
             finished = self.get_many(
                 set(members),
@@ -156,9 +140,8 @@ class SyncBackendMixin(EngineWaits):
     ) -> dict[str, Any]:
         """Block until a task is finished; its record. Raises `TimeoutError`."""
         self._ensure_not_eager()
-        if self._polls_both:
-            pace = timeout, interval, on_interval
-            return dict(poll(self.app, self._finished_anywhere, [task_id], *pace))[task_id]
+        if self._polls_both([task_id]):
+            return dict(self._poll_both([task_id], timeout, interval, on_interval))[task_id]
         waited = 0.0
         while True:
             meta = self.get_task_meta(task_id)

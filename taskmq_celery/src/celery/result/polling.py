@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
-from kombu.exceptions import OperationalError
-
 from celery.exceptions import TimeoutError
-from taskmq_celery.engine import engine_for, translated
+from taskmq_celery.results import fallback
 from taskmq_celery.wire.mode import broker_kind
 
 __all__ = ("FIRST_PAUSE", "engine_wakeups", "pauses", "poll")
@@ -19,22 +17,25 @@ FIRST_PAUSE, GROWTH, DEFAULT_INTERVAL = 0.005, 1.5, 0.5
 
 
 @contextmanager
-def engine_wakeups(app: Any, task_ids: Iterable[str]) -> Iterator[Callable[[float], None]]:
+def engine_wakeups(
+    app: Any, task_ids: Iterable[str], *, enabled: bool = True
+) -> Iterator[Callable[[float], None]]:
     """A ``sleep`` that returns early when a shim worker with a job store ends one of the tasks."""
     with ExitStack() as stack:
         listener = None
 
         def sleep(seconds: float) -> None:
             nonlocal listener
-            if seconds and broker_kind(app.conf) != "kombu":
-                with suppress(OperationalError), translated():  # the backend may still answer
-                    if listener is None:
-                        listener = engine_for(app).transport.listen(jobs=list(task_ids))
-                        stack.callback(listener.close)
-                        return  # a task may have ended before the subscription
-                    listener.wait(seconds)
-                    listener.clear()
-                    return
+            if seconds and listener is not None:
+                listener.wait(seconds)
+                listener.clear()
+                return
+            if seconds and enabled and broker_kind(app.conf) != "kombu":
+                ids = list(task_ids)
+                listener = fallback.ask(app, lambda engine: engine.transport.listen(jobs=ids))
+                if listener is not None:
+                    stack.callback(listener.close)
+                    return  # a task may have ended before the subscription
             time.sleep(seconds)
 
         yield sleep
@@ -47,10 +48,12 @@ def poll(
     timeout: float | None,
     interval: float | None,
     on_interval: Callable[[], Any] | None,
+    *,
+    wakeups: bool = True,
 ) -> Iterator[tuple[str, dict[str, Any]]]:
     """Ids and results of tasks, as ``finished`` finds them. Raises `TimeoutError`."""
     left = set(task_ids)
-    with engine_wakeups(app, left) as sleep:
+    with engine_wakeups(app, left, enabled=wakeups) as sleep:
         for pause in pauses(timeout, interval, on_interval):
             sleep(pause)
             found = finished(list(left))

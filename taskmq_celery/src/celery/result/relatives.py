@@ -10,13 +10,22 @@ from kombu.utils.imports import symbol_by_name
 
 from celery.exceptions import IncompleteStream
 
-__all__ = ("Relatives", "ResultBase")
+__all__ = ("Relatives", "ResultBase", "leaves")
 
 
 class ResultBase:
     """Base of results. ``parent`` is the result of the task before, in a chain."""
 
     parent: Any = None
+
+
+def leaves(result: Any) -> Iterator[Any]:
+    """The result itself, or the results of the single tasks in a set."""
+    if isinstance(result, ResultBase) and isinstance(vars(result).get("results"), list):
+        for each in vars(result)["results"]:
+            yield from leaves(each)
+    else:
+        yield result
 
 
 class Relatives(ResultBase):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Iterator
+from operator import methodcaller
 from typing import Any
 from weakref import proxy
 
@@ -12,9 +13,11 @@ from vine import barrier, promise
 from celery import states
 from celery._state import current_app
 from celery.exceptions import ImproperlyConfigured, TimeoutError
+from taskmq_celery.results.retries import waiting
 
 from .blocking import assert_will_not_block
-from .relatives import ResultBase
+from .bulk import read_together
+from .relatives import ResultBase, leaves
 
 __all__ = ("GroupResult", "ResultSet")
 
@@ -94,7 +97,7 @@ class ResultSet(ResultBase):
 
     def failed(self) -> bool:
         """Whether a task raised."""
-        return any(result.failed() for result in self.results)
+        return any(result.failed() for result in read_together(self.results))
 
     def maybe_throw(
         self, callback: Callable[..., Any] | None = None, propagate: bool = True
@@ -115,12 +118,12 @@ class ResultSet(ResultBase):
 
     def completed_count(self) -> int:
         """How many tasks returned."""
-        return sum(int(result.successful()) for result in self.results)
+        return sum(int(result.successful()) for result in read_together(self.results))
 
     def _failed_join_report(self) -> Iterator[Any]:
         return (
             each
-            for each in _leaves(self)
+            for each in leaves(self)
             if (isinstance(each._cache, dict) or each.backend.is_cached(each.id))
             and each.state in states.PROPAGATE_STATES
         )
@@ -142,7 +145,7 @@ class ResultSet(ResultBase):
     ) -> None:
         """Take the tasks out; see `AsyncResult.revoke`."""
         self.app.control.revoke(
-            [leaf.id for leaf in _leaves(self)],
+            [leaf.id for leaf in leaves(self)],
             connection=connection,
             terminate=terminate,
             signal=signal,
@@ -152,7 +155,7 @@ class ResultSet(ResultBase):
 
     def then(self, callback: Callable[..., Any], on_error: Any = None, weak: bool = False) -> Any:
         """Call ``callback(result)`` once every task is finished and this program has seen it."""
-        for each in _leaves(self):
+        for each in leaves(self):
             if each._cache is None:
                 each.backend.add_pending_result(each, weak=weak)
         return self.on_ready.then(callback, on_error)
@@ -273,20 +276,32 @@ class ResultSet(ResultBase):
         """`join`, with all results asked for at once: an error is raised when it occurs."""
         if disable_sync_subtasks:
             assert_will_not_block()
+        join_nested = methodcaller(
+            "join",
+            timeout=timeout,
+            propagate=propagate,
+            interval=interval,
+            disable_sync_subtasks=disable_sync_subtasks,
+        )
+        with waiting(self.backend, timeout):
+            waited = self.iter_native(timeout, interval, no_ack, on_message, on_interval)
+            return self._collect(waited, join_nested, callback, propagate=propagate)
+
+    def _collect(
+        self,
+        waited: Iterable[tuple[Any, Any]],
+        join_nested: Callable[[Any], Any],
+        callback: Callable[..., Any] | None,
+        *,
+        propagate: bool,
+    ) -> Any:
         places: dict[Any, list[int]] = {}
         for place, result in enumerate(self.results):
             places.setdefault(result.id, []).append(place)
         values: list[Any] = [None] * len(self.results)
-        waited = self.iter_native(timeout, interval, no_ack, on_message, on_interval)
         for task_id, meta in waited:
             if isinstance(meta, list):  # the results of a group among these
-                nested = self.results[places[task_id][0]]
-                value = nested.join(
-                    timeout=timeout,
-                    propagate=propagate,
-                    interval=interval,
-                    disable_sync_subtasks=disable_sync_subtasks,
-                )
+                value = join_nested(self.results[places[task_id][0]])
             else:
                 value = meta["result"]
                 if propagate and meta["status"] in states.PROPAGATE_STATES:
@@ -431,14 +446,6 @@ def _look(waiting: Any) -> None:
 
 def _promise_of(result: Any) -> Any:
     return getattr(result, "on_ready", result)
-
-
-def _leaves(result: Any) -> Iterator[Any]:
-    if isinstance(result, ResultSet):
-        for each in result.results:
-            yield from _leaves(each)
-    else:
-        yield result
 
 
 def _unpickle_group(id: str, results: Any, parent: Any) -> GroupResult:

@@ -16,33 +16,36 @@ from celery._state import app_or_default
 from celery.exceptions import TimeoutError
 from celery.local import Subscriptable
 from celery.utils.time import maybe_iso8601
-from taskmq_celery.results.records import are_held, ended, forget, is_known
-from taskmq_celery.results.waiting import RESULT_POLL_INTERVAL, wait
+from taskmq_celery.results import fallback
+from taskmq_celery.results.retries import waiting
 
 from .blocking import assert_will_not_block
-from .relatives import Relatives, ResultBase
+from .bulk import asks_engine, read_together
+from .relatives import Relatives, ResultBase, leaves
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
 __all__ = ("AsyncResult", "result_from_tuple")
 
-JUST_PUBLISHED = 0.005
-"""Seconds after a publish in which a waiting caller asks only the result backend."""
+RIGHT_AFTER = 0.05
+"""Seconds. A caller that waits so soon after publishing will probably do it again, so its next task
+is subscribed to before it is published, which saves a round trip."""
 
 
 class AsyncResult(Relatives, Subscriptable):
     """The result of a task that was called, by its id. Every look asks the backend, until the task
     is finished.
 
-    Where the backend has no record of the end, the engine is asked as well: it has one for every
-    task that it ran, also of those that no worker could tell of (revoked, expired, lost).
+    Where the backend has no record of the end, the engine is consulted if it can be reached: it has
+    the outcomes that no worker could write to the backend.
     """
 
     app: Any = None
     backend: Any = None
     id: Any = None
-    _published_at = -math.inf
+    _checked_at = -math.inf
+    """When the engine last had no outcome of the task, by ``time.monotonic``."""
 
     TimeoutError = TimeoutError
 
@@ -126,31 +129,19 @@ class AsyncResult(Relatives, Subscriptable):
         if disable_sync_subtasks:
             assert_will_not_block()
         behind = follow_parents and propagate and self.parent is not None
-        in_engine = self._cache is None and on_message is None and self._runs_here()
-        if behind:
-            if not in_engine:  # There, a parent's failure ends this task too.
+        with waiting(self.backend, timeout) as time_left:
+            if behind:
                 self._maybe_reraise_parent_error()
-            on_interval = _both(on_interval, self._maybe_reraise_parent_error)
-        if in_engine:
-            started = time.monotonic()
-            meta = wait(
-                self.app, self.id, timeout=timeout, interval=interval, on_interval=on_interval
-            )
-            if meta is None:
-                raise TimeoutError("The operation timed out.")
-            self._maybe_set_cache(self._told(meta))
-            if timeout is not None:  # it may be ignored there, and told of by the program
-                timeout = max(0.0, timeout - (time.monotonic() - started))
-        if self._cache is None:
-            if behind and in_engine:
-                self._maybe_reraise_parent_error()
+                on_interval = _both(on_interval, self._maybe_reraise_parent_error)
+            if self._cache is not None:
+                return self.maybe_throw(propagate=propagate, callback=callback)
+            if time.monotonic() - self._checked_at < RIGHT_AFTER and asks_engine(self.backend):
+                self.backend._caller_waits = True
             self.backend.add_pending_result(self)
-            if _asks_engine(self.backend):
-                on_interval = _both(on_interval, self._engine_poller(on_message))
             try:
                 return self.backend.wait_for_pending(
                     self,
-                    timeout=timeout,
+                    timeout=_shortened(timeout, time_left()),
                     interval=interval,
                     on_interval=on_interval,
                     no_ack=no_ack,
@@ -158,41 +149,20 @@ class AsyncResult(Relatives, Subscriptable):
                     callback=callback,
                     on_message=on_message,
                 )
-            except Exception:
-                if behind:
+            except Exception as error:
+                if behind and (self.on_ready.ready or not error.__cause__):  # else an outage
                     self._maybe_reraise_parent_error()
                 raise
-        if behind and self._cache["status"] != states.SUCCESS:
-            self._maybe_reraise_parent_error()  # it is why this one did not run
-        return self.maybe_throw(propagate=propagate, callback=callback)
 
     wait = get
 
-    def _runs_here(self) -> bool:
-        """Whether the task will end in the engine, which wakes the caller. Where others wait for
-        records in this process (`then`), this one has to let them come."""
-        if not _asks_engine(self.backend) or any(self.backend._pending_results):
+    def _takes_engine_turn(self) -> bool:
+        """Whether the engine is to be consulted now."""
+        now = time.monotonic()
+        if now - self._checked_at < fallback.lookup_interval(self.app):
             return False
-        return not self._is_just_published() and are_held(self.app, [self.id])
-
-    def _is_just_published(self) -> bool:
-        """Whether its message is so new that the engine has nothing to tell."""
-        return time.monotonic() - self._published_at < JUST_PUBLISHED
-
-    def _engine_poller(self, on_message: Callable[..., Any] | None) -> Callable[[], None]:
-        """What looks there once in a while: no record may ever come of a task that was revoked."""
-        looked = time.monotonic()
-
-        def look() -> None:
-            nonlocal looked
-            if time.monotonic() - looked >= RESULT_POLL_INTERVAL:
-                if on_message is None or not self.backend.is_async:
-                    self._get_task_meta()
-                elif (meta := ended(self.app, self.id)) and self._told(meta) is meta:
-                    on_message(self._maybe_set_cache(meta))  # a stored result comes in its turn
-                looked = time.monotonic()
-
-        return look
+        self._checked_at = now
+        return True
 
     def _told(self, meta: dict[str, Any]) -> dict[str, Any]:
         """The backend's record of a task that has ended, or else the engine's."""
@@ -200,7 +170,8 @@ class AsyncResult(Relatives, Subscriptable):
         return told if told["status"] in states.READY_STATES else meta
 
     def _maybe_reraise_parent_error(self) -> None:
-        for parent in reversed(list(self._parents())):
+        parents = [leaf for each in reversed(list(self._parents())) for leaf in leaves(each)]
+        for parent in read_together(parents, in_engine=False):
             parent.maybe_throw()
 
     def _parents(self) -> Iterator[Any]:
@@ -249,14 +220,13 @@ class AsyncResult(Relatives, Subscriptable):
         if self._cache is not None:
             return self._cache
         meta: dict[str, Any] = self.backend.get_task_meta(self.id)
-        if meta.get("status") not in states.READY_STATES and _asks_engine(self.backend):
-            meta = ended(self.app, self.id) or meta
+        is_open = meta.get("status") not in states.READY_STATES
+        if is_open and asks_engine(self.backend) and self._takes_engine_turn():
+            meta = fallback.ended_among(self.app, [self.id]).get(self.id, meta)
         found: dict[str, Any] = self._maybe_set_cache(meta)
         return found
 
     def _iter_meta(self, **kwargs: Any) -> Iterator[dict[str, Any]]:
-        if self._cache is None and self._is_just_published():
-            return iter([self._maybe_set_cache(self.backend.get_task_meta(self.id))])
         return iter([self._get_task_meta()])
 
     def _maybe_set_cache(self, meta: Any) -> Any:
@@ -312,7 +282,7 @@ class AsyncResult(Relatives, Subscriptable):
         """Whether anything is known of the task."""
         if self._cache is not None or self.backend.task_result_exists(self.id):
             return True
-        return _asks_engine(self.backend) and is_known(self.app, self.id)
+        return asks_engine(self.backend) and fallback.is_known(self.app, self.id)
 
     @property
     def children(self) -> list[Any] | None:
@@ -324,7 +294,7 @@ class AsyncResult(Relatives, Subscriptable):
             children = None
             if hasattr(type(self.backend), "keep_children"):
                 children = self.backend.get_children(self.id)
-            elif _asks_engine(self.backend):
+            elif asks_engine(self.backend):
                 children = self.backend.get_task_meta(self.id).get("children")
             if children is not None:
                 found = meta["children"] = [result_from_tuple(one, self.app) for one in children]
@@ -382,9 +352,11 @@ class AsyncResult(Relatives, Subscriptable):
         if self.parent is not None:
             self.parent.forget()
         self.backend.remove_pending_result(self)
+        if asks_engine(self.backend):
+            fallback.forget(
+                self.app, self.id, lambda: self.backend.get_state(self.id) in states.READY_STATES
+            )
         self.backend.forget(self.id)
-        if _asks_engine(self.backend) and is_known(self.app, self.id):
-            forget(self.app, self.id)
 
     def revoke(
         self,
@@ -485,9 +457,9 @@ def result_from_tuple(r: Any, app: Celery | None = None) -> Any:
     return app.AsyncResult(id, parent=above)
 
 
-def _asks_engine(backend: Any) -> bool:
-    """Whether the records of a backend are beside the engine's own."""
-    return getattr(backend, "asks_engine", False) is True
+def _shortened(timeout: float | None, left: float | None) -> float | None:
+    """The caller's timeout, unless an outage has used a noticeable part of it."""
+    return timeout if timeout is None or left is None or timeout - left < 0.1 else left
 
 
 def _both(first: Callable[[], Any] | None, second: Callable[[], Any]) -> Callable[[], None]:

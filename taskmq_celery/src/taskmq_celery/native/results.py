@@ -6,7 +6,7 @@ from importlib import import_module
 from typing import Any
 
 from taskmq import App, JobState, Result, Task
-from taskmq.client.result_watcher import timed_out
+from taskmq.client.result_watcher import timed_out, unreachable
 from taskmq.model.failures import describe
 from taskmq.model.progress import Progress
 from taskmq.records import JobRecord
@@ -77,15 +77,20 @@ class CeleryResult(Result[Any]):
         self.async_result.forget()
         return True
 
-    def _finished(self, timeout: float | None) -> JobRecord:
+    def wait(self, timeout: float | None = None, poll: float | None = None) -> JobState:
+        return self.wait_for_record(timeout).state
+
+    def wait_for_record(self, timeout: float | None = None) -> JobRecord:
         try:
             self.async_result.get(timeout, propagate=False, disable_sync_subtasks=False)
-        except import_module("celery.exceptions").TimeoutError:
+        except import_module("celery.exceptions").TimeoutError as error:
+            if error.__cause__ is not None:  # an outage
+                raise unreachable(self.id, timeout, error.__cause__) from error
             raise timed_out(self.record, timeout) from None
         return self.record
 
     async def _afinished(self, timeout: float | None) -> JobRecord:
-        return await in_thread(self._finished, timeout)
+        return await in_thread(self.wait_for_record, timeout)
 
     def value_of(self, record: JobRecord) -> Any:
         if record.state is not JobState.SUCCEEDED:

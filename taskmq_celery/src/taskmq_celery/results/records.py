@@ -16,7 +16,7 @@ from taskmq_celery.engine import engine_for, translated
 from taskmq_celery.message import MESSAGE
 from taskmq_celery.results.meta import PENDING, envelope_of, meta_of
 
-__all__ = ["are_held", "ended", "ended_among", "forget", "is_known", "meta", "records_of"]
+__all__ = ["are_held", "ended_among", "forget", "is_known", "meta", "records_of"]
 
 logger = logging.getLogger(__name__)
 
@@ -26,11 +26,6 @@ def meta(app: Any, task_id: str) -> dict[str, Any]:
     with translated():
         engine = engine_for(app)
         return meta_of(app, engine, task_id, engine.transport.get([task_id])[0])
-
-
-def ended(app: Any, task_id: str) -> dict[str, Any] | None:
-    """The record of a task that the engine knows to have ended; ``None`` for any other."""
-    return ended_among(app, [task_id]).get(task_id)
 
 
 def ended_among(app: Any, task_ids: Sequence[str]) -> dict[str, dict[str, Any]]:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Any
 
 from taskmq.states import TERMINAL
 from taskmq_celery.engine import engine_for, translated
 from taskmq_celery.results.exceptions import class_named
 from taskmq_celery.results.meta import FAILURE, PENDING, REVOKED, SUCCESS, meta_of
+from taskmq_celery.results.retries import retried
 
 __all__ = ["RESULT_POLL_INTERVAL", "wait", "wait_many"]
 
@@ -33,13 +35,14 @@ def wait(
     with translated():
         engine = engine_for(app)
         deadline = None if timeout is None else time.monotonic() + timeout
-        record = engine.transport.get([task_id])[0]
+        read = partial(retried, partial(engine.transport.get, [task_id]))
+        record = read()[0]
         if record is not None and record.state not in TERMINAL:
-            listener = engine.transport.listen(jobs=[task_id])
+            listener = retried(partial(engine.transport.listen, jobs=[task_id]))
             try:
                 while True:
                     listener.clear()
-                    record = engine.transport.get([task_id])[0]
+                    record = read()[0]
                     if record is None or record.state in TERMINAL:
                         break
                     left = None if deadline is None else deadline - time.monotonic()
@@ -53,7 +56,7 @@ def wait(
                         on_interval()
             finally:
                 listener.close()
-        return meta_of(app, engine, task_id, record)
+        return retried(partial(meta_of, app, engine, task_id, record))
 
 
 def wait_many(
@@ -74,16 +77,16 @@ def wait_many(
     deadline = None if timeout is None else time.monotonic() + timeout
     with translated():
         engine = engine_for(app)
-        listener = engine.transport.listen(jobs=left)
+        listener = retried(partial(engine.transport.listen, jobs=left))
     try:
         while left:
             listener.clear()
             with translated():
-                records = engine.transport.get(left)
+                records = retried(partial(engine.transport.get, left))
             pairs, ignored = list(zip(left, records, strict=True)), False
             for task_id, record in pairs:
                 if record is None or record.state in TERMINAL:
-                    meta = meta_of(app, engine, task_id, record)
+                    meta = retried(partial(meta_of, app, engine, task_id, record))
                     if meta["status"] == PENDING:
                         meta = told(task_id)
                     if meta["status"] not in (SUCCESS, FAILURE, REVOKED):

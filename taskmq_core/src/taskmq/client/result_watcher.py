@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 import threading
 import time
@@ -10,7 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from taskmq.errors import ResultTimeout, UnknownJob
+from taskmq.errors import ResultTimeout, TransportUnavailable, UnknownJob
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
 from taskmq.transport import Listener, Transport
@@ -18,7 +19,9 @@ from taskmq.transport import Listener, Transport
 if TYPE_CHECKING:
     import asyncio
 
-__all__ = ["ResultWatcher", "timed_out", "unknown"]
+__all__ = ["ResultWatcher", "outage_pause", "timed_out", "unknown", "unreachable"]
+
+log = logging.getLogger("taskmq.client")
 
 PAGE = 500
 THROTTLE_ABOVE = 16
@@ -26,6 +29,8 @@ THROTTLE_FACTOR = 5
 """With more than `THROTTLE_ABOVE` waiters, the thread sleeps this many times the duration of its
 last poll, to limit its load on the interpreter and the store."""
 MAX_WAIT = 3600.0
+OUTAGE_PAUSES = (0.0, 0.1, 0.25, 0.5, 1.0)
+"""Seconds between reads during an outage; the last is repeated."""
 
 
 def unknown(job_id: str) -> UnknownJob:
@@ -36,6 +41,20 @@ def unknown(job_id: str) -> UnknownJob:
 def timed_out(record: JobRecord, timeout: float | None) -> ResultTimeout:
     """The error of a wait that ended before the job did."""
     return ResultTimeout(f"job {record.id} is {record.state} after {timeout:g} s")
+
+
+def unreachable(job_id: str, timeout: float | None, error: BaseException) -> ResultTimeout:
+    """The error of a wait that ended during an outage."""
+    failure = ResultTimeout(f"the state of job {job_id} is unknown after {timeout:g} s: {error}")
+    failure.__cause__ = error
+    return failure
+
+
+def outage_pause(failures: int, error: TransportUnavailable) -> float:
+    """Seconds until the next read, after so many earlier failures. Logs an outage once."""
+    if failures == 1:
+        log.warning("waiting for a result until the store is back: %s", error)
+    return OUTAGE_PAUSES[min(failures, len(OUTAGE_PAUSES) - 1)]
 
 
 @dataclass(eq=False, slots=True)
@@ -62,7 +81,10 @@ class ResultWatcher:
         self._is_running = False
 
     async def finished(self, job_id: str, timeout: float | None) -> JobRecord:
-        """The job once it has ended. Raises `ResultTimeout`, `UnknownJob`, `TransportError`."""
+        """The job once it has ended. Waits across an outage.
+
+        Raises `ResultTimeout`, `UnknownJob` and, for any other failure, `TransportError`.
+        """
         import asyncio  # imported lazily to save memory
 
         if self._pid != os.getpid():
@@ -90,13 +112,25 @@ class ResultWatcher:
 
     def _run(self) -> None:
         listened: set[str] = set()
+        failures = 0
         while waiters := self._next_round():
             try:
-                listened = self._round(waiters, listened)
+                listened, failures = self._round(waiters, listened), 0
             except Exception as error:
                 self._replace_listener(None)
                 listened = set()
-                self._answer([(waiter, error) for waiter in waiters])
+                if isinstance(error, TransportUnavailable):
+                    self._sit_out(waiters, error, failures)
+                    failures += 1
+                else:
+                    self._answer([(waiter, error) for waiter in waiters])
+
+    def _sit_out(self, waiters: list[_Waiter], error: TransportUnavailable, failures: int) -> None:
+        """Answer the waiters whose time is up, and pause for the others."""
+        now = time.monotonic()
+        late = [waiter for waiter in waiters if now >= waiter.deadline]
+        self._answer([(each, unreachable(each.job_id, each.timeout, error)) for each in late])
+        time.sleep(min(outage_pause(failures, error), _time_left(waiters)))
 
     def _next_round(self) -> list[_Waiter]:
         """The current waiters. If there are none, the thread ends."""

@@ -22,7 +22,7 @@ from redis.client import PubSub
 
 from taskmq.errors import TransportError, TransportUnavailable
 from taskmq.records import JobRecord
-from taskmq.support.deadlines import within
+from taskmq.support.deadlines import left, within
 from taskmq.transports._tokens import TokenListener
 
 from .errors import FAILURES
@@ -160,7 +160,7 @@ class Hub:
         with self._changed:
             self._changed.wait_for(
                 lambda: listener.channels <= self._confirmed or self._failure is not None,
-                SUBSCRIBE_TIMEOUT,
+                left(SUBSCRIBE_TIMEOUT),
             )
             if listener.channels <= self._confirmed:
                 return
