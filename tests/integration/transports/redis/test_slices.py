@@ -125,3 +125,21 @@ def test_dependencies_outside_the_batch_are_checked_and_awaited(store):
     (first,) = reserve(store)
     finish(store, [first])
     run_to_the_end(store)
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_a_large_fan_out_reaches_every_dependent(redis_url, clock, monkeypatch, is_interrupted):
+    store = from_url(redis_url, clock=clock)
+    store.enqueue([job("first"), *(job(str(number), "first") for number in range(4500))])
+    if is_interrupted:
+        before_call(monkeypatch, "apply_slice", 3, disconnect)
+    finish(store, reserve(store))
+    assert store.stats(["q"])[0].ready == (2001 if is_interrupted else 4500)
+    clock.advance(slices.ABANDONED_AFTER)
+    store.maintain()
+    last = store.reserve(Reservation(queues={"q": 1}, worker="w", lease=9, limit=1, jobs=["4499"]))
+    assert last[0].inputs == {"first": Payload("json", b"1")}
+    assert store.stats(["q"])[0].waiting == 0
+    with redis.Redis.from_url(redis_url) as client:
+        assert client.keys("*staged*") == []
+    store.close()

@@ -143,6 +143,8 @@ class Answer(msgspec.Struct, gc=False):
     lease_until: float = 0.0
     error: str = ""
     """Nothing was done, since jobs that were to be stored are refused; see enqueue.py."""
+    staged: list[str] = []
+    """Large fan-outs that the caller is to finish; see slices.py."""
     survived: int | None = None
     """Nothing was done, since the server has lost the steps after this one; see recovery.py."""
     has_lost_edges: bool = False

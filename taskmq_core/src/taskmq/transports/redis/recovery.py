@@ -52,6 +52,8 @@ MAX_AUDIT_BACKOFF = 60.0
 PAGE = 500
 """Jobs in one script."""
 MAX_AUDITED = 10 * PAGE
+PAGES_AT_ONCE = 4
+"""Of successors. Later audits copy the rest of a larger workflow."""
 
 Copy = Delivered | Successor
 Run = Callable[[str, Arguments], Any]
@@ -69,6 +71,7 @@ class Recovery:
         self._step = self._stored_step = self._restorations = 0
         self._audited_at = self._joins_audited_at = float("-inf")
         self._unread: list[str] = []  # deliveries whose successors are not copied yet
+        self._frontier: list[str] = []  # the next successors to copy
 
     # -- around an exchange --------------------------------------------------------------------
 
@@ -113,8 +116,9 @@ class Recovery:
             for job_id, first, has_more in answer.feeding:
                 if copy := copies.leased.get(job_id):
                     self._link(copy, first, has_more=has_more)
-            with suppress(TransportError):  # `audit` tries again
-                self._read_successors()
+            if self._unread:
+                with suppress(TransportError):  # `audit` tries again
+                    self._read_successors()
 
     def _link(self, copy: Delivered, first: str, *, has_more: bool) -> None:
         is_known = len(copy.dependents) > 1 or not has_more
@@ -123,24 +127,31 @@ class Recovery:
             self._unread.append(copy.delivery.job_id)
 
     def _read_successors(self) -> None:
-        copies = self._copies
-        running, waiting = [each for each in self._unread if each in copies.leased], list[str]()
-        while running or waiting:
-            arguments = {"running": running, "waiting": waiting[:PAGE]}
+        for _ in range(PAGES_AT_ONCE):
+            running = [each for each in self._unread if each in self._copies.leased]
+            if not running and not self._frontier:
+                break
+            arguments = {"running": running, "waiting": self._frontier[:PAGE]}
             left, found = self._run("successors", {**arguments, "max_bytes": MAX_BATCH_BYTES})
-            for name, names, *stored in found:
-                job_id, dependents = name.decode(), _texts(names)
-                if not stored:
-                    copies.leased[job_id].dependents = dependents
-                    continue
-                record, envelope, after = stored
-                after = _texts(after) or _dependencies_of(record, envelope)
-                copy = Successor(job_id, dependents, record, envelope, after, self._stored_step)
-                if not copies.add_successor(copy):
-                    left, waiting = [], []
-            more = dict.fromkeys([*waiting[PAGE:], *_texts(left)])
-            running, waiting = [], [each for each in more if each not in copies.successors]
+            has_room = self._keep_successors(found)
+            more = dict.fromkeys([*self._frontier[PAGE:], *_texts(left)] if has_room else ())
+            self._frontier = [each for each in more if each not in self._copies.successors]
+            self._unread = []
         self._unread = []
+
+    def _keep_successors(self, found: Sequence[Any]) -> bool:
+        """Copy the jobs in an answer of lua/successors.lua; whether all fit."""
+        for name, names, *stored in found:
+            job_id, dependents = name.decode(), _texts(names)
+            if not stored:
+                self._copies.leased[job_id].dependents = dependents
+                continue
+            record, envelope, after = stored
+            after = _texts(after) or _dependencies_of(record, envelope)
+            copy = Successor(job_id, dependents, record, envelope, after, self._stored_step)
+            if not self._copies.add_successor(copy):
+                return False
+        return True
 
     # -- leases --------------------------------------------------------------------------------
 
@@ -182,11 +193,13 @@ class Recovery:
                 self._joins_audited_at, joins = now, list(copies.joins.values())
                 if copies.successors:
                     copies.drop_unneeded_successors()
+                if not copies.successors:
+                    self._frontier = []
             due = copies.take_due(now, MAX_AUDITED)
             for copy in due:
                 overdue = now - (copy.due_at or now)
                 copies.audit_at(copy, now + min(overdue / 4, MAX_AUDIT_BACKOFF))
-            if due or joins or self._unread:
+            if due or joins or self._unread or self._frontier:
                 self._audited_at = now
                 self._read_successors()
                 self._audit_pages(due, joins)

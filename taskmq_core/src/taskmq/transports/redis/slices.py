@@ -4,6 +4,8 @@ The producer uploads the slices to a hash that expires. One step commits them. T
 applies one slice: first all jobs, waiting; then their dependencies; last the jobs without any are
 queued. So nothing runs before the whole graph is stored. If the producer dies after the commit, a
 worker's maintenance applies the rest.
+
+When a job with thousands of dependents succeeds, they are updated in slices in the same way.
 """
 
 from __future__ import annotations

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import cached_property, wraps
 from typing import TYPE_CHECKING, Any
 
@@ -163,6 +164,10 @@ class RedisTransport:
         answer = _decode_answer(data)
         if answer.error:
             raise refusal(data)
+        for name in answer.staged:
+            with suppress(TransportError):  # `maintain` finishes it
+                self._finish_batch(name)
+            answer.due = 0.0
         return answer
 
     def _exchange_of(self, answer: Answer, handed: Sequence[Any]) -> Exchange:

@@ -1,10 +1,25 @@
--- Apply the next slice of a staged batch. See slices.py.
+-- Apply the next slice of a staged batch, or of a staged fan-out. See slices.py.
 --
 -- ARGS.count commits the batch first, if it has that many slices. A slice has "entries" (see
 -- intake.lua), "links" (pairs of a job and some of its dependencies) or "roots" (ids to queue).
 -- The answer: how many slices are left, or -1 if some are missing, and the ids that existed already.
 
 local key = 'staged:' .. ARGS.name
+
+local function finish(left, existing)
+  if left == 0 then
+    Store.ask('UNLINK', key)
+    Store.write('ZREM', 'staged', ARGS.name)
+  else
+    Store.write('ZADD', 'staged', NOW + ARGS.abandoned_after, ARGS.name)
+  end
+  commit()
+  return {left, existing}
+end
+
+if Store.ask('HEXISTS', key, 'parent') == 1 then
+  return finish(Dependencies.continue_fan_out(ARGS.name), {})
+end
 if ARGS.count and Store.ask('HEXISTS', key, 'next') == 0 then
   if Store.ask('HLEN', key) ~= ARGS.count then
     Store.ask('UNLINK', key)
@@ -15,7 +30,7 @@ if ARGS.count and Store.ask('HEXISTS', key, 'next') == 0 then
   Store.ask('PERSIST', key)
 end
 local number, count, base = unpack(Store.fields(key, {'next', 'count', 'base'}))
-if not number then
+if not number then  -- another process has finished it
   Store.ask('ZREM', 'staged', ARGS.name)
   return {0, {}}
 end
@@ -48,14 +63,6 @@ for _, id in ipairs(slice.roots or {}) do
   end
 end
 
-local left = count - number
-if left == 0 then
-  Store.ask('UNLINK', key)
-  Store.write('ZREM', 'staged', ARGS.name)
-else
-  Store.ask('HDEL', key, number)
-  Store.ask('HINCRBY', key, 'next', 1)
-  Store.write('ZADD', 'staged', NOW + ARGS.abandoned_after, ARGS.name)
-end
-commit()
-return {left, existing}
+Store.ask('HDEL', key, number)
+Store.ask('HINCRBY', key, 'next', 1)
+return finish(count - number, existing)

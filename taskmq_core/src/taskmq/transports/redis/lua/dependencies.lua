@@ -6,6 +6,9 @@
 -- that waits for it, which mostly is the only one; "dependents:JOB" are the others, if it "has_more". Each edge is touched once for each thing that happens; all walks are loops.
 
 local UNMET, LOST, EMPTY, FULL, LOSS = '-', 'x', '+', '=', '!'
+local SLICE = 1000  -- dependents of a large fan-out that one script updates
+local ABANDONED_AFTER = 20  -- seconds; see slices.py
+Dependencies.staged = {}  -- the names of the fan-outs that this step has left to apply_slice.lua
 local readied = {}  -- what was left with nothing to wait for
 local set = {}  -- edges that this step has set, by job: a read does not have to send them first
 
@@ -31,10 +34,10 @@ local function count(job, name, change)
   Jobs.save(job)
 end
 
--- The jobs that wait, or waited, for a job and are still stored.
-local function dependents(job)
+-- The jobs that wait, or waited, for a job and are still stored; about "limit", if that is given.
+local function dependents(job, limit)
   if not job.child then return {} end
-  local ids = job.has_more and Store.ask('LRANGE', 'dependents:' .. job.id, 0, -1) or {}
+  local ids = job.has_more and Store.ask('LRANGE', 'dependents:' .. job.id, 0, limit or -1) or {}
   table.insert(ids, 1, job.child)
   return Jobs.all(ids)
 end
@@ -90,10 +93,25 @@ local function update_dependent(job, parent, result, ended)
   if is_waiting and job.pending == 0 then conclude(job, result, ended) end
 end
 
+-- Leave the dependents of a job that has succeeded to later scripts, if they are very many.
+local function stage_fan_out(job, result)
+  local key = 'dependents:' .. job.id
+  if job.state ~= 'SUCCEEDED' or not job.has_more or Store.ask('LLEN', key) <= 4 * SLICE then return end
+  local name = string.format('fan-out:%d', Store.ask('HINCRBY', 'meta', 'seq', 1))
+  Store.ask('RENAME', key, PREFIX .. 'staged:' .. name .. ':dependents')
+  Store.ask('HSET', 'staged:' .. name, 'parent', job.id)
+  if result then Store.ask('HSET', 'staged:' .. name, 'result', result) end
+  Store.write('ZADD', 'staged', NOW + ABANDONED_AFTER, name)
+  job.has_more = nil
+  Jobs.save(job)
+  append(Dependencies.staged, name)
+end
+
 local function walk(ended)
   local index = 1
   while ended[index] do
     local job, result = ended[index][1], ended[index][2]
+    stage_fan_out(job, result)
     for _, dependent in ipairs(dependents(job)) do update_dependent(dependent, job, result, ended) end
     if job.state == 'SUCCEEDED' and job.result_ttl <= 0 then Endings.forget(job) end
     index = index + 1
@@ -106,6 +124,19 @@ function Dependencies.spread(jobs, result)
   local ended = {}
   for index, job in ipairs(jobs) do ended[index] = {job, result} end
   walk(ended)
+end
+
+-- Update the next dependents of a staged fan-out. Returns how many are left.
+function Dependencies.continue_fan_out(name)
+  local key, ended = 'staged:' .. name, {}
+  local parent, result = unpack(Store.fields(key, {'parent', 'result'}))
+  local ids = Store.ask('LRANGE', key .. ':dependents', 0, SLICE - 1)
+  Store.ask('LTRIM', key .. ':dependents', SLICE, -1)
+  for _, job in ipairs(Jobs.all(ids)) do
+    update_dependent(job, {id = parent, state = 'SUCCEEDED'}, result, ended)
+  end
+  walk(ended)
+  return Store.ask('LLEN', key .. ':dependents')
 end
 
 -- Let jobs wait for others: pairs of a job and their ids. Some may have ended, or are gone.
@@ -213,7 +244,7 @@ end
 -- Whether the server has evicted a key by which the end of a job reaches those that wait for it.
 function Dependencies.is_damaged(job)
   if job.has_more and Store.ask('EXISTS', 'dependents:' .. job.id) == 0 then return true end
-  for _, dependent in ipairs(dependents(job)) do
+  for _, dependent in ipairs(dependents(job, SLICE)) do
     if dependent.state == 'WAITING' and not edge(dependent, job.id) then return true end
   end
 end
