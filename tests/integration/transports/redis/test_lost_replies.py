@@ -3,6 +3,7 @@
 from contextlib import closing
 
 import pytest
+import redis
 from tests import services
 from tests.integration.redis_tools import job, open_store, wanted
 from tests.waiting import wait_for
@@ -15,6 +16,7 @@ from taskmq.streams import Streams
 from taskmq.support.deadlines import within
 from taskmq.transport import Ack
 from taskmq.transports.redis import links
+from taskmq.transports.redis.watch.transaction import Transaction
 
 BATCHES = {
     "one": lambda: [job(result_ttl=0.0)],
@@ -63,6 +65,26 @@ def test_a_repeat_stores_nothing_after_the_jobs_have_run(proxy, redis_url, kind)
         store.enqueue([job(queue="other")])
         assert all(each.created for each in store.enqueue(batch))
         assert drain(worker) == 0
+
+
+@pytest.mark.parametrize("kind", BATCHES)
+def test_a_repeat_without_lua_stores_nothing_either(redis_url, kind, monkeypatch):
+    commit = Transaction.commit
+
+    def lose_the_reply(*arguments):
+        commit(*arguments)
+        raise redis.ConnectionError("reset")
+
+    with closing(open_store(f"{redis_url}?lua=off")) as store:
+        store.enqueue([job(queue="other")])
+        batch = BATCHES[kind]()
+        with monkeypatch.context() as patch:
+            patch.setattr(Transaction, "commit", lose_the_reply)
+            with pytest.raises(TransportUnavailable):
+                store.enqueue(batch)
+        assert drain(store) == len(batch)
+        assert all(each.created for each in store.enqueue(batch))
+        assert drain(store) == 0
 
 
 def test_a_repeat_stores_what_did_not_arrive(proxy):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from functools import partial
 
 from taskmq.envelope import Sealed
 from taskmq.errors import UnsupportedJob
@@ -10,6 +11,7 @@ from taskmq.transport import Enqueued
 from taskmq.transports._shared_fields import is_free
 from taskmq.transports.memory import enqueue as rules
 from taskmq.transports.redis.batch_limit import check_batch_size
+from taskmq.transports.redis.receipts import RECEIPT_TTL, Receipt, with_receipt
 
 from .transaction import MAX_WATCHED, Command, Database, Transaction
 from .working_set import WorkingSet
@@ -25,6 +27,16 @@ def enqueue(database: Database, batch: Sequence[Sealed]) -> list[Enqueued]:
     """
     check_supported(batch)
     check_batch_size(batch, database.server.max_batch)
+    if all(sealed.envelope.result_ttl >= RECEIPT_TTL for sealed in batch):
+        return _store(database, batch, None)  # their records reveal a repeat
+
+    def identify() -> tuple[str, int]:
+        return database.server.prefix, hash(tuple(sealed.envelope.id for sealed in batch))
+
+    return with_receipt(identify, partial(_store, database, batch))
+
+
+def _store(database: Database, batch: Sequence[Sealed], receipt: Receipt | None) -> list[Enqueued]:
     keys, envelopes = database.keys, [sealed.envelope for sealed in batch]
     ids = [envelope.id for envelope in envelopes]
     names = [envelope.key for envelope in envelopes if envelope.key is not None]
@@ -34,8 +46,13 @@ def enqueue(database: Database, batch: Sequence[Sealed]) -> list[Enqueued]:
     if is_small:
         watched = [*map(keys.job, ids), *map(keys.idempotency, names)]
         reads += [("WATCH", *watched), ("MGET", *watched)]
+    if receipt is not None:
+        receipt_key = database.server.name(receipt.name)
+        reads += [("WATCH", receipt_key), ("GET", receipt_key)]
 
     def step(transaction: Transaction) -> list[Enqueued]:
+        if receipt is not None and transaction.replies[-1] == receipt.tag.encode():
+            return [Enqueued(job_id, True) for job_id in ids]
         store = WorkingSet(transaction)
         store.number_from(transaction.replies[0], len(batch))
         if is_small:
@@ -45,6 +62,8 @@ def enqueue(database: Database, batch: Sequence[Sealed]) -> list[Enqueued]:
             store.load_for(batch)
         answers = rules.enqueue(store, batch, transaction.now)
         store.save()
+        if receipt is not None and all(answer.created for answer in answers):
+            transaction.writes.append(("SET", receipt_key, receipt.tag, "EX", str(RECEIPT_TTL)))
         return answers
 
     size = len(batch) + edges
