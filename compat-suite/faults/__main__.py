@@ -68,7 +68,7 @@ def run_all(
             scenario = futures[future]
             try:
                 evidence = future.result()
-            except (Problem, services.ServiceError, RedisError) as problem:
+            except (Problem, services.ServiceError, RedisError, OSError) as problem:
                 print(f"ERROR {scenario.name}: {problem}", flush=True)
             else:
                 yield scenario, {name: observe(evidence, name) for name in scenario.workloads}

@@ -10,6 +10,7 @@ import signal
 import socket
 import subprocess
 import time
+from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -33,6 +34,9 @@ LAUNCH = 'echo $$ >"$0" || exit 1; exec "$@"'
 # Variables that the servers and their clients read.
 SETTINGS = ("ERL_", "PG", "RABBITMQ_", "REDISCLI_")
 
+# The port of a server that is down for a moment looks free, but must not go to another one.
+_recent_ports: deque[int] = deque(maxlen=2000)
+
 S = TypeVar("S", bound="Service")
 
 
@@ -51,10 +55,13 @@ class Place:
 def free_port() -> int:
     """A TCP port that nobody listens on. Raises `ServiceError` when none is found."""
     for port in random.sample(PORTS, 200):
+        if port in _recent_ports:
+            continue
         with socket.socket() as candidate:
             candidate.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             with contextlib.suppress(OSError):
                 candidate.bind((HOST, port))
+                _recent_ports.append(port)
                 return port
     raise ServiceError(f"no free port between {PORTS.start} and {PORTS.stop}")
 
