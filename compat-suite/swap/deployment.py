@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import time
+import uuid
 from collections.abc import Callable
 from pathlib import Path
 
@@ -60,6 +61,20 @@ class Deployment:
         (self._homes / host.name / "hold").touch()
         self._wait_for_event("held", host, position)
         self._running.pop(host.name).kill()
+
+    def retry_storm(self, sender: Host, outage: str) -> None:
+        """Send a storm, cause the outage if the setup has it, and wait for the storm to end.
+
+        Waiting here matters: after the rollback, Celery would finish a storm that had stalled.
+        """
+        storm = f"storm-{uuid.uuid4().hex}"
+        self.run(sender, "python", "-m", "shop.storm", storm)
+        if cause_outage := self._setup.outages.get(outage):
+            cause_outage()
+        tasks = {key for key in self.ledger.keys("sent") if key.startswith(storm)}
+        if not self._wait(lambda: tasks <= self.ledger.keys("finished")):
+            left = len(tasks - self.ledger.keys("finished"))
+            raise Problem(f"{left} tasks of {storm} did not finish within {PROGRESS_TIMEOUT} s")
 
     def wait_until_sent(self, total: int) -> None:
         def missing() -> int:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from compat.catalog import CELERY as REAL_CELERY
@@ -51,6 +51,7 @@ class Procedure:
         """Rolling restarts on real Celery. No kills: with early acks it would lose those tasks."""
         self._deploy()
         self._restart([*self._workers, *self._senders], REAL_CELERY)
+        self._retry_storm("pause")
         self._restart([*self._senders, *self._workers], REAL_CELERY)
         self._finish()
 
@@ -68,9 +69,13 @@ class Procedure:
         first, *others = self._workers
         self._restart([first], SHIM, CELERY_WIRE)
         self._kill(first, CELERY_WIRE)
+        self._retry_storm("pause")
         self._restart(others, SHIM, CELERY_WIRE)
         self._restart(self._senders, SHIM, CELERY_WIRE)
         self._restart([*self._workers, *self._senders], SHIM)
+        # No reset while Celery workers run: their ETA tasks would wait for visibility_timeout.
+        self._retry_storm("pause")
+        self._retry_storm("reset")
         for worker in self._workers:
             self._kill(worker)
 
@@ -105,6 +110,11 @@ class Procedure:
         self._fleet.log(f"{worker.name}: SIGKILL during a task")
         self._fleet.each(Deployment.kill_during_task, worker)
         self._fleet.each(Deployment.start, worker, wire)
+
+    def _retry_storm(self, outage: str) -> None:
+        self._fleet.log(f"retry storm; on Redis, with a {outage}")
+        sender = replace(self._senders[-1], name="storm")
+        self._fleet.each(Deployment.retry_storm, sender, outage)
 
     def _run_celery(self, command: str) -> None:
         self._fleet.log(f"celery {command}")

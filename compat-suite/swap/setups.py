@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import ssl
+import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -15,6 +16,7 @@ from tests import services
 KINDS = ("chord", "plain", "eta", "chain", "priority", "retry", "plain")
 # Longer than any ETA of the workload, as Celery requires.
 SQS_VISIBILITY_TIMEOUT = 20
+PAUSE_SECONDS = 8
 
 
 @dataclass(frozen=True)
@@ -24,6 +26,8 @@ class Setup:
     """The settings that differ for another deployment on the same broker."""
     kinds: tuple[str, ...] = KINDS
     variables: dict[str, str] = field(default_factory=dict)
+    outages: dict[str, Callable[[], None]] = field(default_factory=dict)
+    """Each breaks the broker, and returns when it works again."""
 
 
 class Servers:
@@ -44,18 +48,23 @@ class Servers:
 def redis_tls(servers: Servers) -> Setup:
     server = services.Redis(tls=True, password="rehearsal")  # noqa: S106  # a private server
     servers.stack.enter_context(server)
+    proxy = servers.stack.enter_context(services.Proxy(server))
     tls = {"ssl_cert_reqs": ssl.CERT_REQUIRED, "ssl_ca_certs": str(server.certificate)}
     prefix = {"global_keyprefix": "shop:"}
     settings = {
         # With a plain scheme, only broker_use_ssl turns TLS on.
-        "CELERY_BROKER_URL": server.url.replace("rediss:", "redis:"),
+        "CELERY_BROKER_URL": proxy.url.replace("rediss:", "redis:"),
         "CELERY_BROKER_USE_SSL": tls,
         "CELERY_BROKER_TRANSPORT_OPTIONS": prefix,
-        "CELERY_RESULT_BACKEND": server.url,
+        "CELERY_RESULT_BACKEND": proxy.url,
         "CELERY_REDIS_BACKEND_USE_SSL": tls,
         "CELERY_RESULT_BACKEND_TRANSPORT_OPTIONS": prefix,
     }
-    return Setup(settings, neighbour={"CELERY_BROKER_TRANSPORT_OPTIONS": {}})
+    return Setup(
+        settings,
+        neighbour={"CELERY_BROKER_TRANSPORT_OPTIONS": {}},
+        outages={"pause": partial(_pause, server), "reset": proxy.reset},
+    )
 
 
 def rabbitmq_rpc(servers: Servers) -> Setup:
@@ -91,6 +100,12 @@ SETUPS: dict[str, Callable[[Servers], Setup]] = {
     "rabbitmq-django-db": rabbitmq_django_db,
     "sqs": sqs,
 }
+
+
+def _pause(server: services.Service) -> None:
+    server.pause()
+    time.sleep(PAUSE_SECONDS)
+    server.resume()
 
 
 def _without(unsupported: str) -> tuple[str, ...]:

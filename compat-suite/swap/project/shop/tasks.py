@@ -2,6 +2,7 @@
 
 import os
 import threading
+import time
 from pathlib import Path
 from typing import Any
 
@@ -42,6 +43,25 @@ def flaky(self: Task, *, key: str) -> int:
         record("retried", key)
         raise self.retry(countdown=2)
     return execute(key, self.request.retries)
+
+
+def stock_file(storm: str) -> Path:
+    return Path(os.environ["SHOP_LEDGER"]).with_name(storm)
+
+
+@app.task(bind=True, max_retries=None, ignore_result=True)
+def await_stock(self: Task, storm: str, *, key: str) -> int:
+    if not stock_file(storm).exists():
+        time.sleep(0.3)
+        record("retried", key)
+        raise self.retry(countdown=0.5)
+    return execute(key, 0)
+
+
+@app.task(ignore_result=True)
+def restock(storm: str, *, key: str) -> int:
+    stock_file(storm).touch()
+    return execute(key, 0)
 
 
 @app.task(bind=True, ignore_result=True)
