@@ -6,7 +6,7 @@ local function records_of(ids, jobs)
   for index, data in ipairs(jobs) do
     if data and string.find(data, 'held', 1, true) then
       local job = cmsgpack.unpack(data)
-      if job.held then
+      if job.held and job.gate then  -- a retry behind a list has no gate
         held[#held + 1] = index
         held[#held + 1] = tonumber(call('HGET', PREFIX .. 'running', job.gate) or 0)
       end
