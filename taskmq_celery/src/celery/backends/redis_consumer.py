@@ -14,6 +14,7 @@ from celery import states
 from celery.utils.log import get_logger
 
 from .asynchronous import BaseResultConsumer
+from .redis_pool import borrowed, connection_from
 
 __all__ = ("ResultConsumer",)
 
@@ -109,7 +110,7 @@ class ResultConsumer(BaseResultConsumer):
             if self.subscribed_to:
                 pubsub.subscribe(*self.subscribed_to)
             else:
-                pubsub.connection = _connection_from(pubsub.connection_pool)
+                pubsub.connection = connection_from(pubsub.connection_pool)
                 pubsub.connection.register_connect_callback(pubsub.on_connect)
             self._pubsub, self._is_broken = pubsub, False
 
@@ -224,25 +225,14 @@ class ResultConsumer(BaseResultConsumer):
             self._pubsub_lock.release()
 
 
-def _connection_from(pool: Any) -> Any:
-    try:
-        return pool.get_connection()
-    except TypeError:  # redis-py before 5.3 wants a command's name
-        return pool.get_connection("pubsub")
-
-
 def _read_briefly(pool: Any, keys: list[Any]) -> list[Any] | None:
     """The values of keys; ``None`` if the server does not answer at once."""
-    connection, values = _connection_from(pool), None
-    try:
+    with borrowed(pool) as connection:
         connection.send_command("MGET", *keys, check_health=False)
         if connection.can_read(READ_TIMEOUT):
-            values = list(connection.read_response())
-    finally:
-        if values is None:
-            connection.disconnect()
-        pool.release(connection)
-    return values
+            return list(connection.read_response())
+        connection.disconnect()
+    return None
 
 
 def _readable(pubsub: Any, timeout: float | None) -> bool:

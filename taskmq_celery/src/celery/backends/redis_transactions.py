@@ -8,37 +8,38 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from .redis_pool import borrowed, round_trip
+
 __all__ = ("add_part", "clean_up", "count_part", "extend_claim")
 
 DONE = "done"
 
 
 def count_part(client: Any, keys: Sequence[Any], args: Sequence[Any]) -> list[Any]:
-    """``chord_part.lua``"""
+    """``chord_part.lua``, in two round trips; redis-py's own transaction would take four."""
     results, added, size, counted, group, claim = keys
     task_id, value, ordered, score, keep, keep_group, hold, token = args
     member = f"{task_id}:{score}"
     guard = _guard(counted, member)
-
-    def count(pipe: Any) -> None:
-        if _text(pipe.get(claim)) == DONE:
-            return
-        is_new = not pipe.sismember(counted, member)
-        pipe.multi()
-        if is_new:
-            pipe.set(guard, 1).delete(guard).sadd(counted, member)
-            _ = pipe.zadd(results, {value: score}) if ordered else pipe.rpush(results, value)
-        if keep:
-            for key in (results, added, size, counted):
-                pipe.expire(key, keep)
-            if keep_group:
-                pipe.expire(group, keep_group)
-        _ = pipe.zcard(results) if ordered else pipe.llen(results)
-        pipe.get(added).get(size)
-
-    replies = client.transaction(count, claim, guard)
-    if not replies:
-        return [-1, 0, 0, 0]
+    checks = [("WATCH", claim, guard), ("GET", claim), ("SISMEMBER", counted, member)]
+    adding: list[Any] = [("SET", guard, 1), ("DEL", guard), ("SADD", counted, member)]
+    adding.append(("ZADD", results, score, value) if ordered else ("RPUSH", results, value))
+    rest: list[Any] = [("EXPIRE", key, keep) for key in (results, added, size, counted) if keep]
+    if keep and keep_group:
+        rest.append(("EXPIRE", group, keep_group))
+    rest += [("ZCARD" if ordered else "LLEN", results), ("GET", added), ("GET", size)]
+    replies = None
+    with borrowed(client.connection_pool) as connection:
+        while replies is None:  # a watched key has changed
+            _, holder, is_counted = round_trip(connection, checks)
+            if _text(holder) == DONE:
+                round_trip(connection, [("UNWATCH",)])
+                return [-1, 0, 0, 0]
+            writes = rest if is_counted else [*adding, *rest]
+            replies = round_trip(connection, [("MULTI",), *writes, ("EXEC",)])[-1]
+    for reply in replies:
+        if isinstance(reply, Exception):
+            raise reply
     ready, extra, wanted = replies[-3:]
     is_complete = wanted is not None and ready == int(wanted) + int(extra or 0)
     return [ready, extra, wanted, is_complete and client.set(claim, token, ex=hold, nx=True)]
