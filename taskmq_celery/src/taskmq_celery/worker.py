@@ -103,6 +103,8 @@ class WorkerPlan:
     """Most jobs held at once; ``None`` lets the engine adapt."""
     most_taken: int = MOST_HELD
     """Most jobs that the program may have at once of those that it sees to itself."""
+    start_retries: int | None = 0
+    """How often to try again if the store becomes unavailable during the start."""
     settings: dict[str, Any] = field(default_factory=dict)
     """Further fields of the engine's `taskmq.Config`."""
 
@@ -195,18 +197,26 @@ class EngineWorker:
             metrics=os.environ.get("TASKMQ_METRICS") or celery_app.conf.get("taskmq_metrics"),
             **plan.settings,
         )
+        self.has_stopped = False
         self._celery_app = celery_app
         self._taken = TakenJobs(celery_app, self.engine)
         self._hook = hook = _Hook(celery_app, self.engine, observer, self._taken)
         hook.most_taken = plan.most_taken
         self._worker = self._taken.worker = Worker(
-            self.engine, queues=list(plan.queues), name=plan.hostname, hook=hook
+            self.engine,
+            queues=list(plan.queues),
+            name=plan.hostname,
+            hook=hook,
+            start_retries=plan.start_retries,
         )
 
     def run(self) -> WorkerReport:
         """Work until stopped."""
-        with _quiet_engine():
-            return self._worker.run()
+        try:
+            with _quiet_engine():
+                return self._worker.run()
+        finally:
+            self.has_stopped = True
 
     def close(self) -> None:
         """Close the store."""
@@ -245,6 +255,19 @@ class EngineWorker:
     def restart_pool(self) -> None:
         """Replace the child processes. From any thread."""
         self._worker.restart_pool()
+
+    @property
+    def is_running_tasks(self) -> bool:
+        """Whether a task runs, in the pool or in the application's own strategy."""
+        return bool(self._worker.running() or len(self._taken))
+
+    def blocked_for(self) -> float:
+        """See `taskmq.worker.Worker.blocked_for`."""
+        return self._worker.blocked_for()
+
+    def hand_over(self) -> None:
+        """See `taskmq.worker.Worker.hand_over`."""
+        self._worker.hand_over()
 
     def give_back(self) -> None:
         """Release the jobs that the application holds and has not settled. A stop waits until they

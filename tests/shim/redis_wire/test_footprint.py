@@ -148,3 +148,25 @@ def test_a_list_that_stays_full_stops_signalling(site):
         assert 1 <= signals <= 2
     finally:
         listener.close()
+
+
+def test_a_worker_waits_for_room_on_a_server_with_too_many_clients(site, start_service):
+    server = start_service(services.Redis)
+    with redis.Redis.from_url(server.url) as client:
+        client.config_set("maxclients", 2)
+        worker = site.program.worker("-P", "solo", *QUIET, CELERY_BROKER_URL=server.url)
+        worker.wait_for("cannot start yet")
+        client.config_set("maxclients", 100)
+    site.app(broker_url=server.url).send_task("mark", ["started"])
+    assert site.notes(1) == ["started"]
+
+
+def test_a_worker_without_lua_quietly_replaces_connections_that_timed_out(site, deploy):
+    setup = deploy("no_lua")
+    worker = site.worker("-P", "solo", *QUIET)
+    setup.server.cli("CONFIG", "SET", "timeout", "1")
+    with redis.Redis.from_url(setup.server.url) as client:
+        wait_for(lambda: len(client.client_list("normal")) == 1, "the end of idle connections")
+    setup.app.send_task("mark", ["after"])
+    assert site.notes(1) == ["after"]
+    assert "Connection to broker lost" not in worker.output

@@ -16,6 +16,7 @@ from amqp.exceptions import MessageNacked
 
 from celery.exceptions import Reject
 from celery.utils.log import get_logger
+from taskmq_celery.execution.shutdown_deadline import ShutdownDeadline
 
 from .publishing import as_messages
 from .republishing import resuming
@@ -87,6 +88,8 @@ def requeue_on_outage(request: Any, action: Callable[[], T]) -> T:
                     "Task %s: broker or result backend unavailable: %r", request.id, error
                 )
                 last, once = error, True
+            if isinstance(last, ShutdownDeadline):
+                break
             time.sleep(pause)
     finally:
         _can_requeue.reset(token)

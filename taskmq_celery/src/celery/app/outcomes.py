@@ -16,6 +16,7 @@ from celery import signals
 from celery.exceptions import Reject
 from celery.utils.log import get_logger
 from taskmq_celery.execution.request_state import FROM_MESSAGE, GROWTH
+from taskmq_celery.execution.shutdown_deadline import call_bounded
 from taskmq_celery.wire.mode import broker_kind
 
 from .context import Context
@@ -110,7 +111,7 @@ def record_retry(backend: Any, request: Any, retry: Any, traceback: str, *, stor
 def record(backend: Any, method: str, task_id: str, *args: Any, **kwargs: Any) -> bool:
     """Write to the backend where a failure loses no work: it is logged, and false is returned."""
     try:
-        getattr(backend, method)(task_id, *args, **kwargs)
+        call_bounded(partial(getattr(backend, method), task_id, *args, **kwargs))
     except EncodeError:
         raise
     except Exception:
@@ -171,7 +172,7 @@ def send_failure(task: Any, request: Any, exc: BaseException, einfo: Any = None)
 def _write_with_retries(request: Any, write: Callable[[], Any], *, can_stall: bool) -> bool:
     """A result alone does not justify running the task, and its successors, again and again."""
     try:
-        requeue_on_outage(request, write)
+        call_bounded(partial(requeue_on_outage, request, write))
     except Reject:
         if can_stall:
             raise

@@ -450,8 +450,12 @@ class _Tracer:
             and batch_result(slot, backend, context, retval, encoded)
         ):
             return
-        if record_success(backend, context, uuid, retval, store=store) and slot is not None:
+        is_written = record_success(backend, context, uuid, retval, store=store)
+        if slot is not None and is_written:
             note_written(slot, backend, context)
+        elif slot is not None:
+            slot.may_wait = True  # the worker's batch outlasts an outage
+            batch_result(slot, backend, context, retval, encoded)
 
     def _on_error(self, context: Any, state: str, exc: BaseException) -> Any:
         leave_successors(context)

@@ -25,8 +25,10 @@ from celery.utils.log import get_logger
 from celery.utils.text import pluralize
 from celery.worker import WorkController
 from taskmq_celery.configuration.checks import PREFORK_ONLY, unused_settings
+from taskmq_celery.execution import shutdown_deadline
 
 from .banner import banner, masked
+from .shutdown_watchdog import watch_shutdown
 
 __all__ = ("Worker",)
 
@@ -44,6 +46,7 @@ class Worker(WorkController):
 
     def start(self) -> None:
         printed = sys.stdout, sys.stderr
+        shutdown_deadline.prepare()
         try:
             super().start()
         finally:
@@ -99,6 +102,16 @@ class Worker(WorkController):
         connection_logger.info("Connected to %s", masked(url))
         self.set_process_status("-active-")
         logger.info("%s ready.", self)
+
+    def on_close(self) -> None:
+        shutdown_deadline.begin_shutdown()
+        if self._engine is not None:
+            watch_shutdown(self._engine, self._end_process)
+
+    def _end_process(self) -> None:
+        if self.pidlock is not None:
+            self.pidlock.release()
+        os._exit(self.exitcode or EX_OK)
 
     def on_worked(self, report: Any) -> None:
         if self.winding_down:

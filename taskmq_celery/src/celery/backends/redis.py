@@ -32,6 +32,7 @@ from . import base, redis_transactions
 from .asynchronous import AsyncBackendMixin
 from .base import BaseKeyValueStoreBackend, _create_chord_error_with_cause
 from .redis_consumer import ResultConsumer
+from .redis_shutdown import interruptible
 from .redisurl import conf_params, driver_params, merged_url, ssl_params
 
 __all__ = ("RedisBackend", "SentinelBackend")
@@ -177,7 +178,10 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         return self._create_client(**self.connparams)
 
     def _create_client(self, **params: Any) -> Any:
-        return self._get_client()(connection_pool=self._get_pool(**params))
+        pool = self._get_pool(**params)
+        if _redis is not None and isinstance(pool, _redis.ConnectionPool):
+            pool.connection_class = interruptible(pool.connection_class)
+        return self._get_client()(connection_pool=pool)
 
     def _get_client(self) -> Any:
         return self.redis.StrictRedis

@@ -12,6 +12,7 @@ from celery.concurrency.base import BasePool
 from celery.exceptions import ImproperlyConfigured
 from celery.utils.log import mlevel
 from celery.utils.nodenames import worker_direct
+from taskmq_celery.wire.mode import is_redis
 from taskmq_celery.worker import MOST_HELD, WorkerPlan, lacks_patches
 
 from .sizing import sized
@@ -162,8 +163,17 @@ class StartupOptions:
             pool=self.pool_cls.engine_pool,
             prefetch=multiplier * slots if multiplier else None,
             most_taken=self._most_taken(slots),
+            start_retries=self._start_retries(),
             settings={"shutdown_timeout": FOREVER, **self._children()},
         )
+
+    def _start_retries(self) -> int | None:
+        """Redis can answer the first check and then refuse, as when it has too many clients."""
+        conf = self.app.conf
+        retry = conf.broker_connection_retry_on_startup
+        if is_redis(conf) and (conf.broker_connection_retry if retry is None else retry):
+            return int(conf.broker_connection_max_retries or 0) or None
+        return 0
 
     def most_held(self) -> int:
         """How many tasks it holds at most, running ones included."""

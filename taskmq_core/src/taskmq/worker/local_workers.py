@@ -44,12 +44,14 @@ class LocalWorkers:
         on_reclaim: Callable[[], None],
         on_dropped: Callable[[Sequence[Dropped]], None] = lambda dropped: None,
         gate: IdleGate | None = None,
+        before_reclaim: Callable[[], None] = lambda: None,
     ) -> None:
         self._transport = transport
         self._heartbeat = heartbeat
         self._on_reclaim = on_reclaim
         self._on_dropped = on_dropped
         self._gate = gate
+        self._before_reclaim = before_reclaim
         self._known: list[WorkerRecord] = []
         self._read_at = 0.0
         self._shared_until = 0.0
@@ -110,6 +112,7 @@ class LocalWorkers:
         self._heartbeat.anonymous = now < self._shared_until
 
     def _reclaim_from(self, other: WorkerRecord) -> None:
+        self._before_reclaim()
         taken = self._transport.reclaim(other)
         if not taken.count:
             return

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -29,6 +30,7 @@ from .fetcher import Fetcher
 from .hook_deliveries import HookDeliveries
 from .inbox import Inbox
 from .interrupt import interrupted_settlement
+from .outcome_journal import OutcomeJournal
 from .prefetch import Prefetch
 from .rate_limits import Throttle
 from .stall_detection import LoopPhase
@@ -57,6 +59,8 @@ CUT_SHORT = "the worker stops, and it takes too long"
 CLEANUP_TIME = 1.0
 """Seconds of the shutdown timeout for giving back what runs, and for the end of the process: so it
 is kept as a whole, on a busy machine too."""
+OUTAGE_GRACE = 5.0
+"""Seconds for which a stopping worker without running jobs waits for an unavailable store."""
 PAST_DUE = 0.01
 """Seconds to wait if the store says that something was due already."""
 
@@ -115,6 +119,7 @@ class Loop:
         """Submitted to the pool and not finished."""
         self.interrupted = 0
         """Ended by this loop, and given back."""
+        self.journal = OutcomeJournal(app.transport)
         self.activity = 0
         """Counts the rounds in which the store signalled a change or a job finished."""
         self.stall_detector = parts.fetcher.stall_detector
@@ -125,6 +130,7 @@ class Loop:
         self._moved_at = 0.0  # when the pool last started or finished something, as far as known
         self._stalled = False  # nothing has finished for so long that whatever runs is long
         self._leave_at: float | None = None  # end of the shutdown timeout, once stopping
+        self._stopped_at = FOREVER
         self._maintain_at = self._retention_at = 0.0
         self._plans_at = self._monotonic() + PLANS_INTERVAL
         self._is_maintained = False
@@ -154,6 +160,8 @@ class Loop:
         if self._throttle:
             self._advance_lines(may_hold=not until_idle)
         self._exchange_if_needed()
+        if self._leave_at is not None:
+            self._save_unsent()
         if self._is_finished(until_idle):
             return True
         if deadline is not None and self._monotonic() >= deadline:
@@ -172,14 +180,28 @@ class Loop:
             self._interrupt(self._pool.abort())
             self._collect()  # what ended just before
         self._fetcher.unsent += map(interrupted_settlement, self._taken.drop_all())
-        while self._fetcher.unsent and self._fetcher.exchange(None) is not None:
-            pass  # large results take several exchanges
+        while self._fetcher.unsent and self._monotonic() < self._give_up_at():
+            self._save_unsent()
+            if self._fetcher.exchange(None) is None:  # large results take several exchanges
+                break
+        self.journal.save(self._fetcher.unsent)
         if self._fetcher.unsent:
+            kept = f", unless a worker on this host sends them from {self.journal.path}"
             logger.warning(
-                "%d outcomes could not be stored; these jobs run again when their leases end",
-                len(self._fetcher.unsent),
+                "%d outcomes could not be stored; these jobs run again when their leases end%s",
+                *(len(self._fetcher.unsent), kept if self.journal.path else ""),
             )
         return self.in_pool
+
+    def _save_unsent(self) -> None:
+        """At the first failure of a stopping worker, because SIGKILL may follow in seconds."""
+        self.journal.save(() if self._fetcher.is_answered else self._fetcher.unsent)
+
+    def _give_up_at(self) -> float:
+        """When a stopping worker stops waiting for an unavailable store."""
+        if self._fetcher.is_answered or self.in_pool or self._taken or len(self._inbox):
+            return FOREVER
+        return max(self._stopped_at, self._moved_at) + OUTAGE_GRACE
 
     def _collect(self) -> None:
         outcomes = self._inbox.take()
@@ -236,6 +258,9 @@ class Loop:
     def _exchange(self, limit: int | None) -> None:
         if not limit and not self._pool.unstarted():
             limit = None  # nothing that a look could change
+        if not self._fetcher.is_answered and self._leave_at is None:
+            with suppress(TransportError):  # before this exchange reclaims ended leases
+                self.journal.replay()
         self._wakeups.prepare()
         self._look = False
         wanted = limit + self._throttle.extra if limit else limit
@@ -341,7 +366,7 @@ class Loop:
         if self._pool.unstarted():
             until.append(self._moved_at + self._prefetch.long)
         if self._fetcher.resume_at > self._monotonic():
-            until.append(self._fetcher.resume_at)
+            until += self._fetcher.resume_at, self._give_up_at()
         else:
             until.append(self._maintain_at)
             if self._leave_at is None and self._room(self._stuck()):
@@ -363,7 +388,9 @@ class Loop:
     def _is_finished(self, until_idle: bool) -> bool:
         is_busy = self.in_pool or self._taken or self._throttle.has_arrivals
         if is_busy or self._fetcher.unsent or len(self._inbox):
-            return self._leave_at is not None and self._monotonic() >= self._leave_at
+            if self._leave_at is None:
+                return False
+            return self._monotonic() >= min(self._leave_at, self._give_up_at())
         if self._leave_at is not None:
             return True
         if not until_idle or self._look or self._fetcher.resume_at:
@@ -376,6 +403,7 @@ class Loop:
         """Reserve nothing more; what has not started goes back at once."""
         if self._leave_at is None and self._on_leaving:
             self._on_leaving()
+        self._stopped_at = min(self._stopped_at, self._monotonic())
         within, self._inbox.stop_within = self._inbox.stop_within, None
         if self._leave_at is None or within is not None:
             timeout = self._shutdown_timeout if within is None else within
@@ -499,6 +527,9 @@ class Loop:
     def _maintain(self) -> None:
         now = self._monotonic()
         if now < self._maintain_at or now < self._fetcher.resume_at:
+            return
+        if self._leave_at is not None:  # in an outage, it would delay the exit
+            self._maintain_at = now + self._idle_interval
             return
         self._is_maintained = True
         interval = self._idle_interval

@@ -29,17 +29,17 @@ class PeriodicRunner:
     def start(self) -> None:
         self._thread.start()
 
-    def stop(self) -> None:
-        """End the thread; waits for the callback that is being done."""
+    def stop(self, timeout: float | None = None) -> None:
+        """End the thread; waits up to ``timeout`` seconds for the callback that is running."""
         self._stop.set()
         if self._thread.ident is not None:
-            self._thread.join()
+            self._thread.join(timeout)
 
     def _run(self) -> None:
         due = [time.monotonic() + interval for interval, _ in self._callbacks]
         while not self._stop.wait(max(0.0, min(due) - time.monotonic())):
             for number, (interval, callback) in enumerate(self._callbacks):
-                if time.monotonic() >= due[number]:
+                if time.monotonic() >= due[number] and not self._stop.is_set():
                     _attempt(callback)
                     due[number] = time.monotonic() + interval
 

@@ -42,7 +42,8 @@ class Worker:
 
     ``queues`` defaults to `App.queues`: all that the app knows of. Concurrency, pool, prefetch,
     lease, heartbeat and shutdown timeout come from ``config``, which defaults to the app's. A
-    worker may run several times, one run at a time (``RuntimeError`` otherwise).
+    worker may run several times, one run at a time (``RuntimeError`` otherwise). ``start_retries``
+    is how often a start tries again to reach an unavailable store; ``None``: until it is stopped.
 
     Guarantees: a job that was reserved is settled, given back, or left to its lease, whatever
     happens; no outcome is reported before the store has it; once it runs, only a damaged store
@@ -57,7 +58,9 @@ class Worker:
         name: str | None = None,
         hook: WorkerHook | None = None,
         config: Config | None = None,
+        start_retries: int | None = 0,
     ) -> None:
+        self._start_retries = start_retries
         self.app = app
         self.config = config or app.config
         self.name = name or f"{socket.gethostname()}-{os.getpid()}-{secrets.token_hex(2)}"
@@ -233,6 +236,11 @@ class Worker:
             return Health(live=True, ready=False, status="not running")
         return session.health(stuck_after)
 
+    def blocked_for(self) -> float:
+        """Seconds that the loop's current call to the store has taken; 0 outside one."""
+        session = self._session
+        return 0.0 if session is None else session.loop.stall_detector.in_store_for()
+
     def in_flight(self) -> list[Delivery]:
         """The deliveries held now: running, waiting for a slot, or about to be settled."""
         session = self._session
@@ -302,7 +310,7 @@ class Worker:
         self.started_at, began = self.app.clock.now(), time.monotonic()
         self._call("on_start")
         try:
-            session.start()
+            session.start(self._start_retries)
             self._announce(session)
             work(session)
             abandoned = session.end()

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from taskmq.app import App
 from taskmq.clock import SystemClock
 from taskmq.config import Config
-from taskmq.errors import ConfigError
+from taskmq.errors import ConfigError, TransportUnavailable
 from taskmq.execution.dedup import Dedup
 from taskmq.execution.executor import Executor, Outcome
 from taskmq.hooks import WorkerHook
@@ -21,9 +21,11 @@ from taskmq.pools.forking import reset_signals_in_forks
 from taskmq.pools.green import GreenPool
 from taskmq.pools.lifespans import Lifespans
 from taskmq.records import Dropped
+from taskmq.support.deadlines import within
 from taskmq.transport import Delivery, Release, Settlement
 
 from .autoscale import INTERVAL, Autoscale
+from .backoff import Backoff
 from .fetcher import Fetcher
 from .health import Health
 from .heartbeat import Heartbeat, describe_worker
@@ -103,6 +105,7 @@ class Session:
         self._transport = transport = app.transport
         self._inbox = inbox
         self._setting = setting
+        self._start_retries: int | None = 0
         elsewhere = self.pool.remote
         self._running: Mapping[str, RunningJob] = (
             self._executor.running if elsewhere is None else elsewhere
@@ -160,7 +163,12 @@ class Session:
         )
         self.heartbeat = Heartbeat(app, record, self._load, self._idle_gate())
         self._local_workers = LocalWorkers(
-            transport, self.heartbeat, inbox.notice, inbox.drop, self._idle_gate()
+            transport,
+            self.heartbeat,
+            inbox.notice,
+            inbox.drop,
+            self._idle_gate(),
+            self.loop.journal.replay,
         )
         self._periodic = PeriodicRunner()
         self._periodic.every(config.lease * RENEW_EVERY, self.keeper.renew)
@@ -221,16 +229,21 @@ class Session:
         if wanted != slots and not self._inbox.stop:
             self.resize(wanted)
 
-    def start(self) -> None:
-        """Register and start every thread. Raises `TransportError`."""
+    def start(self, retries: int | None = 0) -> None:
+        """Register and start every thread. Raises `TransportError`.
+
+        Each call to an unavailable store is repeated ``retries`` times; ``None``: without limit.
+        """
+        self._start_retries = retries
         self.pool.prepare()
-        self._wakeups.start()
+        self._retrying(self._wakeups.start)
         if not self.pool.has_children:
             if isinstance(self._setting.app.clock, SystemClock):
                 self._lease_helper.start()
             reset_signals_in_forks(tasks_only=True)
             self._call("on_child_start")
-        self._local_workers.arrive()
+        self._retrying(self.loop.journal.replay)
+        self._retrying(self._local_workers.arrive)
         self.enter()
         self._periodic.start()
         if self._relay is not None:
@@ -255,7 +268,25 @@ class Session:
         put: Done = self._inbox.put
         self.pool.start(self._execute, self._dedup.closing(put) if self.pool.has_children else put)
         self._lifespans.start(getattr(self.pool, "loop", None), lambda: self._inbox.stop_now)
-        self.heartbeat.register()
+        self._retrying(self.heartbeat.register)
+
+    def _retrying(self, call: Callable[[], None]) -> None:
+        """A stop ends the attempts without an error."""
+        backoff = Backoff()
+        while True:
+            try:
+                call()
+            except TransportUnavailable as error:
+                if backoff.failures == self._start_retries:
+                    raise
+                if not backoff.failures:
+                    logger.warning("cannot start yet, retrying: %s", error)
+            else:
+                return
+            if not self._inbox.stop:
+                self._inbox.wait(backoff.next())
+            if self._inbox.stop:
+                return
 
     def end(self) -> int:
         """Send final settlements, stop the threads and deregister. Returns the number of jobs
@@ -263,7 +294,9 @@ class Session:
         """
         abandoned = self.loop.leave()
         self._stop_threads(ABANDON_TIMEOUT if abandoned else JOIN_TIMEOUT)
-        self.heartbeat.deregister()
+        if self.fetcher.is_answered:
+            with within(JOIN_TIMEOUT):
+                self.heartbeat.deregister()
         if not self.pool.has_children:
             self._call("on_child_stop")
         return abandoned
@@ -282,7 +315,9 @@ class Session:
         if done or running:
             settlements = [*done, *map(interrupted_settlement, running)]
             self.keeper.let_go(settlements)
+            self.loop.journal.save(done)  # the process may end before the store answers
             self._transport.settle(settlements)
+            self.loop.journal.save(())
         return len(running) + self.loop.interrupted
 
     def running(self) -> list[RunningJob]:
@@ -318,7 +353,7 @@ class Session:
             self._relay.stop()
         self.pool.stop(timeout)
         self.watchdog.stop()
-        self._periodic.stop()
+        self._periodic.stop(JOIN_TIMEOUT)
         self._lease_helper.stop()
         self._wakeups.stop()
 

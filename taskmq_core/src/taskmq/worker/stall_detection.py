@@ -33,6 +33,11 @@ class StallDetector:
         """From now on."""
         self._last = (place, time.monotonic())
 
+    def in_store_for(self) -> float:
+        """Seconds that the loop's current call to the store has taken; 0 outside one."""
+        place, since = self._last
+        return time.monotonic() - since if place is LoopPhase.STORE else 0.0
+
     def stuck(self, after: float = STUCK_AFTER) -> str:
         """What the loop is stuck in, in words; empty while it moves. A job may take any time."""
         place, since = self._last

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -13,6 +13,7 @@ from celery.utils.log import get_logger
 from celery.worker import state
 from celery.worker.reconnecting import NO_RETRY, Tries
 from taskmq_celery.message import MESSAGE
+from taskmq_celery.wire.kombu_sockets import socket_options
 
 from .task_consumer import QoS
 
@@ -56,22 +57,25 @@ class BrokerLink:
     def on_waiting(self, deliveries: Sequence[Any]) -> None:
         self._controller.announce(deliveries)
 
-    def connect(self) -> Any:
+    def connect(self, is_stopped: Callable[[], bool]) -> Any:
+        def check() -> None:
+            # A worker that is finishing its tasks still has to renew and acknowledge them.
+            if is_stopped() or (self._consumer.closing and self._uri is None):
+                raise _ClosingError
+
         connection = self._consumer.connection_for_read(heartbeat=self._consumer.amqheartbeat)
+        if options := socket_options(self._conf):
+            connection.transport_options = {**connection.transport_options, **options}
         most = self._conf.broker_connection_max_retries
         tries = Tries(connection, most)
         try:
-            connection.ensure_connection(tries, most or None, callback=self._check_closing)
+            connection.ensure_connection(tries, most or None, callback=check)
         except _ClosingError:
             return None
         if self._uri or tries.count:  # the worker has logged its broker at start
             connection_logger.info("Connected to %s", connection.as_uri())
         self._uri = connection.as_uri()
         return connection
-
-    def _check_closing(self) -> None:
-        if self._consumer.closing:
-            raise _ClosingError
 
     def on_error(self, error: Exception, *, is_recoverable: bool) -> bool:
         if not is_recoverable:

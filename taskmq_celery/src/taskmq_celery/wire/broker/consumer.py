@@ -25,6 +25,8 @@ TICK = 0.25
 MAX_PAUSE = 8.0
 """The longest backoff, in seconds, after connections that open and then fail."""
 CELERY_MULTIPLIER = 4
+RECONNECT_GRACE = 5.0
+"""Seconds for which a stopping worker waits for a connection, to acknowledge finished tasks."""
 
 
 class WorkerLink(Protocol):
@@ -41,8 +43,8 @@ class WorkerLink(Protocol):
     def prefetch_limit(self, default: int) -> int:
         """``default``, unless a bootstep has changed the limit."""
 
-    def connect(self) -> Any:
-        """An open kombu connection; ``None`` if the worker is stopping."""
+    def connect(self, is_stopped: Callable[[], bool]) -> Any:
+        """An open kombu connection; ``None`` if the consumer is stopped before there is one."""
 
     def on_error(self, error: Exception, *, is_recoverable: bool) -> bool:
         """Report a failed connection. Returns whether to open another one."""
@@ -69,6 +71,7 @@ class QueueConsumer:
         self._revocations = revocations
         self._notify = notify
         self._driver: Driver | None = None
+        self._last_driver: Driver | None = None
         self._error: Exception | None = None
         self._learned: dict[str, Any] = {}
         self._queues: Collection[str] | None = None
@@ -120,16 +123,31 @@ class QueueConsumer:
 
     def close(self) -> None:
         """Return every held message and disconnect."""
+        self._await_acknowledgements()
         self.stopped.set()
         driver = self._driver
         if driver is not None:
             driver.wake()
-        self._thread.join(1.0 if driver is None else 30.0)
+        self._thread.join(1.0 if driver is None else driver.close_timeout)
+
+    def _await_acknowledgements(self) -> None:
+        """After a lost connection, finished tasks would otherwise run again."""
+        driver, finished = self._last_driver, self.dispatcher.unacknowledged()
+        if driver is None or not driver.outlives_connection or not finished:
+            return
+        driver.record_finished(finished)
+        until = time.monotonic() + RECONNECT_GRACE
+        while self.dispatcher.unacknowledged() and time.monotonic() < until:
+            self._thread.join(TICK)
+            if not self._thread.is_alive():
+                break
+        if not self.dispatcher.unacknowledged():
+            driver.record_finished([])
 
     def _run(self) -> None:
         pause = TICK / 2
         try:
-            while (connection := self.link.connect()) is not None:
+            while (connection := self.link.connect(self.stopped.is_set)) is not None:
                 driver = driver_class(connection)(self._app, connection, self._learned)
                 began = time.monotonic()
                 if not self._serve(driver):
@@ -175,7 +193,7 @@ class QueueConsumer:
         self._revocations.refresh()
         with self.lock:
             self._subscribe(driver, self.link.queues())
-            self._driver, self._error = driver, None
+            self._driver, self._last_driver, self._error = driver, driver, None
             self.connected_at = time.monotonic()
         self._notify()
 

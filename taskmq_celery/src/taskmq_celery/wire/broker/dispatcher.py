@@ -309,6 +309,10 @@ class Dispatcher:
             if job.fetched in messages and not job.token:
                 self._finish(job, _republish)
 
+    def unacknowledged(self) -> list[Fetched]:
+        """The finished messages whose acknowledgement is still queued. Thread-safe."""
+        return [job.fetched for action, job in self._commands[:] if action in (_ack, _reject)]
+
     def flush(self, driver: Driver) -> None:
         """Send the queued commands. If the driver raises, the unsent ones stay queued."""
         for action, send in ((_ack, driver.ack), (_requeue, driver.requeue)):

@@ -25,6 +25,7 @@ from typing import NamedTuple
 import msgspec
 
 from taskmq.records import ProcessMark
+from taskmq.support.private_folder import list_private, write_private
 from taskmq.worker.process_liveness import has_ended, mark_of_this_process
 
 from .pipelines import Command, Pipelines
@@ -35,6 +36,7 @@ logger = logging.getLogger("celery.worker.consumer.consumer")
 
 OWNERS = "taskmq.claims"
 BATCH = 500
+FINISHED_SUFFIX = ".finished1"
 
 
 class Slot(NamedTuple):
@@ -121,6 +123,17 @@ class Claims:
             redis.atomically(self._registration())
         self._renewed_at = now
 
+    def record_finished(self, slots: Sequence[Slot]) -> None:
+        """List these slots in a file, so that a recovery on this host deletes their messages."""
+        name = self.owner + FINISHED_SUFFIX
+        try:
+            if slots:
+                write_private(name, msgspec.json.encode([slot.key for slot in slots]))
+            for path in () if slots else list_private(name):
+                path.unlink()
+        except OSError as error:
+            logger.warning("Cannot record %d finished tasks in a file: %s", len(slots), error)
+
     def end(self, redis: Pipelines) -> None:
         """Give up the lease, and return whatever is still held."""
         redis.call("DEL", f"{self._key}:lease")
@@ -172,6 +185,7 @@ def _recover_owner(redis: Pipelines, prefix: str, owner: str) -> int:
     """Stops early if the owner returns, or another worker is recovering it."""
     key, count = f"{prefix}{OWNERS}:{owner}", 0
     lease = f"{key}:lease"
+    _delete_finished(redis, owner)
     while True:
         _, process, fields = redis.send([("WATCH", key, lease), ("GET", lease), ("HGETALL", key)])
         if _live_owner(process) is not None:
@@ -192,6 +206,14 @@ def _recover_owner(redis: Pipelines, prefix: str, owner: str) -> int:
         if redis.atomically(commands) is None:
             return count
         count += len(payloads)
+
+
+def _delete_finished(redis: Pipelines, owner: str) -> None:
+    """See `Claims.record_finished`."""
+    for path in list_private(owner + FINISHED_SUFFIX) if owner.isalnum() else ():
+        with suppress(FileNotFoundError, msgspec.DecodeError):  # another worker has it
+            redis.call("DEL", *msgspec.json.decode(path.read_bytes(), type=list[str]))
+            path.unlink()
 
 
 def _slot_of(owner_key: str, source: str, number: int) -> Slot:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
 from typing import Any
 
@@ -16,6 +17,8 @@ from taskmq.transports.redis.options import Options
 __all__ = ["Command", "Options", "Pipelines", "is_temporary"]
 
 Command = tuple[Any, ...]
+IDLE_AFTER = 0.5
+"""Seconds after which the server may have closed the connection, by its ``timeout``."""
 
 
 def is_temporary(error: Exception) -> bool:
@@ -29,6 +32,8 @@ class Pipelines:
 
     def __init__(self, options: Options) -> None:
         self._connection = checkout(new_pool(options, 2))
+        self._used_at = time.monotonic()
+        self._is_watching = False
 
     def call(self, *command: Any) -> Any:
         return self.send([command])[0]
@@ -37,6 +42,12 @@ class Pipelines:
         """The replies, after one round trip."""
         if not commands:
             return []
+        if not self._is_watching and time.monotonic() - self._used_at > IDLE_AFTER:
+            self.refresh()
+        self._used_at = time.monotonic()
+        # A new connection would have lost the watch.
+        is_watching = self._is_watching or commands[0][0] == "WATCH"
+        self._is_watching = is_watching and commands[-1][0] not in ("EXEC", "UNWATCH")
         connection = self._connection
         connection.send_packed_command(connection.pack_commands(commands), check_health=False)
         return [connection.read_response(disable_decoding=True) for _ in commands]

@@ -73,6 +73,8 @@ class Driver(ABC):
     """Whether `crashes` also counts deliveries that never started."""
     outlives_connection: ClassVar[bool] = False
     """Whether another driver can settle what this one fetched."""
+    close_timeout: ClassVar[float] = 22.0
+    """Seconds that a stopping worker waits for the last commands; SQS ends a long poll in 20."""
 
     def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
         self.app = app
@@ -193,6 +195,9 @@ class Driver(ABC):
         if text not in self.learned:
             self.learned[text] = True
             logger.warning(text, *args)
+
+    def record_finished(self, messages: Sequence[Fetched]) -> None:  # noqa: B027  # optional
+        """Tell this host's other workers, without the broker, not to redeliver these messages."""
 
     def leave(self) -> None:  # noqa: B027  # optional
         """The worker has settled or returned its messages, and will not reconnect."""

@@ -44,6 +44,7 @@ class RedisDriver(ClaimingDriver):
     """The handle of a claimed message is its `Slot`; of a browsed one, its list and its bytes."""
 
     outlives_connection = True
+    close_timeout = 5.0
 
     def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
         super().__init__(app, connection, learned)
@@ -259,6 +260,9 @@ class RedisDriver(ClaimingDriver):
     def findings(self) -> list[str]:
         stranded = stranded_jobs(self._redis, self._options, list(self.app.amqp.queues))
         return [*connection_findings(self.app, self.connection), *stranded]
+
+    def record_finished(self, messages: Sequence[Fetched]) -> None:
+        self.learned["claims"].record_finished([fetched.handle for fetched in messages])
 
     def leave(self) -> None:
         self._claims.end(self._redis)

@@ -1,0 +1,50 @@
+"""End a stopping worker whose call to the broker does not return.
+
+That takes a ``socket_timeout`` longer than a shutdown may last, and a server that is silent.
+"""
+
+from __future__ import annotations
+
+import _thread
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+
+from celery.utils.log import get_logger
+from taskmq.errors import TransportError
+from taskmq_celery.worker import EngineWorker
+
+__all__ = ("watch_shutdown",)
+
+logger = get_logger("celery.worker")
+
+BLOCKED_LIMIT = 20.0
+"""Seconds of one call to the broker, counted from the end of the last task."""
+CLEANUP_TIMEOUT = 2.0
+INTERVAL = 0.5
+
+
+def watch_shutdown(engine: EngineWorker, end_process: Callable[[], object]) -> None:
+    """Returns at once. Safe in a signal handler, unlike `threading.Thread.start`."""
+    _thread.start_new_thread(_watch, (engine, end_process))
+
+
+def _watch(engine: EngineWorker, end_process: Callable[[], object]) -> None:
+    idle_since = time.monotonic()
+    while min(time.monotonic() - idle_since, engine.blocked_for()) < BLOCKED_LIMIT:
+        time.sleep(INTERVAL)
+        if engine.has_stopped:
+            return
+        if engine.is_running_tasks:
+            idle_since = time.monotonic()
+    logger.warning("The broker has not answered for %g s: exiting", BLOCKED_LIMIT)
+    cleanup = threading.Thread(target=_hand_over, args=(engine,), daemon=True)
+    cleanup.start()
+    cleanup.join(CLEANUP_TIMEOUT)
+    end_process()
+
+
+def _hand_over(engine: EngineWorker) -> None:
+    with suppress(TransportError):  # the outcomes are in a file by then
+        engine.hand_over()

@@ -1,0 +1,52 @@
+"""Let a stopping worker interrupt a result write that waits for Redis."""
+
+from __future__ import annotations
+
+import time
+from functools import cache
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from taskmq_celery.execution import shutdown_deadline
+
+__all__ = ("interruptible",)
+
+if TYPE_CHECKING:  # a mixin for redis-py's connections, whose annotations are incomplete
+    _Base: TypeAlias = Any
+else:
+    _Base = object
+
+CHECK_INTERVAL = 1.0
+
+
+class _Interruptible(_Base):  # type: ignore[misc]  # see _Base
+    def connect(self, *args: Any, **kwargs: Any) -> Any:
+        shutdown_deadline.check()
+        return super().connect(*args, **kwargs)
+
+    def read_response(self, *args: Any, **kwargs: Any) -> Any:
+        if shutdown_deadline.is_bounded():
+            try:
+                self._wait_for_reply()
+            except AttributeError:  # redis-py 8 needs select.poll, which eventlet removes
+                pass
+            except BaseException:
+                self.disconnect()  # the reply may still come
+                raise
+        return super().read_response(*args, **kwargs)
+
+    def _wait_for_reply(self) -> None:
+        timeout, began_at = self.socket_timeout or float("inf"), time.monotonic()
+        while not self.can_read(timeout=min(CHECK_INTERVAL, timeout)):
+            shutdown_deadline.check()
+            if time.monotonic() - began_at >= timeout:
+                import redis  # the driver is optional
+
+                raise redis.TimeoutError("Timeout reading from socket")
+
+
+@cache
+def interruptible(connection_class: type) -> type:
+    """A subclass whose waits end at `shutdown_deadline`."""
+    if issubclass(connection_class, _Interruptible):
+        return connection_class
+    return type(connection_class.__name__, (_Interruptible, connection_class), {})
