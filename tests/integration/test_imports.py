@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 179, "redis": 163, "postgres": 161}
+MODULES = {"sqlite": 180, "redis": 167, "postgres": 162}
 """The most taskmq modules that a worker may import."""
 
 

@@ -74,3 +74,24 @@ def test_released_url_options_keep_their_meaning(source_of):
     before = python(PROGRAMS / "url_options.py", source=source_of(SECOND)).splitlines()
     assert any(line.endswith(" connect_timeout=3.0") for line in before)
     assert set(before) - set(python(PROGRAMS / "url_options.py").splitlines()) == set()
+
+
+@pytest.mark.parametrize(
+    ("release", "query"),
+    [
+        (FIRST, "timeout=9&connect_timeout=3&protocol=2"),
+        (FIRST, "namespace=shop&connect_timeout=0.5"),
+        (SECOND, "timeout=9&protocol=2&lua=off"),
+    ],
+)
+def test_a_released_celery_broker_url_still_sends(source_of, redis_url, release, query):
+    program = """
+import sys
+from celery import Celery
+app = Celery(broker=sys.argv[1])
+app.send_task("ping")
+print(app.control.purge())
+"""
+    url = f"{redis_url}?{query}"
+    assert python("-c", program, url, source=source_of(release)) == "1\n"
+    assert python("-c", program, url) == "1\n"

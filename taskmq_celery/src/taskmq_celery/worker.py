@@ -5,13 +5,13 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from taskmq import App, ConfigError, Rate
+from taskmq import App, Config, ConfigError, Rate
 from taskmq.envelope import limits_of, load
-from taskmq.errors import MessageError
+from taskmq.errors import MessageError, TransportError
 from taskmq.hooks import MOST_HELD
 from taskmq.pools.green import LIBRARIES, is_patched
 from taskmq.records import Dropped
@@ -27,7 +27,7 @@ from .execution.received_job import ANNOUNCED_HEADER, ReceivedJob
 from .message import limits
 from .wire.mode import is_redis
 from .wire.policy import at_most_once_tasks
-from .wire.polling import idle_interval
+from .wire.polling import check_interval, idle_interval
 
 __all__ = [
     "MOST_HELD",
@@ -171,6 +171,12 @@ def lease_settings(conf: Any) -> dict[str, float]:
     return {"lease": lease, "heartbeat_interval": min(HEARTBEAT, lease / 3)}
 
 
+def _with_idle_intervals(conf: Any, timing: dict[str, float]) -> dict[str, float]:
+    """Add the intervals that follow from ``polling_interval``."""
+    heartbeat = min(check_interval(conf), timing.get("lease", Config().lease) / 2)
+    return {"heartbeat_interval": heartbeat, **timing, "idle_interval": idle_interval(conf)}
+
+
 class EngineWorker:
     """Runs the tasks of a Celery app. Nothing is opened before `run`.
 
@@ -187,13 +193,15 @@ class EngineWorker:
         celery_app.finalize(auto=True)
         # A crash loses every at-most-once job that the worker holds: it holds only running ones.
         prefetch = plan.concurrency if at_most_once_tasks(celery_app) else plan.prefetch
+        timing = lease_settings(celery_app.conf) or (GREEN_LEASE if pool in LIBRARIES else {})
+        if is_redis(celery_app.conf):
+            timing = _with_idle_intervals(celery_app.conf, timing)
         self.engine = engine_for(
             celery_app,
             concurrency=plan.concurrency,
             pool=pool,
             **({} if prefetch is None else {"prefetch": prefetch}),
-            **(lease_settings(celery_app.conf) or (GREEN_LEASE if pool in LIBRARIES else {})),
-            idle_interval=idle_interval(celery_app.conf) if is_redis(celery_app.conf) else None,
+            **timing,
             metrics=os.environ.get("TASKMQ_METRICS") or celery_app.conf.get("taskmq_metrics"),
             **plan.settings,
         )
@@ -266,8 +274,9 @@ class EngineWorker:
         return self._worker.blocked_for()
 
     def hand_over(self) -> None:
-        """See `taskmq.worker.Worker.hand_over`."""
-        self._worker.hand_over()
+        """See `taskmq.worker.Worker.hand_over`. In an outage, the outcomes stay in a file."""
+        with suppress(TransportError):
+            self._worker.hand_over()
 
     def give_back(self) -> None:
         """Release the jobs that the application holds and has not settled. A stop waits until they

@@ -170,3 +170,11 @@ def test_a_worker_without_lua_quietly_replaces_connections_that_timed_out(site, 
     setup.app.send_task("mark", ["after"])
     assert site.notes(1) == ["after"]
     assert "Connection to broker lost" not in worker.output
+
+
+def test_bindings_return_with_the_server_whatever_the_polling_interval(site, deploy):
+    setup = deploy("lua", polling_interval=600)
+    site.worker("-P", "solo", *QUIET)
+    setup.server.kill()
+    setup.server.start()
+    wait_for(lambda: "celery" in setup.server.cli("SMEMBERS", "_kombu.binding.celery"), "a binding")

@@ -9,10 +9,8 @@ import _thread
 import threading
 import time
 from collections.abc import Callable
-from contextlib import suppress
 
 from celery.utils.log import get_logger
-from taskmq.errors import TransportError
 from taskmq_celery.worker import EngineWorker
 
 __all__ = ("watch_shutdown",)
@@ -39,12 +37,7 @@ def _watch(engine: EngineWorker, end_process: Callable[[], object]) -> None:
         if engine.is_running_tasks:
             idle_since = time.monotonic()
     logger.warning("The broker has not answered for %g s: exiting", BLOCKED_LIMIT)
-    cleanup = threading.Thread(target=_hand_over, args=(engine,), daemon=True)
+    cleanup = threading.Thread(target=engine.hand_over, daemon=True)
     cleanup.start()
     cleanup.join(CLEANUP_TIMEOUT)
     end_process()
-
-
-def _hand_over(engine: EngineWorker) -> None:
-    with suppress(TransportError):  # the outcomes are in a file by then
-        engine.hand_over()

@@ -6,6 +6,7 @@ import logging
 import os
 import socket
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -15,8 +16,10 @@ from taskmq.errors import TransportError
 from taskmq.events import QueueDepth, WorkerHeartbeat
 from taskmq.records import WorkerRecord
 
-from .idle import IdleGate
 from .process_liveness import mark_of_this_process
+
+if TYPE_CHECKING:
+    from .idle import IdleGate
 
 __all__ = ["Heartbeat", "describe_worker"]
 

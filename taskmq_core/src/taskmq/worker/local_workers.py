@@ -10,14 +10,17 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING
 
 from taskmq.errors import TransportError
 from taskmq.records import Dropped, WorkerRecord
 from taskmq.transport import Transport
 
 from .heartbeat import Heartbeat
-from .idle import IdleGate
 from .process_liveness import has_ended
+
+if TYPE_CHECKING:
+    from .idle import IdleGate
 
 __all__ = ["LocalWorkers"]
 

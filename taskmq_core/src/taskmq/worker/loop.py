@@ -229,7 +229,8 @@ class Loop:
 
     def _record_activity(self) -> None:
         self.activity += 1
-        self._maintain_at = min(self._maintain_at, self._monotonic() + MAINTENANCE_INTERVAL)
+        interval = max(MAINTENANCE_INTERVAL, self._idle_interval / 10)
+        self._maintain_at = min(self._maintain_at, self._monotonic() + interval)
 
     def _collect_updates(self) -> None:
         self._inbox.has_updates = False

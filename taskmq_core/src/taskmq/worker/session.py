@@ -30,7 +30,6 @@ from .fetcher import Fetcher
 from .health import Health
 from .heartbeat import Heartbeat, describe_worker
 from .hook_deliveries import HookDeliveries, Take
-from .idle import IdleGate
 from .inbox import Inbox
 from .interrupt import interrupted_settlement
 from .lease_helper import LeaseHelper
@@ -48,6 +47,8 @@ from .withdrawal import Recall
 
 if TYPE_CHECKING:
     from taskmq.outbox import Relay
+
+    from .idle import IdleGate
 
 __all__ = ["Session"]
 
@@ -214,7 +215,11 @@ class Session:
 
     def _idle_gate(self) -> IdleGate | None:
         interval = self._setting.config.idle_interval
-        return None if interval is None else IdleGate(interval, self._activity)
+        if interval is None:
+            return None
+        from .idle import IdleGate  # imported only if configured
+
+        return IdleGate(interval, self._activity)
 
     def _activity(self) -> float:
         """A value that stays the same only while the worker has no job and is not woken."""

@@ -38,7 +38,7 @@ class KombuQueues:
         self._bindings: dict[str, set[bytes]] | None = None
         self._separator = b""
         self._has_failed = False
-        self._declare()
+        self.declare()
 
     def sweep(self, call: Callable[..., Any]) -> bool:
         """Restore lost bindings and the messages of dead Celery workers. ``call`` sends a command.
@@ -46,7 +46,7 @@ class KombuQueues:
         Returns whether another sweep is needed soon, even if the worker stays idle.
         """
         if not self._has_bindings(call):
-            self._declare()
+            self.declare()
         return self._restore_unacked(call) or self._has_failed
 
     @contextmanager
@@ -71,7 +71,8 @@ class KombuQueues:
         else:
             self._has_failed = False
 
-    def _declare(self) -> None:
+    def declare(self) -> None:
+        """Declare the queues and their bindings again. A failure is logged."""
         self._attempt(self._declare_on, "declare the queues")
 
     def _declare_on(self, channel: Any) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import closing, suppress
-from functools import partial
 from typing import Any
 
 from taskmq.errors import TransportError
@@ -39,7 +38,11 @@ class ListConsumer:
             fanout.close()
             raise
         self.listener.on_close.append(fanout.close)
-        self.listener.on_reconnect = partial(log_reconnect, app)
+        self.listener.on_reconnect = self._on_reconnect
+
+    def _on_reconnect(self) -> None:
+        log_reconnect(self._app)
+        self._queues.declare()  # a server that has restarted may have lost the bindings
 
     def sweep(self) -> None:
         """Return the messages of dead Celery workers, and of dead workers without Lua."""
