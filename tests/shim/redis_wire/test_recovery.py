@@ -150,6 +150,30 @@ def test_a_task_that_another_worker_finished_is_not_restored(site, lose):
     assert site.store(one).get(["a"]) == [None]
 
 
+@pytest.mark.parametrize("first_to_notice", [0, 1])
+def test_a_task_that_another_worker_has_just_finished_is_not_restored(site, first_to_notice):
+    one, other = workers = [site.app(), site.app(result_backend=None)]
+    for name in ("shows that there are other workers", "a"):
+        step(one, name).delay()
+        site.store(one).settle([Defer(take(site, one, name), 0.2)])
+        site.store(other).settle([Ack(take(site, other, name))])
+    site.redis.flushdb()
+    site.reserve(workers.pop(first_to_notice), limit=0)
+    site.reserve(workers.pop(), limit=0)
+    assert site.store(one).get(["a"]) == [None]
+
+
+def test_a_finished_task_does_not_come_back_with_an_older_snapshot(site):
+    app = site.app()
+    step(app, "a").delay()
+    first = take(site, app, "a")
+    go_back = snapshot(site)
+    finish(site, app, first)
+    go_back()
+    assert site.reserve(app) == []
+    assert site.store(app).get(["a"]) == [None]
+
+
 def test_a_lease_that_another_worker_took_over_stays_lost(site):
     one, other = site.app(), site.app(result_backend=None)
     step(one, "a").delay()

@@ -5,13 +5,14 @@ from __future__ import annotations
 import heapq
 import itertools
 import logging
+from collections import deque
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
 from taskmq.codec import Payload
-from taskmq.transport import Ack, Defer, Delivery, Nack, RetryLater, Settlement
+from taskmq.transport import Ack, Defer, Delivery, Nack, Release, RetryLater, Settlement
 
 __all__ = ["Copies", "Delivered", "Successor"]
 
@@ -21,6 +22,7 @@ MAX_BYTES = 256 << 20
 """For the jobs that wait in the store. Those that the worker holds are in its memory anyway."""
 OVERHEAD = 500
 """Bytes that a copy takes beside its envelope."""
+MAX_ENDED = 10_000
 
 
 @dataclass(slots=True, eq=False)
@@ -64,13 +66,15 @@ class Copies:
         self.successors: dict[str, Successor] = {}
         self.joins: dict[str, Successor] = {}
         """The successors that have results."""
+        self.ended: deque[tuple[str, int, int]] = deque(maxlen=MAX_ENDED)
+        """Id, token and step of the last jobs that ended here. Others may have copies of them."""
         self._audits: list[tuple[float, int, str, int]] = []  # a heap: time, order, job, token
         self._order = itertools.count()
         self._max_bytes, self._bytes = max_bytes, 0
         self._has_warned = False
 
     def __bool__(self) -> bool:
-        return bool(self.leased or self.delayed or self.joins)
+        return bool(self.leased or self.delayed or self.ended)
 
     def add_leased(self, copy: Delivered) -> None:
         job_id = copy.delivery.job_id
@@ -91,8 +95,10 @@ class Copies:
 
     def settle(self, copy: Delivered, settlement: Settlement, step: int, now: float) -> None:
         """Keep what is still this worker's concern after an accepted settlement."""
-        if isinstance(settlement, Ack):
-            self._keep_result(copy, settlement.result)
+        if not isinstance(settlement, (RetryLater, Nack, Defer, Release)):
+            self.ended.append((copy.delivery.job_id, copy.delivery.token, step))
+            if copy.dependents and isinstance(settlement, Ack):
+                self._keep_result(copy, settlement.result)
         elif isinstance(settlement, (RetryLater, Nack)) or (
             isinstance(settlement, Defer) and (settlement.delay or settlement.behind)
         ):

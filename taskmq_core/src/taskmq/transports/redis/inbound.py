@@ -125,12 +125,12 @@ class InboundStore(RedisTransport):
             arguments["failure_bytes"] = budgeted.max_bytes
             arguments["budgeted"] = {name: data is None or raw_bytes(data) for name, data in kept}
         recovery = self._recovery
-        recovery.audit()
         arguments["feeding"] = recovery.feeding(settlements) or None
         answer, handed = self._exchange_restoring(arguments)
         exchange = self._exchange_of(answer, handed)
         recovery.record(arguments["marker"]["next"], settlements, reservation, exchange, answer)
-        audit_at, due_at = recovery.next_audit_at(), exchange.next_due_at
+        audit_at = 0.0 if recovery.audit() else recovery.next_audit_at()
+        due_at = exchange.next_due_at
         if reservation is None or audit_at is None or (due_at is not None and due_at <= audit_at):
             return exchange
         return replace(exchange, next_due_at=audit_at)

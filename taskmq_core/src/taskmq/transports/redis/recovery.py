@@ -4,7 +4,8 @@ The worker keeps copies of the jobs that it holds, of those that it gave back wi
 the jobs that wait for either. A missing job alone proves nothing: another worker may have finished
 it. So each exchange stores a rising step number in a marker beside the jobs, and checks the last
 one first. If the marker is gone or older, the jobs of later steps were lost, and the copies are
-stored again. Audits find keys that were evicted alone, and copies that are no longer needed.
+stored again, except those that another worker says it has finished. Audits find keys that
+were evicted alone, and copies that are no longer needed.
 
 See docs/adr/0022.
 """
@@ -45,8 +46,10 @@ logger = logging.getLogger("taskmq.redis")
 GONE, INTACT, DAMAGED = range(3)
 """The statuses of lua/audit.lua."""
 AUDIT_INTERVAL = 1.0
-"""Seconds between audits, at least. A job that another worker finishes in this time can run again
-if the server loses its data just then."""
+"""Seconds between audits, at least."""
+OBJECTION_TIME = 2.0
+"""Seconds by which a restored job that was due is delayed, so that a worker that has run it
+meanwhile can remove it."""
 JOIN_AUDIT_INTERVAL = 5.0
 MAX_AUDIT_BACKOFF = 60.0
 PAGE = 500
@@ -70,6 +73,7 @@ class Recovery:
         self._name = f"\0marker:{secrets.token_hex(8)}"  # no job id has a control character
         self._step = self._stored_step = self._restorations = 0
         self._audited_at = self._joins_audited_at = float("-inf")
+        self._has_peers = False  # whether a delayed job has ever ended elsewhere
         self._unread: list[str] = []  # deliveries whose successors are not copied yet
         self._frontier: list[str] = []  # the next successors to copy
 
@@ -240,6 +244,7 @@ class Recovery:
                 damaged.append(copy)
             elif status == GONE and isinstance(copy, Delivered):
                 self._copies.drop_delayed(copy.delivery.job_id)
+                self._has_peers = True
             elif status == GONE and isinstance(copy, Successor):
                 self._copies.drop_results(copy.id)
         if damaged:
@@ -251,6 +256,13 @@ class Recovery:
         """The server has lost the records that were stored after the step ``survived``."""
         with self._lock:
             copies = self._copies
+            ended = [(job_id, token) for job_id, token, step in copies.ended if step > survived]
+            for start in range(0, len(ended), 2 * PAGE):
+                self._run("restore", {"entries": [], "ended": ended[start : start + 2 * PAGE]})
+            now = self._clock.now()
+            for copy in copies.delayed.values() if self._has_peers else ():
+                if copy.due_at is not None and copy.due_at <= now:
+                    copy.due_at = now + OBJECTION_TIME
             # A job's dependents come before it, so that they are there when it runs.
             successors = copies.needed_successors()[::-1]
             delivered = [*copies.leased.values(), *copies.delayed.values()]

@@ -3,12 +3,14 @@
 -- Each of ARGS.entries has the "id", the "envelope", the job's "dependents", its "edges" (pairs of a
 -- dependency and what it has handed over, or false), and "is_lost": whether a missing record was lost
 -- and not deleted. A job that was delivered has its "job" fields, one that waits its stored "record".
+-- ARGS.ended has pairs of an id and a token: that delivery has ended, so no copy of it counts.
 -- ARGS.marker is written if given, and ARGS.unmark deleted. The answer: how many records were stored.
 
 local PROGRESS = {
   'state', 'token', 'attempt', 'deliveries', 'reclaims', 'worker', 'visible_at', 'lease_until',
   'queue', 'priority', 'task',
 }
+local ENDED_TTL = 300
 local stored = 0
 
 local function insert(job, id)
@@ -60,9 +62,32 @@ local function restore_delivered(entry, job)
   Dependencies.repair(job, entry.edges)
 end
 
+-- Whether a token is this one or a later one of the same job. A message that reuses an id gets
+-- tokens that are far from those of the earlier job.
+local function is_later_delivery(token, other)
+  return other > 0 and token >= other and token - other < 1000
+end
+
+-- A step of a workflow stays: its dependents need its result, so it runs again.
+local function record_ends(ended)
+  for _, each in ipairs(ended) do
+    local job = Jobs.get(each[1])
+    if job and is_later_delivery(each[2], job.token) and not Lanes.is_over(job) and not job.workflow then
+      Endings.discard(job)
+    end
+    Store.write('HSET', 'ended', each[1], string.format('%d', each[2]))
+  end
+  Store.ask('EXPIRE', 'ended', ENDED_TTL)
+end
+
+local function has_ended(entry)
+  return entry.job and is_later_delivery(tonumber(Store.ask('HGET', 'ended', entry.id) or 0), entry.job.token + 1)
+end
+
+if ARGS.ended then record_ends(ARGS.ended) end
 for _, entry in ipairs(ARGS.entries) do
   local job = Jobs.get(entry.id)
-  if job and not Lanes.is_over(job) or not job and entry.is_lost then
+  if job and not Lanes.is_over(job) or not job and entry.is_lost and not has_ended(entry) then
     Store.ask('HSETNX', 'envelopes', entry.id, entry.envelope)
     if entry.record then restore_waiting(entry, job) else restore_delivered(entry, job) end
   end
