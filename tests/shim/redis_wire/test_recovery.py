@@ -7,10 +7,12 @@ from tests.waiting import PATIENCE, wait_for
 
 from celery import chord
 from taskmq.codec import Payload
+from taskmq.errors import TransportUnavailable
 from taskmq.records import Failure
 from taskmq.transport import Ack, Defer, LeaseStatus, RetryLater, Settled
 from taskmq.transports.redis import recovery
 from taskmq.transports.redis.copies import Copies
+from taskmq.transports.redis.server import Server
 
 pytestmark = pytest.mark.integration
 
@@ -252,3 +254,29 @@ def test_a_live_worker_continues_after_a_flush(site):
     result = (app.signature("flush") | app.signature("mark")).delay()
     assert site.notes(1) == ["next"]
     assert result.get(PATIENCE) == "next"
+
+
+@pytest.mark.parametrize("is_late", [False, True], ids=["reply lost", "request delayed"])
+def test_an_exchange_without_a_reply_keeps_no_task_leased(site, monkeypatch, is_late):
+    app = site.app()
+    for name in "abc":
+        step(app, name).delay()
+    assert site.reserve(app, limit=0) == []
+    send, requests = Server.send, []
+
+    def without_reply(*arguments):
+        requests.append(arguments)
+        if not is_late:
+            send(*arguments)
+        raise TransportUnavailable("timed out")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Server, "send", without_reply)
+        for _ in range(2):
+            with pytest.raises(TransportUnavailable):
+                site.reserve(app, limit=2)
+    (first,) = site.reserve(app, limit=1)
+    for request in requests if is_late else ():
+        send(*request)
+    deliveries = [first, *site.reserve(app)]
+    assert [(each.job_id, each.reclaims) for each in deliveries] == [("a", 0), ("b", 0), ("c", 0)]

@@ -33,6 +33,7 @@ __all__ = ["Budgeted", "InboundStore", "Lists", "taken_at", "wrapped_message"]
 HEAD = b'{"v":1,"codec":"inbound","id":'
 PAGE = 1000
 MAX_RESTORES = 4
+MAX_UNANSWERED = 10_000
 DELETE_LIST = (
     "local size = redis.call('LLEN', KEYS[1]) redis.call('UNLINK', KEYS[1]) "
     "local marked = redis.call('HGET', KEYS[2], KEYS[1]) redis.call('HDEL', KEYS[2], KEYS[1]) "
@@ -102,6 +103,7 @@ class InboundStore(RedisTransport):
         super().__init__(options, clock)
         self.lists = lists
         self._recovery = Recovery(self._run, clock)
+        self._unanswered: list[int] = []  # the next exchange releases what these have leased
 
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         return enqueue(self._server, sealed, self._now(), lists=self.lists) if sealed else []
@@ -138,14 +140,20 @@ class InboundStore(RedisTransport):
     def _exchange_restoring(self, arguments: Arguments) -> tuple[Answer, Sequence[Any]]:
         """An exchange that is repeated if jobs have to be restored first."""
         for _ in range(MAX_RESTORES):
-            arguments["marker"] = self._recovery.marker()
-            data, *handed = self._server.send("exchange", encode(arguments))
+            marker = arguments["marker"] = self._recovery.marker()
+            unanswered = marker["unanswered"] = self._unanswered[-MAX_UNANSWERED:] or None
+            try:
+                data, *handed = self._server.send("exchange", encode(arguments))
+            except TransportUnavailable:
+                self._unanswered = [*(unanswered or ()), marker["next"]]
+                raise
             answer = self._answer_of(data)
             if answer.survived is not None:
                 self._recovery.restore_all(answer.survived)
             elif answer.has_lost_edges:
                 self._recovery.restore_edges(arguments.pop("feeding"))
             else:
+                self._unanswered = [] if unanswered else self._unanswered
                 return answer, handed
         raise TransportUnavailable(
             "Redis evicts this worker's tasks as fast as they are stored: raise maxmemory, or set "

@@ -59,9 +59,12 @@ if ARGS.settlements then
     answer.readied, answer.staged = Dependencies.readied(), Dependencies.staged
   end
 end
-local wanted = ARGS.reservation
-if not wanted then
-  if ARGS.marker then Marker.write() end
+local marker, wanted = ARGS.marker, ARGS.reservation
+if marker and marker.unanswered then Settle.all(Marker.releases()) end
+local is_overtaken = marker and wanted and Marker.is_overtaken()
+if is_overtaken then answer.due = NOW end
+if not wanted or is_overtaken then
+  if marker then Marker.write() end
   commit()
   return {cmsgpack.pack(answer)}
 end
@@ -87,7 +90,7 @@ for index, job in ipairs(leased) do
   else
     ids[index], answer.deliveries[index] = job.id, delivery(job)
     if job.joins then Dependencies.collect(job, index, handed) end
-    if job.child and ARGS.marker then
+    if job.child and marker then
       answer.feeding = answer.feeding or {}
       table.insert(answer.feeding, {job.id, job.child, job.has_more or false})
     end
@@ -97,6 +100,7 @@ local envelopes = Store.fields('envelopes', ids)
 for index, job in ipairs(messages) do
   answer.deliveries[#ids + index], envelopes[#ids + index] = delivery(job), wrapped[index]
 end
-if ARGS.marker and (ARGS.settlements or #answer.deliveries > 0) then Marker.write() end
+if marker and #answer.deliveries > 0 then Marker.note_deliveries(answer.deliveries) end
+if marker and (ARGS.settlements or #answer.deliveries > 0 or marker.unanswered) then Marker.write() end
 commit()
 return {cmsgpack.pack(answer), envelopes, handed}

@@ -2,6 +2,7 @@
 --
 -- ARGS.marker: "name", the number that the worker last saw stored ("expected"), and the "next" one.
 -- The number is a field of the hashes "jobs" and "envelopes", so it is lost whenever they are.
+-- "unanswered" are the numbers of exchanges whose reply the worker did not get.
 
 local MARKER_TTL = 7 * 86400
 local marker = ARGS.marker
@@ -27,7 +28,38 @@ function Marker.write()
   Store.write('ZADD', 'marker_ends', NOW + MARKER_TTL, marker.name)
 end
 
+-- Whether a later step has overtaken this one, whose worker then no longer waits for the reply.
+function Marker.is_overtaken()
+  read()
+  return in_jobs > marker.next
+end
+
+-- Remember the deliveries of this step (ids alone, or lists as in exchange.lua), in case its reply
+-- is lost.
+function Marker.note_deliveries(deliveries)
+  local noted = {marker.next}
+  for _, each in ipairs(deliveries) do
+    local is_plain = type(each) == 'string'
+    noted[#noted + 1] = is_plain and each or each[1]
+    noted[#noted + 1] = is_plain and Marks.FIRST_TOKEN or each[4]
+  end
+  Store.write('HSET', 'last_deliveries', marker.name, cmsgpack.pack(noted))
+end
+
+-- Settlements that release the deliveries which never reached the worker.
+function Marker.releases()
+  local data = Store.ask('HGET', 'last_deliveries', marker.name)
+  local noted, releases = data and cmsgpack.unpack(data) or {}, {}
+  for _, step in ipairs(marker.unanswered) do
+    if step == noted[1] then
+      for index = 2, #noted, 2 do releases[#releases + 1] = {'release', noted[index], noted[index + 1]} end
+    end
+  end
+  return releases
+end
+
 function Marker.delete(name)
+  Store.write('HDEL', 'last_deliveries', name)
   Store.write('HDEL', 'jobs', name)
   Store.write('HDEL', 'envelopes', name)
   Store.write('ZREM', 'marker_ends', name)
