@@ -254,6 +254,8 @@ class Loop:
     def _room(self, stuck: int) -> int:
         held_bytes = self._fetcher.held_bytes if self.in_pool else 0
         wanted = max(0, self._prefetch.target(stuck, held_bytes) - self.in_pool)
+        if self._throttle and self._is_release_pending():
+            return 0
         return self._taken.room(wanted) if self._taken else wanted
 
     def _exchange(self, limit: int | None) -> None:
@@ -312,6 +314,10 @@ class Loop:
                 self._look = True  # the first job of a line has not returned
         may_hold = may_hold and self._leave_at is None
         self._defer_surplus(self._prefetch.spare(self.in_pool) if may_hold else 0)
+
+    def _is_release_pending(self) -> bool:
+        """Whether the watchdog has withdrawn jobs and not said which. Later ones wait for them."""
+        return self._pool.inline and self.in_pool > self._pool.unstarted()
 
     def _defer_surplus(self, most_held: int) -> None:
         deferred = self._throttle.defer_surplus(most_held)

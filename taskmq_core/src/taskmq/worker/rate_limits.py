@@ -11,6 +11,7 @@ from __future__ import annotations
 import itertools
 import math
 from bisect import bisect_left, insort
+from collections import deque
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -19,6 +20,7 @@ from taskmq.clock import Clock
 from taskmq.config import QueueConfig
 from taskmq.envelope import Envelope, load
 from taskmq.errors import MalformedEnvelope, UnsupportedVersion
+from taskmq.hooks import MOST_HELD
 from taskmq.model.limits import Limit, Rate, following, opens_at, rate_of
 from taskmq.tasks import Task
 from taskmq.transport import MAX_BATCH_BYTES, Delivery
@@ -41,12 +43,15 @@ GRACE = 0.2
 LONGEST_WAIT = 5.0
 """Seconds after its time from which the line does not wait for a job in any case."""
 
+Order = tuple[int, float, int]
+"""The negated priority, when the job was queued, and a number for ties."""
+
 
 @dataclass(slots=True, order=True)
 class _Entry:
     """A job in a line."""
 
-    order: tuple[int, float, int]
+    order: Order
     job_id: str = field(compare=False)
     delivery: Delivery | None = field(default=None, compare=False)
     """``None`` while it is deferred."""
@@ -98,6 +103,7 @@ class Throttle:
         self._until: dict[str, float] = {}
         self._lines: dict[Key, _Line] = {}
         self._arrivals = itertools.count()
+        self._started: deque[tuple[str, Order]] = deque(maxlen=2 * MOST_HELD)  # for `refund`
         self._asked_at = self._drained_at = 0.0
         self._unsent: list[tuple[_Entry, float]] = []  # deferred, with their delays
         self.has_arrivals = False
@@ -162,6 +168,7 @@ class Throttle:
             for limit in self._limits_of(key):
                 self._until[limit.gate] = following(limit, self._until.get(limit.gate, 0.0), now)
             self._lines[key].remove(entry)
+            self._started.append((entry.job_id, entry.order))
             started += [entry.delivery] if entry.delivery else []
         return started
 
@@ -232,7 +239,8 @@ class Throttle:
             if (found := self._read(delivery)) is not None:
                 for limit in self._limits_of(found[0]):
                     self._until[limit.gate] = self._until.get(limit.gate, 0.0) - limit.interval
-                entry = self._entry_of(delivery, *found)
+                orders = [order for job_id, order in self._started if job_id == delivery.job_id]
+                entry = self._entry_of(delivery, *found, orders[-1] if orders else None)
                 entry.returns_at = self._clock.now() + GRACE
 
     def _read(self, delivery: Delivery) -> tuple[Key, Envelope] | None:
@@ -261,15 +269,18 @@ class Throttle:
         entry.may_hold = envelope.ack != "on_receipt" and delivery.queue not in self._with_quota
         return True
 
-    def _entry_of(self, delivery: Delivery, key: Key, envelope: Envelope) -> _Entry:
+    def _entry_of(
+        self, delivery: Delivery, key: Key, envelope: Envelope, order: Order | None = None
+    ) -> _Entry:
         line = self._lines.get(key) or self._lines.setdefault(key, _Line())
         entry = line.by_id.get(delivery.job_id)
         if entry is None:
             # By a time that all workers agree on. A retry goes behind what is there now.
             queued_at = max(envelope.enqueued_at, envelope.eta or 0.0)
             is_late = delivery.attempt > 1 or bool(envelope.after)
-            order = -delivery.priority, self._clock.now() if is_late else queued_at
-            entry = _Entry((*order, next(self._arrivals)), delivery.job_id)
+            queued_at = self._clock.now() if is_late else queued_at
+            order = order or (-delivery.priority, queued_at, next(self._arrivals))
+            entry = _Entry(order, delivery.job_id)
             line.by_id[delivery.job_id] = entry
             insort(line.entries, entry)
         return entry

@@ -259,7 +259,9 @@ class QueueConsumer:
             # jobs must neither block the queue at once nor pull in its whole backlog.
             collected = running + 1 - slots if self._unmet and not self._prefetch.finished else 0
             limited = min(len(jobs.deferred), (CELERY_MULTIPLIER - 1) * slots)
-            window = slots + self._prefetch.ahead(now, max(collected, limited))
+            needed = max(collected, limited)
+            ahead = self._prefetch.ahead(now, needed)
+            window = slots + (needed if ahead > needed and jobs.is_ready_large() else ahead)
         window = self.link.prefetch_limit(window)
         scheduled, limit = len(jobs.scheduled), self._app.conf.worker_eta_task_limit
         uncounted = min(scheduled, max(0, limit - window)) if limit else scheduled
