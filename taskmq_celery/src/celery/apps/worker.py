@@ -105,7 +105,7 @@ class Worker(WorkController):
 
     def on_close(self) -> None:
         shutdown_deadline.begin_shutdown()
-        if self._engine is not None:
+        if self._engine is not None and not self.restart_wanted:
             watch_shutdown(self._engine, self._end_process)
 
     def _end_process(self) -> None:

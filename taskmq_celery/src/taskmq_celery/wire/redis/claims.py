@@ -18,7 +18,7 @@ import os
 import time
 import uuid
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -86,14 +86,22 @@ class Claims:
 
     def take(self, redis: Pipelines, wanted: Mapping[str, int]) -> list[tuple[Slot, bytes]]:
         """Claim up to so many of the oldest messages of each list."""
+        return self.take_and_count(redis, wanted, ())[0]
+
+    def take_and_count(
+        self, redis: Pipelines, wanted: Mapping[str, int], lists: Collection[str]
+    ) -> tuple[list[tuple[Slot, bytes]], list[int]]:
+        """`take`, and the lengths of ``lists`` after it, in one round trip."""
         slots = [self._slot(source) for source, count in wanted.items() for _ in range(count)]
         moves = [("RPOPLPUSH", slot.source, slot.key) for slot in slots]
         self._unanswered = slots
-        payloads = (redis.atomically([*moves, *self._registration()]) or [])[: len(slots)]
+        counts = [("LLEN", key) for key in lists]
+        replies = redis.atomically([*moves, *counts, *self._registration()]) or []
+        payloads, sizes = replies[: len(slots)], replies[len(slots) : len(slots) + len(counts)]
         self._unanswered = []
         found = list(zip(slots, payloads, strict=True))
         self._reuse([slot for slot, payload in found if payload is None])
-        return [(slot, payload) for slot, payload in found if payload is not None]
+        return [(slot, payload) for slot, payload in found if payload is not None], sizes
 
     def delete(self, redis: Pipelines, slots: Sequence[Slot]) -> None:
         redis.call("DEL", *(slot.key for slot in slots))

@@ -21,7 +21,7 @@ from taskmq_celery.wire.messages import BrokerMessage, MalformedMessage
 from taskmq_celery.wire.polling import idle_interval, polling_interval
 from taskmq_celery.wire.priorities import priority_step
 from taskmq_celery.wire.redis.arrivals import Arrivals
-from taskmq_celery.wire.redis.claims import Claims, Owner, recover
+from taskmq_celery.wire.redis.claims import Claims, Owner, Slot, recover
 from taskmq_celery.wire.redis.diagnosis import connection_findings
 from taskmq_celery.wire.redis.fanout import FanoutReader
 from taskmq_celery.wire.redis.kombu_queues import KombuQueues
@@ -58,6 +58,7 @@ class RedisDriver(ClaimingDriver):
         self._fanout: Pipelines | None = None
         self._queues: KombuQueues | None = None
         self._gate = IdleGate(idle_interval(app.conf), self._activity)
+        self._has_backlog = True
         self._others: list[Owner] = []
         self._others_at = self._stranded_at = 0.0
 
@@ -119,11 +120,21 @@ class RedisDriver(ClaimingDriver):
 
     def _claim(self, queues: Sequence[str], limit: int) -> list[Fetched]:
         sources = self._sources(queues)
-        sizes = self._redis.send([("LLEN", key) for key in sources])
-        wanted = self._share(dict(zip(sources, sizes, strict=True)), sources, limit)
-        claimed = self._claims.take(self._redis, wanted) if wanted else []
+        claimed: list[tuple[Slot, bytes]] = []
+        if self._has_backlog:
+            sizes = self._redis.send([("LLEN", key) for key in sources])
+        else:  # a lone message needs no second round trip, and the first list is next in any case
+            first = next(iter(sources))
+            claimed, sizes = self._claims.take_and_count(self._redis, {first: 1}, sources)
+        left = sum(sizes)
+        if claimed:
+            self._order.rotate(sources[claimed[0][0].source][1])
+        elif wanted := self._share(dict(zip(sources, sizes, strict=True)), sources, limit):
+            claimed = self._claims.take(self._redis, wanted)
+            left -= len(claimed)
+        self._has_backlog = left > 0
         if self._arrivals is not None:
-            self._arrivals.expect(more=sum(sizes) > len(claimed))
+            self._arrivals.expect(more=self._has_backlog)
         found = [self.decode(sources[slot.source][1], payload, slot) for slot, payload in claimed]
         return self._without_placeholders(found)
 
