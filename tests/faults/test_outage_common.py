@@ -72,6 +72,7 @@ def test_reset_in_mid_command(hurt: Scene, measured: Measured, way: services.Way
         for _ in range(3):
             with producer.failing():
                 proxy.reset_after(10 if way is services.Way.REQUESTS else 0, way)
+                proxy.refuse()  # or a store may repeat the call by itself
             proxy.heal()
             # Only connections that exist are reset: it has to have one again.
             acknowledged = len(producer.acknowledged)

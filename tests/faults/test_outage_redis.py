@@ -194,11 +194,12 @@ def test_the_same_jobs_again_after_a_reset(
     submit(app, 0, 0)  # the server knows the script for several from now on
     batch = [app.seal(app.tasks["echo"].call(number), 0.0) for number in range(50)]
     proxy.reset_after(10 if way is services.Way.REQUESTS else 0, way)
+    proxy.refuse()  # or the store would repeat the call by itself
     with pytest.raises(TransportUnavailable):
         app.transport.enqueue(batch)
     proxy.heal()
     created = {each.created for each in app.transport.enqueue(batch)}
-    assert created == {way is services.Way.REQUESTS}
+    assert created == {True}  # by this call or by its first attempt
     assert stored(app)[2:] == [each.envelope.id for each in batch]
 
 
