@@ -84,6 +84,7 @@ __all__ = [
     "TaskNotBound",
     "TaskmqError",
     "TransportError",
+    "TransportTimeout",
     "TransportUnavailable",
     "UnknownDependency",
     "UnknownJob",
