@@ -126,3 +126,4 @@ nav:
       - adr/0021-batched-result-writes.md
       - adr/0022-a-worker-restores-what-redis-loses.md
       - adr/0023-retries-go-behind.md
+      - adr/0024-publish-receipts.md

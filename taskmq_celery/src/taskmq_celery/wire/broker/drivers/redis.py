@@ -25,6 +25,7 @@ from taskmq_celery.wire.redis.claims import Claims, Owner, Slot, recover
 from taskmq_celery.wire.redis.diagnosis import connection_findings
 from taskmq_celery.wire.redis.fanout import FanoutReader
 from taskmq_celery.wire.redis.kombu_queues import KombuQueues
+from taskmq_celery.wire.redis.list_sizes import ListSizes
 from taskmq_celery.wire.redis.native_store import stranded_jobs
 from taskmq_celery.wire.redis.payloads import parse_payload
 from taskmq_celery.wire.redis.pipelines import Options, Pipelines, is_temporary
@@ -53,6 +54,7 @@ class RedisDriver(ClaimingDriver):
         self._lists = learned["lists"]
         strategy = connection.transport_options.get("queue_order_strategy")
         self._order = cycle_by_name(strategy or "round_robin")()
+        self._sizes = ListSizes()
         self._subscription = ExitStack()
         self._arrivals: Arrivals | None = None
         self._fanout: Pipelines | None = None
@@ -122,16 +124,19 @@ class RedisDriver(ClaimingDriver):
         sources = self._sources(queues)
         claimed: list[tuple[Slot, bytes]] = []
         if self._has_backlog:
-            sizes = self._redis.send([("LLEN", key) for key in sources])
+            claimed, counts = [], self._sizes.lengths(self._redis, list(sources))
         else:  # a lone message needs no second round trip, and the first list is next in any case
             first = next(iter(sources))
-            claimed, sizes = self._claims.take_and_count(self._redis, {first: 1}, sources)
-        left = sum(sizes)
+            claimed, counts = self._claims.take_and_count(self._redis, {first: 1}, sources)
+        left, lengths = sum(counts), dict(zip(sources, counts, strict=True))
         if claimed:
             self._order.rotate(sources[claimed[0][0].source][1])
-        elif wanted := self._share(dict(zip(sources, sizes, strict=True)), sources, limit):
+        elif wanted := self._share(lengths, sources, limit):
+            most = min(self._sizes.most(key, lengths[key]) for key in wanted)
+            wanted = self._share(lengths, sources, most) if most < wanted.total() else wanted
             claimed = self._claims.take(self._redis, wanted)
             left -= len(claimed)
+        self._sizes.record([(slot.source, len(payload)) for slot, payload in claimed], lengths)
         self._has_backlog = left > 0
         if self._arrivals is not None:
             self._arrivals.expect(more=self._has_backlog)
