@@ -1,6 +1,8 @@
 """The engine's connection to Redis follows Celery's settings, or refuses them."""
 
+import kombu
 import pytest
+import redis
 from kombu.exceptions import OperationalError
 from tests import services
 from tests.waiting import PATIENCE
@@ -127,3 +129,16 @@ def test_max_batch_limits_a_canvas(site):
     with pytest.raises(Exception, match="limit is 10 jobs and dependencies"):
         chord([noop.s() for _ in range(20)])(noop.s())
     assert site.reserve(app) == []
+
+
+def test_a_publish_goes_on_after_its_queue_was_declared_on_a_new_connection(site, monkeypatch):
+    declare, errors = kombu.Queue.declare, [redis.ConnectionError("reset")]
+
+    def fail_once(queue, *arguments, **options):
+        if errors:
+            raise errors.pop()
+        return declare(queue, *arguments, **options)
+
+    monkeypatch.setattr(kombu.Queue, "declare", fail_once)
+    site.app().send_task("mark", ["once"])
+    assert (errors, site.redis.llen("celery")) == ([], 1)

@@ -257,8 +257,9 @@ class QueueConsumer:
         else:
             # A task's own strategy may collect more messages than there are slots. Rate-limited
             # jobs must neither block the queue at once nor pull in its whole backlog.
-            collected = running + 1 - slots if self._unmet and not self._prefetch.finished else 0
-            limited = min(len(jobs.deferred), (CELERY_MULTIPLIER - 1) * slots)
+            waiting = max(0, running + 1 - slots) if self._unmet else 0
+            collected = 0 if self._prefetch.finished else waiting
+            limited = min(len(jobs.deferred) + waiting, (CELERY_MULTIPLIER - 1) * slots)
             needed = max(collected, limited)
             ahead = self._prefetch.ahead(now, needed)
             window = slots + (needed if ahead > needed and jobs.is_ready_large() else ahead)

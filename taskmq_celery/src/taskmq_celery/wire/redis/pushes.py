@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 from kombu.transport.redis import Channel
 from kombu.utils.json import dumps
+from redis import ConnectionError as RedisConnectionError
 from redis import Redis, ResponseError, WatchError
 
 from taskmq.transports.redis.options import Options
@@ -150,6 +151,8 @@ def _wrap_put() -> None:
 
 
 def _put_once(publish: _Publish, channel: Any, queue: str, message: Any) -> None:
+    if channel.connection is None:  # kombu has reconnected while it declared the queue
+        raise RedisConnectionError("the channel was closed before the message was sent")
     pusher: _Pusher | None = vars(channel).get("_pusher")
     if pusher is None or pusher.pool is not channel.pool:
         pusher = channel._pusher = _Pusher(channel, may_use_lua=publish.may_use_lua)
