@@ -127,3 +127,4 @@ nav:
       - adr/0022-a-worker-restores-what-redis-loses.md
       - adr/0023-retries-go-behind.md
       - adr/0024-publish-receipts.md
+      - adr/0025-shutdown-in-an-outage.md
