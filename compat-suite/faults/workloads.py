@@ -63,14 +63,12 @@ def long(caller: Caller) -> None:
 
 
 def eta(caller: Caller) -> None:
-    for _ in range(10):
-        caller.send(caller.task(), countdown=COUNTDOWN)
     caller.send(caller.task("retry_once", delay=COUNTDOWN))
     caller.send(caller.task("retry_once", delay=1, until=Gate.RELEASE.value))
     caller.wait_until_started()
-    # The queue is FIFO: once this task starts, the worker has accepted those before it.
-    caller.send(caller.task())
-    caller.wait_until_started()
+    for _ in range(10):
+        caller.send(caller.task(), countdown=COUNTDOWN)
+    caller.wait_until_accepted()
     caller.wait_for_fault()
     caller.send(caller.task(), countdown=1)
 
@@ -79,6 +77,7 @@ def retry_storm(caller: Caller) -> None:
     """Enough retries to fill two slots, until a task that is queued behind them has run."""
     for _ in range(10):
         caller.send(caller.task("poll"))
+    caller.wait_until_accepted()
     caller.wait_for_fault()
     caller.wait_until_healed()
     for _ in range(5):
@@ -89,6 +88,7 @@ def retry_storm(caller: Caller) -> None:
 def rate_limited(caller: Caller) -> None:
     for _ in range(45):
         caller.send(caller.task("limited"))
+    caller.wait_until_accepted()
     caller.ready()
 
 

@@ -56,8 +56,7 @@ class Caller:
         if result is not None:
             for key in keys:
                 record("sent", key)
-            if "countdown" not in options:
-                self._first_steps.update(keys[:1])
+            self._first_steps.update(keys[:1])
         return result
 
     def get(self, result: Any, expected: object = "done") -> None:
@@ -82,10 +81,19 @@ class Caller:
         return value
 
     def wait_until_started(self) -> None:
-        """Wait until a worker has begun each call so far, except those with a countdown."""
+        """Wait until a worker has begun each call so far."""
+        self._wait_for_start(self._first_steps)
+
+    def wait_until_accepted(self) -> None:
+        """Wait until a worker has taken each call so far from the queue, which is FIFO."""
+        key = f"marker-{self._workload}"
+        signature("work", kwargs={"key": key}).apply_async(ignore_result=True)
+        self._wait_for_start({key})
+
+    def _wait_for_start(self, keys: set[str]) -> None:
         deadline = time.monotonic() + START_TIMEOUT
         while time.monotonic() < deadline:
-            if self._first_steps <= self._ledger.keys("started") | self._ledger.keys("retried"):
+            if keys <= self._ledger.keys("started") | self._ledger.keys("retried"):
                 return
             time.sleep(POLL_INTERVAL)
 
