@@ -63,14 +63,15 @@ class Deployment:
         self._running.pop(host.name).kill()
 
     def retry_storm(self, sender: Host, outage: str) -> None:
-        """Send a storm, cause the outage if the setup has it, and wait for the storm to end.
+        """If the setup has this outage, cause it during a storm, and wait for the storm to end.
 
         Waiting here matters: after the rollback, Celery would finish a storm that had stalled.
         """
+        if outage not in self._setup.outages:
+            return
         storm = f"storm-{uuid.uuid4().hex}"
         self.run(sender, "python", "-m", "shop.storm", storm)
-        if cause_outage := self._setup.outages.get(outage):
-            cause_outage()
+        self._setup.outages[outage]()
         tasks = {key for key in self.ledger.keys("sent") if key.startswith(storm)}
         if not self._wait(lambda: tasks <= self.ledger.keys("finished")):
             left = len(tasks - self.ledger.keys("finished"))

@@ -112,7 +112,7 @@ class Procedure:
         self._fleet.each(Deployment.start, worker, wire)
 
     def _retry_storm(self, outage: str) -> None:
-        self._fleet.log(f"retry storm; on Redis, with a {outage}")
+        self._fleet.log(f"on Redis: retry storm and {outage}")
         sender = replace(self._senders[-1], name="storm")
         self._fleet.each(Deployment.retry_storm, sender, outage)
 
