@@ -44,6 +44,12 @@ def test_doctor_lists_the_differences_of_this_configuration(site):
         assert expected in done.stdout
 
 
+def test_doctor_names_both_accepted_differences(site):
+    report = site.program.celery("-A", "proj", "doctor").stdout
+    assert "loses its broker connection" in report
+    assert "deleting the Redis list does not" in report
+
+
 def test_doctor_fails_without_showing_the_password(site, start_service):
     url = start_service(services.Redis, password="right").url.replace("right", "mistyped")  # noqa: S106
     done = site.program.celery("-A", "proj", "doctor", "--json", CELERY_BROKER_URL=url)

@@ -64,6 +64,11 @@ def _settings(app: Any) -> Iterator[Finding]:
         advice = "" if wire.broker == "store" else "; set TASKMQ_WIRE=celery while any are left"
         text = f"{native} are native jobs, which Celery workers cannot run{advice}"
         yield Finding("differs", "wire", text)
+        if wire.broker == "redis":
+            text = (
+                "celery purge drops the ready steps of a canvas; deleting the Redis list does not"
+            )
+            yield Finding("differs", "purge", text)
     for name, reason in unused_settings(conf).items():
         if name not in PREFORK_ONLY or conf.worker_pool != "prefork":
             yield Finding("differs", name, f"has no effect: {reason}")
@@ -74,7 +79,8 @@ def _tasks(app: Any) -> Iterator[Finding]:
     tasks = {name: task for name, task in app.tasks.items() if not name.startswith("celery.")}
     yield Finding("ok", "tasks", f"{len(tasks)} registered")
     if repeated := [name for name, task in tasks.items() if task.acks_late is None]:
-        text = "run again if their worker dies, where Celery loses them; acks_late=False opts out"
+        text = "can run again if their worker dies or loses its broker connection"
+        text += "; acks_late=False opts out"
         yield Finding("differs", "delivery", f"these tasks {text}: {_some(repeated)}")
     if once := list(at_most_once_tasks(app) & tasks.keys()):
         text = "run at most once (acks_late=False), so their workers do not prefetch"
