@@ -8,7 +8,7 @@ from importlib.resources import files
 import pytest
 
 from taskmq.states import TRANSITIONS
-from taskmq.transports.redis.scripts import COMMANDS, MODULES, script
+from taskmq.transports.redis.scripts import COMMANDS, CONTINUED_IN, MODULES, script
 
 FOLDER = files("taskmq.transports.redis") / "lua"
 NAMES = sorted(item.name.removesuffix(".lua") for item in FOLDER.iterdir())
@@ -16,6 +16,7 @@ NAMES = sorted(item.name.removesuffix(".lua") for item in FOLDER.iterdir())
 
 def test_every_file_is_part_of_a_script() -> None:
     used = {part for parts in COMMANDS.values() for part in parts} | set(COMMANDS)
+    used |= {part for module in used for part in CONTINUED_IN.get(module, ())}
     assert sorted(used) == NAMES
 
 

@@ -114,7 +114,8 @@ def _hashed(name: str, source: str) -> Script:
 def _module(name: str) -> str:
     """A file whose functions are made when they are first asked for."""
     constants = MODULES[name]
-    text = f"{constants()}\n{_read(name)}" if constants else _read(name)
+    files = [_read(each) for each in (name, *CONTINUED_IN.get(name, ()))]
+    text = "\n".join([constants(), *files] if constants else files)
     return f"lazily({name.capitalize()}, function()\n{text}\nend)"
 
 
@@ -161,3 +162,8 @@ MODULES: dict[str, Callable[[], str] | None] = {
     "failures": None,
 }
 """The files that make functions of a table of their name, and the constants that they need."""
+CONTINUED_IN = {
+    "dependencies": ("dependencies_repair",),
+    "inbound": ("inbound_lease", "inbound_take"),
+}
+"""Further files of a module, which see the locals of those before them."""

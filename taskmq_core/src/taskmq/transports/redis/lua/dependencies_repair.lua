@@ -1,0 +1,74 @@
+-- Set dependencies right again after a replay, or after the server lost keys. Continues dependencies.lua.
+
+-- A job is out of the dead letters: whoever waits takes it into account again, and what was skipped
+-- because of it waits again.
+function Dependencies.restore(job)
+  local restored = {job}
+  while #restored > 0 do
+    local parent = table.remove(restored)
+    for _, dependent in ipairs(dependents(parent)) do
+      local value = edge(dependent, parent.id) or ''
+      if value == LOST then
+        set_edge(dependent, parent.id, UNMET)
+        count(dependent, 'lost', -1)
+      elseif string.sub(value, 1, 1) == LOSS and dependent.state == 'WAITING' then
+        set_edge(dependent, parent.id, UNMET)
+        dependent.pending = dependent.pending + 1
+        count(dependent, 'losses', -1)
+      end
+      if dependent.state == 'SKIPPED' and not dependent.run_if and not dependent.lost then
+        dependent.finished_at = nil
+        Moves.move(dependent, 'dependency_replayed')
+        append(restored, dependent)
+      end
+    end
+  end
+end
+
+-- Whether a job knows that one of its dependencies has ended.
+function Dependencies.has_ended(job, dependency)
+  local value = edge(job, dependency)
+  return value and value ~= UNMET
+end
+
+-- Whether the server has evicted a key by which the end of a job reaches those that wait for it.
+function Dependencies.is_damaged(job)
+  if job.has_more and Store.ask('EXISTS', 'dependents:' .. job.id) == 0 then return true end
+  for _, dependent in ipairs(dependents(job, SLICE)) do
+    if dependent.state == 'WAITING' and not edge(dependent, job.id) then return true end
+  end
+end
+
+-- Let these jobs wait for a job again, unless it still knows its dependents.
+function Dependencies.relink(job, ids)
+  local key = 'dependents:' .. job.id
+  if #ids == 0 or job.child and (not job.has_more or Store.ask('EXISTS', key) == 1) then return end
+  Store.ask('DEL', key)
+  job.child, job.has_more, job.feeds = ids[1], #ids > 1 or nil, true
+  for index = 2, #ids do Store.write('RPUSH', key, ids[index]) end
+  Jobs.save(job)
+end
+
+-- Store edges that were lost: pairs of a dependency and what it has handed over, or false if that is
+-- not known. A waiting job that lacks nothing then becomes ready.
+function Dependencies.repair(job, edges)
+  if #edges == 0 then return end
+  for _, each in ipairs(edges) do
+    local dependency, known = each[1], each[2]
+    local value = edge(job, dependency)
+    if not value and not known then
+      local parent = Jobs.get(dependency)
+      local result = parent and parent.has_result and Store.ask('HGET', 'results', dependency)
+      known = result and FULL .. result
+    end
+    if not value or known and value == UNMET then set_edge(job, dependency, known or UNMET) end
+  end
+  job.joins = true
+  Jobs.save(job)
+  if job.state ~= 'WAITING' then return end
+  job.pending = 0
+  for _, value in ipairs(Store.ask('HVALS', 'edges:' .. job.id)) do
+    if value == UNMET or value == LOST then job.pending = job.pending + 1 end
+  end
+  if job.pending == 0 and not job.delegated_to then conclude(job, nil, {}) end
+end

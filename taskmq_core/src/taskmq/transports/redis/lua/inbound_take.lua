@@ -1,0 +1,103 @@
+-- Choose between the messages and the ready jobs of each queue. Continues inbound.lua.
+
+-- What a queue has at one priority level, or nil. Placeholders of jobs that are gone are removed.
+local function line_of(queue, level)
+  local key, steps, ready = key_of(queue.name, level), lists.steps, 0
+  if queue.has_jobs then
+    local below = steps[level + 1] and '(' .. steps[level + 1] or '+inf'
+    ready = Store.ask('ZCOUNT', 'ready:' .. queue.name, level > 1 and steps[level] or '-inf', below)
+  end
+  local size = count('LLEN', key)
+  local has_retries = queue.has_held and Store.ask('EXISTS', 'behind:' .. key) == 1
+  if size + ready == 0 and not has_retries then return end
+  local marked = math.min(placeholders.get(key), size)
+  if marked > ready then
+    size, marked = size - call('LREM', key, ready - marked, lists.placeholder), ready
+  end
+  if marked ~= placeholders.get(key) then placeholders.add(key, marked - placeholders.get(key)) end
+  return {
+    queue = queue, key = key, size = size, ready = ready, priority = 0 - steps[level],
+    has_retries = has_retries,
+  }
+end
+
+local function is_placeholder(message)  -- another consumer may have encoded it again
+  return #message < 2 * #lists.placeholder and string.find(message, lists.placeholder_tag, 1, true)
+end
+
+-- Whether the first ready job of a line is a native job that has never been delivered.
+local function starts_with_new_job(line)
+  if line.is_native == nil then
+    local key = 'ready:' .. line.queue.name
+    local first = Store.ask('ZRANGEBYSCORE', key, 0 - line.priority, '+inf', 'LIMIT', 0, 1)[1]
+    local job = first and Jobs.get(Lanes.id(first))
+    line.is_native = job and job.token == 0 or false
+  end
+  return line.is_native
+end
+
+-- Whether the list comes before the ready jobs of its line.
+local function is_turn_of_list(line)
+  local marked = placeholders.get(line.key)
+  if line.ready <= marked then return true end
+  if line.size <= marked or not starts_with_new_job(line) then return false end
+  local is_next = message_is_next.get(line.key) > 0
+  message_is_next.add(line.key, is_next and -1 or 1)
+  return is_next
+end
+
+-- Take the next of a line: a message is popped, a ready job counted. False if there is none.
+local function take_one(line, popped)
+  release_retries(line)
+  while line.size > 0 and is_turn_of_list(line) do
+    local message = call('RPOP', line.key)
+    line.size = message and line.size - 1 or 0
+    if line.has_retries then taken.add(line.key, 1) end
+    if message and not is_placeholder(message) then
+      popped[#popped + 1] = {message = message, line = line}
+      bytes = bytes + #message
+      return true
+    end
+    local is_for_a_step = placeholders.get(line.key) > 0
+    if is_for_a_step then placeholders.add(line.key, -1) end
+    if is_for_a_step and line.ready > 0 then break end
+    release_retries(line)
+  end
+  if line.ready == 0 then return false end
+  line.ready, line.queue.quota = line.ready - 1, line.queue.quota + 1
+  return true
+end
+
+-- Whether `Inbound.take` has stopped before the reservation was filled, although more may wait.
+function Inbound.is_unfinished(wanted)
+  return released >= MOST_RELEASED or bytes >= wanted.max_bytes
+end
+
+-- Lease messages, and narrow the reservation to the ready jobs whose turn has come.
+function Inbound.take(wanted)
+  save_lists()
+  local popped, left = {}, wanted.limit
+  for _, queue in ipairs(wanted.queues) do
+    queue.room, queue.quota = queue.quota or left, 0
+    queue.has_jobs = Signals.top(queue.name) ~= nil
+    queue.has_held = Store.ask('EXISTS', 'held:' .. queue.name) == 1
+  end
+  for level = 1, #lists.steps do
+    local lines, turn = {}, 1
+    for _, queue in ipairs(wanted.queues) do
+      if left > 0 and queue.room > 0 then lines[#lines + 1] = line_of(queue, level) end
+    end
+    while left > 0 and #lines > 0 and bytes < wanted.max_bytes do
+      local line = lines[turn]
+      if line.queue.room > 0 and take_one(line, popped) then
+        left, line.queue.room = left - 1, line.queue.room - 1
+        if not lists.in_order then turn = turn + 1 end
+      else
+        table.remove(lines, turn)
+      end
+      if turn > #lines then turn = 1 end
+    end
+  end
+  wanted.limit = wanted.limit - left - #popped
+  return lease_all(popped, wanted)
+end
