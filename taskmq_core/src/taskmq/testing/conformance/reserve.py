@@ -200,6 +200,14 @@ def repeated_reservations_of_nothing_are_harmless(subject: Subject) -> None:
 
 
 @case()
+def named_reservation_is_bounded_in_bytes(subject: Subject) -> None:
+    """Naming large jobs does not lift the bound."""
+    names = [subject.add(args=["x" * (MAX_BATCH_BYTES // 8)]) for _ in range(24)]
+    count = len(subject.reserve(limit=100, jobs=names))
+    holds(0 < count <= 9, f"between 1 and 9 large jobs in one exchange, not {count}")
+
+
+@case()
 def reservation_is_bounded_in_bytes(subject: Subject) -> None:
     """Large jobs come a few at a time, and the answer says that more can be had at once."""
     size = MAX_BATCH_BYTES // 8

@@ -72,7 +72,7 @@ def deferred_job_goes_behind_on_request(subject: Subject) -> None:
     equal([delivery.job_id for delivery in subject.reserve(limit=2)], [second, first], "the order")
 
 
-@case("fair_turns")
+@case("fair_turns", "fifo")
 def retried_job_gets_a_new_turn(subject: Subject) -> None:
     """Retries of one key do not keep the other keys waiting."""
     failing = subject.add(fair=Fair("a"))

@@ -18,6 +18,7 @@ import msgspec
 from taskmq.clock import Clock, SystemClock
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportError
+from taskmq.model.deliveries import MAX_BATCH_BYTES, is_full
 from taskmq.records import Readied
 from taskmq.transport import (
     Ack,
@@ -80,7 +81,7 @@ class Deliveries:
         try:
             answer = self._take_readied(answer, reservation, queues)
             self._announce(settlements, answer)
-            while len(answer.deliveries) < reservation.limit:
+            while len(answer.deliveries) < reservation.limit and not _is_large(answer):
                 rest = _rest(reservation, answer)
                 if answer.waiting_priority is None:
                     if not self._consumer.buffer.count(queues):
@@ -94,6 +95,8 @@ class Deliveries:
         except TransportError as error:
             # What is settled and reserved already must be told; the next exchange has the error.
             logger.debug("reserved only some of the available jobs: %s", error)
+        if _is_large(answer) and answer.waiting_priority is not None:
+            answer = msgspec.structs.replace(answer, next_due_at=self._clock.now())
         if len(answer.deliveries) >= reservation.limit:
             self._consumer.satisfied(queues)
             if answer.waiting_priority is not None:
@@ -127,7 +130,7 @@ class Deliveries:
         made ready, without a message. So a chain costs its steps no way to the broker and back."""
         rest = _rest(wanted, answer)
         ready = [job for job in answer.readied if job.queue in queues]
-        if not ready or rest.limit < 1 or self._consumer.buffer.count(queues):
+        if not ready or rest.limit < 1 or _is_large(answer) or self._consumer.buffer.count(queues):
             return answer
         ready.sort(key=lambda job: -job.priority)  # stable
         named = [job.job_id for job in ready[: rest.limit]]
@@ -172,7 +175,7 @@ class Deliveries:
         """Acknowledge what was delivered, and what the store had other plans for: it comes back by
         the store. What there was no room for stays here."""
         got = {delivery.job_id for delivery in answer.deliveries}
-        if len(got) < wanted.limit:
+        if len(got) < wanted.limit and not is_full(answer.deliveries):
             self._consumer.done(arrivals)
             return
         now = self._clock.now()
@@ -224,6 +227,11 @@ def _notices_of(settlement: Settlement, now: float) -> Iterator[Notice]:
 
 def _later(instant: float, now: float) -> float | None:
     return instant if instant > now else None
+
+
+def _is_large(answer: Exchange) -> bool:
+    """Whether an answer is too large for another step, which can add a whole batch to it."""
+    return sum([len(each.envelope) for each in answer.deliveries]) >= MAX_BATCH_BYTES // 8
 
 
 def _rest(reservation: Reservation, answer: Exchange) -> Reservation:

@@ -103,7 +103,7 @@ class Claim:
         open_queues = [queue for queue, top in tops.items() if top is not None]
         places = {name: place for place, name in enumerate(dict.fromkeys(self._wanted.jobs or ()))}
         wanted = {"jobs": json_of(places), "queues": json_of(open_queues), "now": self._now}
-        rows = self._connection.execute(SQL["claim_named"], wanted).fetchall()
+        rows = self._within_size(SQL["claim_named"], wanted)
         rows.sort(key=lambda row: places[row[1]])
         for queue, group in groupby(rows, key=lambda row: str(row[QUEUE])):
             self._lease_first(queue, list(group), self._at_most(queue, self._left))
@@ -162,7 +162,9 @@ class Claim:
             return self._within_size(SQL["claim"], (queue, self._now, count))
         return self._within_size(SQL["claim_level"], (queue, level, self._now, count))
 
-    def _within_size(self, query: str, values: tuple[object, ...]) -> list[Claimed]:
+    def _within_size(
+        self, query: str, values: tuple[object, ...] | Mapping[str, object]
+    ) -> list[Claimed]:
         """The first rows of a query, up to the one that fills the batch."""
         rows: list[Claimed] = []
         size = self._bytes

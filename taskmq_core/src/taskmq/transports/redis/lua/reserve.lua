@@ -218,8 +218,9 @@ local function take_named(ids)
   for _, queue in ipairs(wanted.queues) do open[queue.name] = queue end
   for _, job in ipairs(Jobs.all(ids)) do
     local queue = open[job.queue]
-    if left() < 1 then break end
+    if left() < 1 or bytes >= wanted.max_bytes then break end
     if queue and is_open(queue) and Lanes.is_ready(job) and try(job) then
+      bytes = bytes + Store.ask('HSTRLEN', 'envelopes', job.id)
       if queue.quota then queue.quota = queue.quota - 1 end
       serve({job})
     end

@@ -10,7 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from taskmq.envelope import Sealed
-from taskmq.model.deliveries import MAX_BATCH_BYTES, goes_behind
+from taskmq.model.deliveries import MAX_BATCH_BYTES, goes_behind, is_full
 from taskmq.model.weighted_turns import Turns
 from taskmq.records import Readied
 from taskmq.states import JobState
@@ -131,7 +131,7 @@ def _reserve(
     store.load(wanted.jobs)
     deliveries: list[Delivery] = []
     for job in map(store.loaded.get, wanted.jobs):
-        if len(deliveries) >= wanted.limit:
+        if len(deliveries) >= wanted.limit or is_full(deliveries):
             break
         if job is not None and job.is_ready and job.queue in open_queues(wanted, deliveries):
             deliveries.append(lease(store, job, wanted, now))

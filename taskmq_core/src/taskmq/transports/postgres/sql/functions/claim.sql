@@ -241,18 +241,20 @@ DECLARE
     v_gate text;
     v_is_stale boolean := true;
     v_filled taskmq.lane[] := '{}';
+    v_room bigint := 4194304;  -- taskmq.transport.MAX_BATCH_BYTES
 BEGIN
     seqs := '{}';
     WHILE v_is_stale LOOP
         v_is_stale := false;
         FOR r IN
-            SELECT j.seq, j.queue, j.priority, j.limits, j.rank, j.workflow, array_position(p_queues, j.queue) AS i
+            SELECT j.seq, j.queue, j.priority, j.limits, j.rank, j.workflow, array_position(p_queues, j.queue) AS i,
+                octet_length(j.envelope) AS size
             FROM (SELECT name, min(n) AS n FROM unnest(p_names) WITH ORDINALITY AS g (name, n) GROUP BY name) AS named
             JOIN taskmq.jobs AS j ON j.id = ANY (ARRAY[named.name])
             WHERE j.phase + 0 = 2 AND j.queue = ANY (p_queues) AND (j.expires_at IS NULL OR j.expires_at > p_now)
             ORDER BY named.n FOR UPDATE OF j SKIP LOCKED
         LOOP
-            EXIT WHEN v_is_stale OR cardinality(seqs) >= p_count OR held >= 5000;
+            EXIT WHEN v_is_stale OR cardinality(seqs) >= p_count OR held >= 5000 OR v_room <= 0;
             CONTINUE WHEN p_tops[r.i] IS NULL OR left_of[r.i] < 1;
             CONTINUE WHEN NOT p_alone AND (r.limits IS NOT NULL OR r.rank > 0);
             v_gate := NULL;
@@ -277,6 +279,7 @@ BEGIN
                     PERFORM taskmq.serve(r.seq);
                 END IF;
                 seqs := seqs || r.seq;
+                v_room := v_room - r.size;
                 left_of[r.i] := left_of[r.i] - 1;
             END IF;
             IF r.limits IS NOT NULL THEN
