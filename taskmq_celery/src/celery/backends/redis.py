@@ -180,7 +180,7 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
     def _create_client(self, **params: Any) -> Any:
         pool = self._get_pool(**params)
         if _redis is not None and isinstance(pool, _redis.ConnectionPool):
-            pool.connection_class = interruptible(pool.connection_class)
+            pool.connection_class = interruptible(pool.connection_class, _redis.TimeoutError)
         return self._get_client()(connection_pool=pool)
 
     def _get_client(self) -> Any:

@@ -19,6 +19,8 @@ CHECK_INTERVAL = 1.0
 
 
 class _Interruptible(_Base):  # type: ignore[misc]  # see _Base
+    timeout_error: type[Exception]
+
     def connect(self, *args: Any, **kwargs: Any) -> Any:
         shutdown_deadline.check()
         return super().connect(*args, **kwargs)
@@ -39,14 +41,13 @@ class _Interruptible(_Base):  # type: ignore[misc]  # see _Base
         while not self.can_read(timeout=min(CHECK_INTERVAL, timeout)):
             shutdown_deadline.check()
             if time.monotonic() - began_at >= timeout:
-                import redis  # the driver is optional
-
-                raise redis.TimeoutError("Timeout reading from socket")
+                raise self.timeout_error("Timeout reading from socket")
 
 
 @cache
-def interruptible(connection_class: type) -> type:
-    """A subclass whose waits end at `shutdown_deadline`."""
+def interruptible(connection_class: type, timeout_error: type[Exception]) -> type:
+    """A subclass whose waits end at `shutdown_deadline`. ``timeout_error`` is the driver's."""
     if issubclass(connection_class, _Interruptible):
         return connection_class
-    return type(connection_class.__name__, (_Interruptible, connection_class), {})
+    bases = (_Interruptible, connection_class)
+    return type(connection_class.__name__, bases, {"timeout_error": timeout_error})

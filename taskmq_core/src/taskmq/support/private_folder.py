@@ -30,7 +30,7 @@ def write_private(name: str, data: bytes) -> Path:
 
 
 def _folder() -> Path:
-    if os.name == "posix":
+    if hasattr(os, "geteuid"):
         return Path(os.environ.get("TMPDIR") or "/tmp", f"taskmq-{os.geteuid()}")  # noqa: S108  # see _checked
     import tempfile  # slow to import
 
@@ -40,7 +40,9 @@ def _folder() -> Path:
 def _checked(folder: Path) -> Path:
     """Anybody can create a name in the temporary directory."""
     found = folder.lstat()
-    is_private = os.name != "posix" or (found.st_uid == os.geteuid() and not found.st_mode & 0o077)
+    is_private = not hasattr(os, "geteuid") or (
+        found.st_uid == os.geteuid() and not found.st_mode & 0o077
+    )
     if not (stat.S_ISDIR(found.st_mode) and is_private):
         raise PermissionError(f"{folder} must be a directory that only this user can access")
     return folder
