@@ -71,8 +71,8 @@ def test_reset_in_mid_command(hurt: Scene, measured: Measured, way: services.Way
     with hurt.outage(f"reset-{way.name.lower()}", measured) as producer:
         for _ in range(3):
             with producer.failing():
+                proxy.refuse()  # first, or a store may repeat the call on a new connection
                 proxy.reset_after(10 if way is services.Way.REQUESTS else 0, way)
-                proxy.refuse()  # or a store may repeat the call by itself
             proxy.heal()
             # Only connections that exist are reset: it has to have one again.
             acknowledged = len(producer.acknowledged)

@@ -102,6 +102,8 @@ def test_killed_between_the_settlement_and_its_messages(
             runs.append(run)
             crew.wait(lambda run=run: run.result.state is JobState.SUCCEEDED, f"join {number}")  # type: ignore[misc]
             assert run.get(timeout=0) == sum(range(WIDTH))
+        # The other worker can find the last join in the store before its sender gets to die.
+        crew.wait(lambda: len(list(tmp_path.glob("killed-*"))) >= ROUNDS, "the last kill")
     finally:
         crew.close()
     killed = len(list(tmp_path.glob("killed-*")))

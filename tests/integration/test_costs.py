@@ -226,9 +226,10 @@ def test_no_job_costs_more_than_it_did(store: Store, request: pytest.FixtureRequ
 
 def test_a_task_of_celerys_programs_costs_no_more_than_it_did(redis_url: str) -> None:
     """Functions of Python for each ``delay``, of the shim, the engine and the driver; then for each
-    run."""
+    run. A quarter of ``delay`` goes to the receipt, the connection limit and the check for a
+    connection that was cut while idle."""
     sent, ran = measured_apart(redis_url, JOBS)
-    assert (sent <= 80, ran <= 135) == (True, True), (sent, ran)
+    assert (sent <= 108, ran <= 135) == (True, True), (sent, ran)
 
 
 def test_a_celery_task_with_a_stored_result(redis_url: str, redis_server: services.Redis) -> None:
@@ -236,9 +237,10 @@ def test_a_celery_task_with_a_stored_result(redis_url: str, redis_server: servic
     redis_server.cli("CONFIG", "RESETSTAT")
     main, ran = measured_apart(redis_url, JOBS, "with_results")
     asked = calls_of(redis_server)
-    assert (main <= 34, ran <= 200) == (True, True), (main, ran, asked)
-    assert asked["eval"] + asked["evalsha"] < 20
-    assert sum(asked.values()) / JOBS < 5.6  # LPUSH, RPOP, SET and two PUBLISH
+    assert (main <= 40, ran <= 200) == (True, True), (main, ran, asked)
+    assert asked["eval"] + asked["evalsha"] < JOBS + 20  # one for each publish
+    # The publish: EVAL, with LPUSH and the receipt's GET and SET. Then RPOP, SET and two PUBLISH.
+    assert sum(asked.values()) / JOBS < 8.6
 
 
 def test_a_task_of_celerys_programs_is_sent_in_one_round_trip(
@@ -251,8 +253,9 @@ def test_a_task_of_celerys_programs_is_sent_in_one_round_trip(
         for number in range(JOBS):
             task.delay(number)
         asked = calls_of(redis_server)
-    assert asked["lpush"] == JOBS
-    assert sum(asked.values()) < JOBS + 10  # opening the engine's connection
+    assert asked.pop("eval") == JOBS
+    assert [asked.pop(name) for name in ("get", "lpush", "set")] == [JOBS] * 3  # in that script
+    assert sum(asked.values()) < 10
 
 
 def test_finalizers_of_earlier_garbage_are_not_counted():

@@ -19,6 +19,7 @@ from taskmq.transport import (
     Ack,
     DeadLetter,
     Delivery,
+    Nack,
     Release,
     Reservation,
     RetryLater,
@@ -127,16 +128,21 @@ def test_a_job_refused_by_its_second_limit_does_not_let_a_less_urgent_one_pass_i
     assert ids(store.reserve(wanted("q", limit=1))) == ["j2"]
 
 
-def test_a_job_that_comes_back_to_a_rate_is_before_later_ones(
-    store: Transport, clock: FakeClock
+@pytest.mark.parametrize(
+    ("come_back", "first_after"),
+    [(lambda it: Nack(it, 1.0), "j1"), (lambda it: RetryLater(it, 1.0, FAILED), "j2")],
+    ids=["interrupted", "retried"],
+)
+def test_a_job_that_comes_back_to_a_rate_keeps_its_place_unless_it_is_retried(
+    store: Transport, clock: FakeClock, come_back, first_after
 ) -> None:
     store.enqueue([job("j1", limits=(SLOW,)), job("j2", limits=(SLOW,))])
     (first,) = store.reserve(wanted("q"))
-    store.settle([RetryLater(first, 1.0, FAILED)])
+    store.settle([come_back(first)])
     clock.advance(1.0)
     assert ids(store.reserve(wanted("q"))) == []
     clock.advance(7.0)
-    assert ids(store.reserve(wanted("q"))) == ["j1"]
+    assert ids(store.reserve(wanted("q"))) == [first_after]
 
 
 def test_a_job_that_waits_for_a_rate_follows_one_that_gave_its_start_back(

@@ -294,13 +294,17 @@ class ReplayReusesTokens(MemoryTransport):
         return super().replay(job_ids, envelopes)
 
 
-class RetryLosesItsPlace(Altered):
-    """A retried job queues up again at the end."""
+class RetryKeepsItsPlace(MemoryTransport):
+    """A retried job stays ahead of the jobs that were stored after it."""
 
-    def settlement(self, settlement: Settlement) -> Settlement:
-        if isinstance(settlement, RetryLater):
-            self._store.jobs[settlement.delivery.job_id].sequence += 1_000
-        return settlement
+    def exchange(self, settlements=(), reservation=None):
+        retried = [each.delivery.job_id for each in settlements if isinstance(each, RetryLater)]
+        jobs = self._store.jobs
+        places = {job_id: jobs[job_id].sequence for job_id in retried if job_id in jobs}
+        answer = super().exchange(settlements, reservation)
+        for job_id, place in places.items():
+            jobs[job_id].sequence = place
+        return answer
 
 
 class RevokesAnonymously(MemoryTransport):
@@ -441,7 +445,7 @@ BUGS: list[tuple[type[MemoryTransport], str]] = [
     (ReleaseCounts, "defer/released_job_is_visible_at_once"),
     (ReplayForgetsHistory, "deadletter/replayed_job_starts_anew"),
     (ReplayReusesTokens, "deadletter/settlement_from_before_a_replay_is_refused"),
-    (RetryLosesItsPlace, "retry/retried_job_keeps_its_place"),
+    (RetryKeepsItsPlace, "retry/retried_job_goes_behind_what_was_stored"),
     (RevokeSparesTheRunning, "revoke/running_job_is_asked_to_stop"),
     (RevokesAnonymously, "revoke/record_says_who_revoked_and_when"),
     (SettlesTwice, "settle/settling_twice_changes_nothing"),

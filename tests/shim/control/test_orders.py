@@ -87,12 +87,14 @@ def test_a_rate_limit_for_this_worker_from_now_on(app: Any, order: Any, ask: Any
 
         def put_off() -> bool:
             (record,) = store.get([second.id])
-            return record is not None and record.visible_at > time.time() + 30
+            return record is not None and record.visible_at > time.time()
 
         wait_for(put_off)
+        assert not second.ready()
         assert order("rate_limit", task_name="hold", rate_limit=0) == {
             "ok": "rate limit disabled successfully"
         }
+        second.get(timeout=PATIENCE)
         held.delay().get(timeout=PATIENCE)
     finally:
         held.rate_limit = before
