@@ -1,6 +1,7 @@
 """A live worker keeps what it has accepted when Redis loses data, and repeats nothing."""
 
 import logging
+import time
 
 import pytest
 from tests.waiting import PATIENCE, wait_for
@@ -9,7 +10,7 @@ from celery import chord
 from taskmq.codec import Payload
 from taskmq.errors import TransportUnavailable
 from taskmq.records import Failure
-from taskmq.transport import Ack, Defer, LeaseStatus, RetryLater, Settled
+from taskmq.transport import Ack, Defer, LeaseStatus, Reservation, RetryLater, Settled
 from taskmq.transports.redis import recovery
 from taskmq.transports.redis.copies import Copies
 from taskmq.transports.redis.server import Server
@@ -280,3 +281,36 @@ def test_an_exchange_without_a_reply_keeps_no_task_leased(site, monkeypatch, is_
         send(*request)
     deliveries = [first, *site.reserve(app)]
     assert [(each.job_id, each.reclaims) for each in deliveries] == [("a", 0), ("b", 0), ("c", 0)]
+
+
+def test_an_exchange_that_runs_after_its_timeout_leases_nothing(site, monkeypatch):
+    """Its worker may have exited, and an at-most-once task would then never run."""
+    app = site.app(broker_transport_options={"socket_timeout": 1})
+    step(app, "a").delay()
+    assert site.reserve(app, limit=0) == []
+    send, requests = Server.send, []
+
+    def held_up(*arguments):
+        requests.append(arguments)
+        raise TransportUnavailable("timed out")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Server, "send", held_up)
+        with pytest.raises(TransportUnavailable):
+            site.reserve(app)
+    timed_out_at = time.time() + 1
+    wait_for(lambda: time.time() > timed_out_at)
+    send(*requests[0])
+    assert len(site.queued()) == 1
+
+
+def test_a_wrong_idea_of_the_server_clock_costs_one_exchange(site):
+    app = site.app()
+    step(app, "a").delay()
+    wire = site.store(app)
+    assert site.reserve(app, limit=0) == []
+    wire.store._clock_offset -= 3600  # as after a failover to a host whose clock is ahead
+    answer = wire.exchange((), Reservation(queues={"celery": 1}, worker="w", lease=60, limit=1))
+    assert not answer.deliveries
+    assert answer.next_due_at <= time.time()
+    assert [each.job_id for each in site.reserve(app)] == ["a"]

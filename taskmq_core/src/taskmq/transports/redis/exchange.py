@@ -141,6 +141,8 @@ class Answer(msgspec.Struct, gc=False):
     due: float | None = None
     waiting: int | None = None
     lease_until: float = 0.0
+    now: float | None = None
+    """The server's time, if the exchange has a marker."""
     error: str = ""
     """Nothing was done, since jobs that were to be stored are refused; see enqueue.py."""
     staged: list[str] = []

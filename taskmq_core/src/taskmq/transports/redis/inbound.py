@@ -104,6 +104,8 @@ class InboundStore(RedisTransport):
         self.lists = lists
         self._recovery = Recovery(self._run, clock)
         self._unanswered: list[int] = []  # the next exchange releases what these have leased
+        self._local_time, self._reply_timeout = clock.now, options.timeout
+        self._clock_offset: float | None = None  # the server's clock minus ours
 
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         return enqueue(self._server, sealed, self._now(), lists=self.lists) if sealed else []
@@ -142,12 +144,16 @@ class InboundStore(RedisTransport):
         for _ in range(MAX_RESTORES):
             marker = arguments["marker"] = self._recovery.marker()
             unanswered = marker["unanswered"] = self._unanswered[-MAX_UNANSWERED:] or None
+            if self._clock_offset is not None:
+                marker["timeout_at"] = self._local_time() + self._clock_offset + self._reply_timeout
             try:
                 data, *handed = self._server.send("exchange", encode(arguments))
             except TransportUnavailable:
                 self._unanswered = [*(unanswered or ()), marker["next"]]
                 raise
             answer = self._answer_of(data)
+            if answer.now is not None:
+                self._clock_offset = answer.now - self._local_time()
             if answer.survived is not None:
                 self._recovery.restore_all(answer.survived)
             elif answer.has_lost_edges:

@@ -61,9 +61,10 @@ if ARGS.settlements then
 end
 local marker, wanted = ARGS.marker, ARGS.reservation
 if marker and marker.unanswered then Settle.all(Marker.releases()) end
-local is_overtaken = marker and wanted and Marker.is_overtaken()
-if is_overtaken then answer.due = NOW end
-if not wanted or is_overtaken then
+if marker then answer.now = NOW end
+local is_abandoned = marker and wanted and Marker.is_abandoned()
+if is_abandoned then answer.due = NOW end
+if not wanted or is_abandoned then
   if marker then Marker.write() end
   commit()
   return {cmsgpack.pack(answer)}

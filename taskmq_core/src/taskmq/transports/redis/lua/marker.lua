@@ -2,7 +2,8 @@
 --
 -- ARGS.marker: "name", the number that the worker last saw stored ("expected"), and the "next" one.
 -- The number is a field of the hashes "jobs" and "envelopes", so it is lost whenever they are.
--- "unanswered" are the numbers of exchanges whose reply the worker did not get.
+-- "unanswered" are the numbers of exchanges whose reply the worker did not get. "timeout_at" is
+-- when it stops waiting for this one, by the server's clock.
 
 local MARKER_TTL = 7 * 86400
 local marker = ARGS.marker
@@ -28,10 +29,10 @@ function Marker.write()
   Store.write('ZADD', 'marker_ends', NOW + MARKER_TTL, marker.name)
 end
 
--- Whether a later step has overtaken this one, whose worker then no longer waits for the reply.
-function Marker.is_overtaken()
+-- Whether the worker no longer waits for the reply: it has timed out, or a later step has run.
+function Marker.is_abandoned()
   read()
-  return in_jobs > marker.next
+  return in_jobs > marker.next or marker.timeout_at and NOW > marker.timeout_at
 end
 
 -- Remember the deliveries of this step (ids alone, or lists as in exchange.lua), in case its reply
