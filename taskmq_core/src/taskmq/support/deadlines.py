@@ -11,7 +11,7 @@ from __future__ import annotations
 import time
 from contextvars import ContextVar, Token
 
-__all__ = ["left", "within"]
+__all__ = ["anew", "left", "within"]
 
 FOREVER = float("inf")
 LEAST = 0.001
@@ -35,6 +35,16 @@ class within:  # noqa: N801  # read as a statement
 
     def __exit__(self, *error: object) -> None:
         _until.reset(self._token)
+
+
+class anew(within):  # noqa: N801  # read as a statement
+    """Like `within`, but regardless of an outer block: for one step of a long call that makes
+    progress."""
+
+    __slots__ = ()
+
+    def __enter__(self) -> None:
+        self._token = _until.set(time.monotonic() + self._seconds)
 
 
 def left(most: float) -> float:

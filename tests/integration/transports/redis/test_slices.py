@@ -1,5 +1,8 @@
 """A large workflow is stored by several short scripts, and takes effect as a whole."""
 
+import time
+from types import SimpleNamespace
+
 import pytest
 import redis
 
@@ -7,6 +10,7 @@ from taskmq.codec import Payload
 from taskmq.envelope import VERSION, Dependency, Envelope, seal
 from taskmq.errors import TransportUnavailable, UnknownDependency
 from taskmq.records import JobFilter
+from taskmq.support import deadlines
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, Reservation
 from taskmq.transports.redis import from_url, slices
@@ -143,3 +147,23 @@ def test_a_large_fan_out_reaches_every_dependent(redis_url, clock, monkeypatch, 
     with redis.Redis.from_url(redis_url) as client:
         assert client.keys("*staged*") == []
     store.close()
+
+
+@pytest.mark.parametrize("script", ["stage", "apply_slice"])
+def test_the_publish_timeout_applies_to_each_slice(store, monkeypatch, script):
+    late, seen, send = [0.0], [], Server.send
+    fake_time = SimpleNamespace(monotonic=lambda: time.monotonic() + late[0])
+    monkeypatch.setattr(deadlines, "time", fake_time)
+
+    def slow(self, command, *values, **options):
+        seen.append(deadlines.left(1000))
+        answer = send(self, command, *values, **options)
+        late[0] += 50 * (command == script)
+        return answer
+
+    monkeypatch.setattr(Server, "send", slow)
+    with deadlines.within(100):
+        store.enqueue(fan_in())
+    assert late[0] > 100
+    assert all(50 < seconds <= 100 for seconds in seen)
+    run_to_the_end(store)

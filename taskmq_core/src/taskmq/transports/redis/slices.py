@@ -12,12 +12,14 @@ from __future__ import annotations
 
 import hashlib
 import logging
+import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import TypeVar
 
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportError, TransportUnavailable, UnknownDependency
+from taskmq.support import deadlines
 from taskmq.transport import MAX_BATCH_BYTES, Enqueued
 
 from .server import Server
@@ -49,30 +51,37 @@ def needs_slices(batch: Sequence[Sealed]) -> bool:
 def enqueue_in_slices(
     server: Server, batch: Sequence[Sealed], now: float | None, lists: object
 ) -> list[Enqueued]:
-    """See `taskmq.transport.Producer.enqueue`. A call that is repeated resumes the first one."""
+    """See `taskmq.transport.Producer.enqueue`. A call that is repeated resumes the first one.
+
+    The caller's deadline applies to each slice: all of them can take longer on a healthy server.
+    """
+    limit = deadlines.left(math.inf)
     jobs = {each.envelope.id: each for each in reversed(batch)}
     unique = [each for each in batch if jobs[each.envelope.id] is each]
-    _check_dependencies(server, unique)
+    with deadlines.anew(limit):
+        _check_dependencies(server, unique)
     name = hashlib.blake2b("\0".join(jobs).encode(), digest_size=16).hexdigest()
     count = 0
     try:
         for count, part in enumerate(_slices(unique), 1):
             where = {"now": now, "name": name, "number": count, "ttl": UPLOAD_TTL}
-            server.send("stage", encode(where), encode(part))
+            with deadlines.anew(limit):
+                server.send("stage", encode(where), encode(part))
     except TransportUnavailable:
         raise
     except TransportError:  # such as a full server: an impossible count discards the upload
-        with suppress(TransportError):
+        with suppress(TransportError), deadlines.anew(limit):
             _apply_one(server, name, now, lists, count=-1)
         raise
-    left, existing = _apply_one(server, name, now, lists, count=count)
+    with deadlines.anew(limit):
+        left, existing = _apply_one(server, name, now, lists, count=count)
     if left < 0:
         raise TransportUnavailable(
             f"Redis lost part of a workflow of {len(unique):,} jobs while it was uploaded; "
             "nothing was stored"
         )
     try:
-        existing += apply_slices(server, name, now, lists) if left else []
+        existing += apply_slices(server, name, now, lists, limit) if left else []
     except TransportError as error:
         logger.warning("a workflow is committed, and workers will finish storing it: %s", error)
     known = {each.decode() for each in existing}
@@ -82,11 +91,15 @@ def enqueue_in_slices(
     ]
 
 
-def apply_slices(server: Server, name: str, now: float | None, lists: object) -> list[bytes]:
-    """Apply the rest of a committed batch. Returns the ids that were stored already."""
+def apply_slices(
+    server: Server, name: str, now: float | None, lists: object, limit: float = math.inf
+) -> list[bytes]:
+    """Apply the rest of a committed batch, each slice within ``limit`` seconds. Returns the ids
+    that were stored already."""
     left, existing = 1, list[bytes]()
     while left > 0:
-        left, more = _apply_one(server, name, now, lists)
+        with deadlines.anew(limit):
+            left, more = _apply_one(server, name, now, lists)
         existing += more
     return existing
 
