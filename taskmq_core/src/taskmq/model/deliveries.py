@@ -36,6 +36,7 @@ __all__ = [
     "Revoke",
     "Settled",
     "Settlement",
+    "envelope_bytes",
     "goes_behind",
     "is_full",
 ]
@@ -95,9 +96,14 @@ class Delivery(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """How each unsuccessful dependency ended; ``None`` if there is none."""
 
 
+def envelope_bytes(deliveries: Iterable[Delivery]) -> int:
+    """The size of these deliveries, as the byte bounds count it."""
+    return sum([len(delivery.envelope) for delivery in deliveries])
+
+
 def is_full(deliveries: Iterable[Delivery]) -> bool:
     """Whether these deliveries have reached `MAX_BATCH_BYTES`."""
-    return sum([len(delivery.envelope) for delivery in deliveries]) >= MAX_BATCH_BYTES
+    return envelope_bytes(deliveries) >= MAX_BATCH_BYTES
 
 
 class Reservation(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from taskmq.clock import Clock
 from taskmq.errors import TransportError
+from taskmq.model.deliveries import envelope_bytes
 from taskmq.pools import RunningJob
 from taskmq.transport import Delivery, LeaseStatus, Reserver, Settlement
 
@@ -69,7 +70,7 @@ class LeaseKeeper:
         with self._lock:
             new = {id(each): each for each in deliveries if id(each) not in self._held}
             self._held.update(new)
-            self.bytes += sum([len(each.envelope) for each in new.values()])
+            self.bytes += envelope_bytes(new.values())
             if self._publish is not None:
                 self._publish(self._held.values())
 
