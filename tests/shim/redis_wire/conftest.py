@@ -7,6 +7,7 @@ import uuid
 
 import pytest
 import redis
+from tests import services
 from tests.waiting import wait_for
 
 from celery import Celery
@@ -89,6 +90,17 @@ class Site:
         for app in self._apps:
             app.close()
         self.redis.close()
+
+
+@pytest.fixture
+def server(start_service):
+    """A Redis server that the test may pause or stop."""
+    return start_service(services.Redis)
+
+
+@pytest.fixture
+def proxy(start_service, server):
+    return start_service(services.Proxy, server)
 
 
 @pytest.fixture

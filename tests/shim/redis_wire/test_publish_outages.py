@@ -37,16 +37,6 @@ CALLS = {
 
 
 @pytest.fixture
-def server(start_service):
-    return start_service(services.Redis)
-
-
-@pytest.fixture
-def proxy(start_service, server):
-    return start_service(services.Proxy, server)
-
-
-@pytest.fixture
 def site(program, server):
     with closing(Site(program, server.url)) as made:
         yield made

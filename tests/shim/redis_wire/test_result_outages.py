@@ -44,16 +44,6 @@ CANVASES = {
 
 
 @pytest.fixture
-def server(start_service):
-    return start_service(services.Redis)
-
-
-@pytest.fixture
-def proxy(start_service, server):
-    return start_service(services.Proxy, server)
-
-
-@pytest.fixture
 def site(program, server):
     with closing(Site(program, server.url)) as made:
         made.tasks(GATED)
