@@ -181,7 +181,7 @@ class Dispatcher:
                 chosen.append(job)
                 if queue in quotas:
                     quotas[queue] -= 1
-        early = [j for j in chosen if j.sealed.envelope.ack == "on_receipt" and not j.is_acked]
+        early = [j for j in chosen if not j.is_acked and self._acks_early(driver, j)]
         if early:
             driver.ack_before_start([job.fetched for job in early])
         for job in early:
@@ -190,6 +190,13 @@ class Dispatcher:
             self.jobs.start(job)
         lease_until = time.time() + wanted.lease
         return [job.delivery(lease_until) for job in chosen]
+
+    def _acks_early(self, driver: Driver, job: HeldJob) -> bool:
+        envelope = job.sealed.envelope
+        if envelope.ack == "on_receipt":
+            return True
+        task = self._app._tasks.get(envelope.task)
+        return task is not None and task.acks_late is None and not driver.can_hold(job.fetched)
 
     def _may_start(self, driver: Driver, job: HeldJob, chosen: list[HeldJob]) -> bool:
         if job.is_revoked or self._revocations.status(job.task_id) is not LeaseStatus.HELD:

@@ -100,6 +100,10 @@ class Driver(ABC):
     def wake(self) -> None:
         self._wakeup.set()
 
+    def can_hold(self, fetched: Fetched) -> bool:
+        """Whether a message can stay unacknowledged while its task runs, and block no other."""
+        return True
+
     def keep_alive(self, held: Sequence[Fetched]) -> list[Fetched]:
         """Keep the broker from taking messages back. Returns those that it cannot keep."""
         return []
