@@ -31,6 +31,7 @@ nav:
       - celery/differences.md
       - celery/beat.md
       - celery/brokers.md
+      - celery/cloud-brokers.md
       - celery/canvas.md
       - celery/redis.md
       - celery/results.md
