@@ -6,6 +6,7 @@ import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
 
 from .service import HOST, Service
 
@@ -46,11 +47,20 @@ class Moto(Service):
             "AWS_SHARED_CREDENTIALS_FILE": os.devnull,
         }
 
+    def client(self) -> Any:
+        """A boto3 client for this server, whatever the environment of this process says."""
+        import boto3  # slow to import, and few users of this package need it
+
+        session = boto3.Session(DUMMY_KEY, DUMMY_KEY, region_name=REGION)
+        return session.client("sqs", endpoint_url=self.endpoint)
+
     def environment(self) -> dict[str, str]:
         return super().environment() | self.client_environment
 
     def command(self) -> Sequence[str | Path]:
-        return [self.program, "-m", "moto.server", "--host", HOST, "--port", str(self.port)]
+        # Isolated mode keeps the script's folder, and so this file, from hiding the package moto.
+        script = Path(__file__).with_name("moto_server.py")
+        return [self.program, "-I", script, HOST, str(self.port)]
 
     def answers(self) -> bool:
         request = f"GET /moto-api/ HTTP/1.0\r\nHost: {HOST}\r\n\r\n"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+from collections.abc import Sequence
 from pathlib import Path
 
 SBIN = Path("/usr/sbin")
@@ -20,13 +21,13 @@ class MissingProgram(Exception):
         self.program = program
 
 
-def find_program(program: str) -> Path:
+def find_program(program: str, folders: Sequence[Path] = ()) -> Path:
     """The path of a server's program. Raises `MissingProgram`.
 
-    RabbitMQ's own scripts come before those on PATH, which change the user; of several versions of
-    PostgreSQL the newest is taken.
+    `folders` are searched first. RabbitMQ's own scripts come before those on PATH, which change
+    the user; of several versions of PostgreSQL the newest is taken.
     """
-    for folder in filter(None, os.environ.get("TEST_SERVERS", "").split(os.pathsep)):
+    for folder in (*folders, *filter(None, os.environ.get("TEST_SERVERS", "").split(os.pathsep))):
         for name in (program, program.replace("redis-", "valkey-")):
             if Path(folder, name).exists():
                 return Path(folder, name)

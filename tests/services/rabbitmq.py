@@ -33,9 +33,11 @@ class RabbitMQ(Service):
         self,
         options: Mapping[str, str | int] | None = None,
         *,
+        program_folders: Sequence[Path] = (),
         home: Home | None = None,
         place: Place | None = None,
     ) -> None:
+        self.program_folders = program_folders
         super().__init__(home=home, place=place)
         self.options = dict(options or {})
 
@@ -86,11 +88,14 @@ class RabbitMQ(Service):
 
     def command(self) -> Sequence[str | Path]:
         self._start_port_mapper()
-        return [find_program(self.program)]
+        return [self._find(self.program)]
+
+    def _find(self, program: str) -> Path:
+        return find_program(program, self.program_folders)
 
     def _start_port_mapper(self) -> None:
         """In the foreground and before the node, which would leave behind one that nobody ends."""
-        self.launch("epmd", [find_program("epmd")])
+        self.launch("epmd", [self._find("epmd")])
         deadline = time.monotonic() + START_SECONDS
         while time.monotonic() < deadline:
             with contextlib.suppress(OSError):
@@ -106,7 +111,7 @@ class RabbitMQ(Service):
 
     def ctl(self, *arguments: str) -> str:
         """What rabbitmqctl prints. It takes seconds: `evaluate` takes milliseconds."""
-        command: list[str | Path] = [find_program("rabbitmqctl"), "--quiet", *arguments]
+        command: list[str | Path] = [self._find("rabbitmqctl"), "--quiet", *arguments]
         return self.run(*command).rstrip("\n")
 
     def evaluate(self, expression: str) -> str:
@@ -117,7 +122,7 @@ class RabbitMQ(Service):
         # The node refuses a second caller of the same name.
         caller = f"caller{uuid.uuid4().hex}"
         flags = ["-n", NODE, "-h", caller, "-c", COOKIE, "-e"]
-        command: list[str | Path] = [find_program("erl_call"), *flags]
+        command: list[str | Path] = [self._find("erl_call"), *flags]
         request = f"{expression}.\n"
         answer = self.run(*command, request=request)
         if not answer.startswith("{ok, "):

@@ -82,6 +82,8 @@ class Service:
 
     program: ClassVar[str]
     """The program that has to be installed."""
+    program_folders: Sequence[Path] = ()
+    """Where this server's programs are, if they are not the machine's."""
     port_names: ClassVar[tuple[str, ...]] = ("main",)
 
     def __init__(self, *, home: Home | None = None, place: Place | None = None) -> None:
@@ -89,7 +91,7 @@ class Service:
         self._own_home: Home | None = None
         if place is None:
             if home is None:
-                find_program(self.program)
+                find_program(self.program, self.program_folders)
                 home = self._own_home = Home()
             ports = {name: free_port() for name in self.port_names}
             folder = home.path / f"{type(self).__name__.lower()}-{next(iter(ports.values()))}"
@@ -114,7 +116,8 @@ class Service:
         inherited = os.environ.items()
         clean = {name: value for name, value in inherited if not name.startswith(SETTINGS)}
         # RabbitMQ's scripts look for the matching Erlang on PATH.
-        path = os.pathsep.join(filter(None, (clean.get("TEST_SERVERS"), clean.get("PATH"))))
+        folders = (*map(str, self.program_folders), clean.get("TEST_SERVERS"), clean.get("PATH"))
+        path = os.pathsep.join(filter(None, folders))
         return clean | {"LC_ALL": "C.UTF-8", "PATH": path}
 
     def answers(self) -> bool:
