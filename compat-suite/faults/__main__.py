@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
+from amqp import AMQPError
 from compat.places import CACHE, short
 from compat.problems import Problem
 from redis import RedisError
@@ -18,9 +19,9 @@ from swap.hosts import Host
 from tests import services
 
 from . import environments, recording
-from .conditions import CONDITIONS
 from .observations import Counts, observe
 from .plan import Scenario, select
+from .rabbitmq4 import Unavailable
 from .run import run
 from .setups import SETUPS
 from .verdict import regressions
@@ -32,7 +33,8 @@ START_INTERVAL = 3
 
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="make faults ARGS=", description=__doc__)
-    for name, table in (("setup", SETUPS), ("condition", CONDITIONS), ("workload", WORKLOADS)):
+    conditions = dict.fromkeys(name for setup in SETUPS.values() for name in setup.conditions)
+    for name, table in (("setup", SETUPS), ("condition", conditions), ("workload", WORKLOADS)):
         text = f"only this one of {', '.join(table)}; repeatable"
         parser.add_argument(
             f"--{name}", action="append", default=[], choices=table, metavar="NAME", help=text
@@ -53,6 +55,20 @@ def parse() -> argparse.Namespace:
     return options
 
 
+def install_servers(scenarios: Sequence[Scenario], required: Sequence[str]) -> dict[str, str]:
+    """Return the reason for each setup that has to be skipped. A required one is an error."""
+    skipped = {}
+    for name in dict.fromkeys(each.setup for each in scenarios):
+        try:
+            if install := SETUPS[name].install:
+                install()
+        except Unavailable as reason:
+            if name in required:
+                raise
+            skipped[name] = str(reason)
+    return skipped
+
+
 def run_all(
     scenarios: Sequence[Scenario], host: Host, logs: Path, jobs: int
 ) -> Iterator[tuple[Scenario, dict[str, Counts]]]:
@@ -68,7 +84,7 @@ def run_all(
             scenario = futures[future]
             try:
                 evidence = future.result()
-            except (Problem, services.ServiceError, RedisError, OSError) as problem:
+            except (Problem, services.ServiceError, RedisError, AMQPError, OSError) as problem:
                 print(f"ERROR {scenario.name}: {problem}", flush=True)
             else:
                 yield scenario, {name: observe(evidence, name) for name in scenario.workloads}
@@ -103,7 +119,7 @@ def compare(scenarios: Sequence[Scenario], options: argparse.Namespace, logs: Pa
     with services.Home() as home:
         host = environments.shim(home.path, options.revision)
         for scenario, observed in run_all(scenarios, host, logs, options.jobs):
-            condition, lines = CONDITIONS[scenario.condition], []
+            condition, lines = scenario.definition, []
             for workload, counts in observed.items():
                 shim[scenario.cell(workload)] = counts
                 floor = celery[scenario.control.cell(workload)]
@@ -125,6 +141,8 @@ def main() -> int:
     logs = Path(tempfile.mkdtemp(prefix=time.strftime("faults-%Y%m%d-%H%M%S-"), dir=CACHE))
     print(f"Logs and ledgers: {short(logs)}", flush=True)
     try:
+        skipped = install_servers(scenarios, options.setup)
+        scenarios = [each for each in scenarios if each.setup not in skipped]
         passed = (record if options.record else compare)(scenarios, options, logs)
     except services.MissingProgram as missing:
         sys.exit(f"faults: {missing}: `make servers` installs it")
@@ -133,6 +151,8 @@ def main() -> int:
     except KeyboardInterrupt:
         # Do not wait for the threads. The guard of each Home ends its servers and workers.
         os._exit(130)
+    for name, reason in skipped.items():
+        print(f"SKIPPED {name}: {reason}")
     return 0 if passed else 1
 
 

@@ -5,24 +5,28 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, Generic, TypeVar
 
 from . import injection
-from .brokers import RedisBroker
+from .brokers import Broker, RabbitMQBroker, RedisBroker, SQSBroker
 from .workloads import NO_BACKEND, QUIET, SHARED
+
+B = TypeVar("B", bound=Broker)
 
 GRACE_PERIOD = 35
 """Seconds from SIGTERM to SIGKILL. The outage lasts as long."""
 
 
 @dataclass(frozen=True)
-class Condition:
-    fault: Callable[[RedisBroker], AbstractContextManager[None]] = injection.nothing
+class Condition(Generic[B]):
+    fault: Callable[[B], AbstractContextManager[None]] = injection.nothing
     seconds: float = 0
-    prepare: Callable[[RedisBroker], None] | None = None
+    prepare: Callable[[B], None] | None = None
     """Runs before any process starts."""
     disconnects: bool = False
     """The worker loses its broker connection, so a task without `acks_late` may run again."""
+    must_recover: bool = False
+    """Every task has to finish and the worker has to answer, even where Celery stays stuck."""
     sigterm: bool = False
     """The worker gets SIGTERM during the fault, and is replaced after it."""
     shared: tuple[str, ...] = tuple(SHARED)
@@ -32,7 +36,7 @@ class Condition:
     settings: dict[str, Any] = field(default_factory=dict)
 
 
-OUTAGES = {
+REDIS_OUTAGES: dict[str, Condition[RedisBroker]] = {
     "pause": Condition(injection.pause, 8),
     "reset": Condition(injection.reset, 4, disconnects=True),
     "half-open": Condition(injection.half_open, 4, disconnects=True),
@@ -43,7 +47,7 @@ OUTAGES = {
 }
 
 
-def with_sigterm(outage: Condition) -> Condition:
+def with_sigterm(outage: Condition[B]) -> Condition[B]:
     """Without a result backend, whose retries would delay Celery's shutdown too."""
     return replace(
         outage,
@@ -55,14 +59,14 @@ def with_sigterm(outage: Condition) -> Condition:
     )
 
 
-CONDITIONS = {
+REDIS: dict[str, Condition[RedisBroker]] = {
     "healthy": Condition(
         alone=("two-slot-storm", "large-backlog", "failures", "idle", "idle-polling")
     ),
     "latency": Condition(
         prepare=injection.add_latency, alone=("task-trips", "chain-trips", "chord-trips")
     ),
-    **OUTAGES,
+    **REDIS_OUTAGES,
     "idle-cut": Condition(injection.cut_idle, 2, disconnects=True),
     "evicting": Condition(injection.evict, 2),
     "wiped": Condition(injection.wipe, 2),
@@ -76,5 +80,102 @@ CONDITIONS = {
         worker_options=QUIET,
         settings=NO_BACKEND,
     ),
-    **{f"sigterm-{name}": with_sigterm(outage) for name, outage in OUTAGES.items()},
+    **{f"sigterm-{name}": with_sigterm(outage) for name, outage in REDIS_OUTAGES.items()},
+}
+
+
+def _options(**options: object) -> dict[str, Any]:
+    return {"broker_transport_options": options}
+
+
+# The shim renews the messages that it holds every second, instead of every ten minutes.
+# The server keeps its own timeout, and Celery ignores the option.
+RENEW_OFTEN = _options(consumer_timeout=3)
+# With the default, both sides would notice a silent connection only after minutes.
+FAST_HEARTBEAT = {"broker_heartbeat": 10}
+RPC = {"result_backend": "rpc://"}
+ALARM_SECONDS = 25
+HELD = ("plain", "long", "eta", "canvases")
+"""Workloads that leave unacknowledged messages in the worker when the fault begins."""
+
+_rabbitmq: Condition[RabbitMQBroker] = Condition(
+    shared=(*HELD, "retry-storm", "large", "get-chain", "revoked", "recovery"), alone=()
+)
+_rabbitmq_outage = replace(_rabbitmq, seconds=4, disconnects=True)
+_alarm = replace(_rabbitmq, seconds=ALARM_SECONDS, settings=RENEW_OFTEN)
+_timeout = replace(
+    _rabbitmq,
+    prepare=injection.shorten_consumer_timeout,
+    seconds=injection.CONSUMER_TIMEOUT + 5,
+    shared=(*HELD, "recovery"),
+)
+_rabbitmq_restart = replace(
+    _rabbitmq,
+    seconds=GRACE_PERIOD,
+    sigterm=True,
+    shared=(*HELD, "revoked", "recovery"),
+    settings=RENEW_OFTEN,
+)
+RABBITMQ: dict[str, Condition[RabbitMQBroker]] = {
+    "healthy": replace(
+        _rabbitmq, shared=(), alone=("early-ack-backlog", "large-arguments", "idle-connections")
+    ),
+    "pause": replace(_rabbitmq, fault=injection.pause, seconds=8, settings=RENEW_OFTEN),
+    "reset": replace(_rabbitmq_outage, fault=injection.reset, alone=("acks-early",)),
+    "half-open": replace(_rabbitmq_outage, fault=injection.half_open, settings=FAST_HEARTBEAT),
+    "half-open-worker": replace(
+        _rabbitmq_outage,
+        fault=injection.half_open_worker,
+        must_recover=True,
+        settings=FAST_HEARTBEAT,
+    ),
+    "restart": replace(_rabbitmq_outage, fault=injection.restart),
+    "crash": replace(_rabbitmq_outage, fault=injection.crash, alone=("redelivered",)),
+    "memory-alarm": replace(_alarm, fault=injection.memory_alarm, alone=("draining",)),
+    # Celery's default, no confirms, is safe to count here: an alarm drops nothing.
+    "disk-alarm": replace(
+        _alarm,
+        fault=injection.disk_alarm,
+        settings=_options(consumer_timeout=3, confirm_publish=False),
+    ),
+    "full-queue": replace(_alarm, fault=injection.full_queue),
+    "rpc-reset": replace(
+        _rabbitmq_outage,
+        fault=injection.reset,
+        shared=("plain", "long", "get-task", "get-chain", "recovery"),
+        settings=RPC,
+    ),
+    "rpc-memory-alarm": replace(
+        _alarm, fault=injection.memory_alarm, shared=(), alone=("draining",), settings=RPC
+    ),
+    "consumer-timeout": replace(_timeout, disconnects=True),
+    "known-consumer-timeout": replace(
+        _timeout, settings=_options(consumer_timeout=injection.CONSUMER_TIMEOUT)
+    ),
+    "warm-restart": replace(_rabbitmq_restart, alone=("eta-backlog",)),
+    "four-workers-restart": replace(
+        _rabbitmq_restart,
+        prepare=injection.add_latency,
+        shared=("revoked", "plain"),
+        workers=4,
+        worker_options=QUIET,
+    ),
+    "sigterm-reset": replace(_rabbitmq_restart, fault=injection.reset, disconnects=True),
+    "sigterm-memory-alarm": replace(_rabbitmq_restart, fault=injection.memory_alarm),
+    "sigterm-full-queue": replace(_rabbitmq_restart, fault=injection.full_queue),
+}
+
+# moto keeps its queues in memory, so it cannot be restarted.
+_sqs: Condition[SQSBroker] = Condition(shared=(*HELD, "get-chain", "worker-exits"), alone=())
+_sqs_outage = replace(_sqs, seconds=4, disconnects=True)
+SQS: dict[str, Condition[SQSBroker]] = {
+    "healthy": replace(_sqs, alone=("early-ack-backlog",)),
+    "pause": replace(_sqs, fault=injection.pause, seconds=8),
+    "reset": replace(_sqs_outage, fault=injection.reset, alone=("acks-early",)),
+    "half-open": replace(_sqs_outage, fault=injection.half_open),
+    "visibility-timeout": replace(_sqs, seconds=15, settings=_options(visibility_timeout=10)),
+    "warm-restart": replace(_sqs, seconds=GRACE_PERIOD, sigterm=True),
+    "sigterm-reset": replace(
+        _sqs_outage, fault=injection.reset, seconds=GRACE_PERIOD, sigterm=True
+    ),
 }

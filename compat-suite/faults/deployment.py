@@ -5,30 +5,39 @@ from __future__ import annotations
 import json
 import os
 from pathlib import Path
+from typing import Any
 
 from compat.places import SUITES
 from swap.hosts import Host
 from swap.ledger import Ledger
 from swap.process import Process
 
-from .brokers import RedisBroker
-from .conditions import CONDITIONS
+from .brokers import Broker
 from .plan import Scenario
 from .program.gates import Gate
+from .setups import SETUPS
 from .workloads import WORKLOADS
 
 SPARE_SLOTS = 2
+OPTIONS = "broker_transport_options"
+
+
+def merge(*layers: dict[str, Any]) -> dict[str, Any]:
+    """Later settings replace earlier ones. Transport options are merged one by one."""
+    settings = {name: value for layer in layers for name, value in layer.items()}
+    options = {name: value for layer in layers for name, value in layer.get(OPTIONS, {}).items()}
+    return settings | {OPTIONS: options}
 
 
 class Deployment:
     def __init__(
-        self, scenario: Scenario, broker: RedisBroker, host: Host, home: Path, logs: Path
+        self, scenario: Scenario, broker: Broker, host: Host, home: Path, logs: Path
     ) -> None:
         logs.mkdir(parents=True)
         self.ledger = Ledger(logs / "ledger.jsonl")
         self.workers: dict[str, Process] = {}
         self._scenario = scenario
-        self._condition = CONDITIONS[scenario.condition]
+        self._condition = scenario.definition
         self._workloads = [WORKLOADS[name] for name in scenario.workloads]
         self._broker = broker
         self._host = host
@@ -60,11 +69,15 @@ class Deployment:
     def close(self) -> None:
         for process in filter(None, (self._callers, *self.workers.values())):
             process.kill()
+        self._callers, self.workers = None, {}
 
     def _spawn(self, role: str, name: str, *arguments: str) -> Process:
-        settings = self._broker.settings(role) | self._condition.settings
-        for workload in self._workloads:
-            settings |= workload.settings
+        settings = merge(
+            self._broker.settings(role),
+            SETUPS[self._scenario.setup].settings,
+            self._condition.settings,
+            *(workload.settings for workload in self._workloads),
+        )
         variables = {
             "PATH": os.defpath,
             "PYTHONPATH": str(SUITES),
@@ -73,6 +86,7 @@ class Deployment:
             "FAULTS_GATES": str(self._home),
             "SHOP_HOST": role,
             "SHOP_LEDGER": str(self.ledger.path),
+            **self._broker.variables(role),
         }
         command: list[str | Path] = [self._host.program("python"), "-m", *arguments]
         return Process(command, variables, self._home / name, self._logs / f"{name}.log")

@@ -14,7 +14,7 @@ from swap.hosts import REAL, Host
 
 def real_celery(folder: Path) -> Host:
     host = Host(CELERY, folder / CELERY)
-    host.create([f"celery[redis]=={REAL.version}"])
+    host.create([f"celery[redis,sqs]=={REAL.version}"])
     return host
 
 
@@ -22,8 +22,9 @@ def shim(folder: Path, revision: str | None) -> Host:
     """The shim as it is in the working tree, or at a git revision."""
     source = TOP if revision is None else export(revision, folder / "source")
     host = Host(SHIM, folder / SHIM, implementation=SHIM)
-    # Older revisions do not depend on kombu's own Redis requirements.
-    host.create(["--refresh-package", CELERY, f"celery[redis] @ {source.as_uri()}", "kombu[redis]"])
+    # Older revisions do not depend on kombu's own requirements for these brokers.
+    packages = (f"celery[redis,sqs] @ {source.as_uri()}", "kombu[redis,sqs]")
+    host.create(["--refresh-package", CELERY, *packages])
     return host
 
 

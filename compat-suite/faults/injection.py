@@ -6,32 +6,42 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from .brokers import RedisBroker, SentinelBroker
+from tests import services
+
+from .brokers import Broker, RabbitMQBroker, RedisBroker, SentinelBroker
 
 LATENCY = 0.01
 CACHE_ROOM = 4_000_000
 CACHE_VALUE = "x" * 20_000
+CONSUMER_TIMEOUT = 10
+MEMORY_LIMIT = "vm_memory_monitor:set_vm_memory_high_watermark({})"
+DISK_LIMIT = "rabbit_disk_monitor:set_disk_free_limit({})"
+SET_POLICY = (
+    'ok = rabbit_policy:set(<<"/">>, <<"full">>, <<"^celery$">>,'
+    ' [{<<"max-length">>, 0}, {<<"overflow">>, <<"reject-publish">>}], 0, <<"queues">>, <<"test">>)'
+)
+DELETE_POLICY = 'ok = rabbit_policy:delete(<<"/">>, <<"full">>, <<"test">>)'
 
 
 @contextmanager
-def nothing(broker: RedisBroker) -> Iterator[None]:
+def nothing(broker: Broker) -> Iterator[None]:
     yield
 
 
-def add_latency(broker: RedisBroker) -> None:
+def add_latency(broker: Broker) -> None:
     for proxy in broker.proxies.values():
         proxy.delay(LATENCY)
 
 
 @contextmanager
-def pause(broker: RedisBroker) -> Iterator[None]:
+def pause(broker: Broker) -> Iterator[None]:
     broker.server.pause()
     yield
     broker.server.resume()
 
 
 @contextmanager
-def reset(broker: RedisBroker) -> Iterator[None]:
+def reset(broker: Broker) -> Iterator[None]:
     """Connections are reset, and new ones are refused."""
     for proxy in broker.proxies.values():
         proxy.refuse()
@@ -42,10 +52,17 @@ def reset(broker: RedisBroker) -> Iterator[None]:
 
 
 @contextmanager
-def half_open(broker: RedisBroker) -> Iterator[None]:
+def half_open(broker: Broker) -> Iterator[None]:
     """Existing connections go silent for good; new ones work."""
     for proxy in broker.proxies.values():
         proxy.strand()
+    yield
+
+
+@contextmanager
+def half_open_worker(broker: Broker) -> Iterator[None]:
+    """The same for the worker alone, so that clients keep sending it tasks."""
+    broker.proxies["worker"].strand()
     yield
 
 
@@ -59,9 +76,10 @@ def cut_idle(broker: RedisBroker) -> Iterator[None]:
 
 
 @contextmanager
-def restart(broker: RedisBroker) -> Iterator[None]:
+def restart(broker: Broker) -> Iterator[None]:
     """An orderly restart that keeps the data."""
-    broker.admin.config_set("save", "3600 1")
+    if isinstance(broker, RedisBroker):
+        broker.admin.config_set("save", "3600 1")
     broker.server.stop()
     yield
     broker.server.start()
@@ -72,8 +90,8 @@ def take_snapshot(broker: RedisBroker) -> None:
 
 
 @contextmanager
-def crash(broker: RedisBroker) -> Iterator[None]:
-    """The server comes back from its last snapshot."""
+def crash(broker: Broker) -> Iterator[None]:
+    """SIGKILL. The server comes back with the data that it had written to disk."""
     broker.server.kill()
     yield
     broker.server.start()
@@ -131,3 +149,41 @@ def no_new_connections(broker: RedisBroker) -> Iterator[None]:
 
 def allow_twenty_clients(broker: RedisBroker) -> None:
     broker.admin.config_set("maxclients", 20 + 1)  # the last one is `admin`
+
+
+@contextmanager
+def memory_alarm(broker: RabbitMQBroker) -> Iterator[None]:
+    _raise_alarm(broker, MEMORY_LIMIT.format("0.0001"))
+    yield
+    broker.server.evaluate(MEMORY_LIMIT.format("0.4"))
+
+
+@contextmanager
+def disk_alarm(broker: RabbitMQBroker) -> Iterator[None]:
+    _raise_alarm(broker, DISK_LIMIT.format(10**15))
+    yield
+    broker.server.evaluate(DISK_LIMIT.format(50_000_000))
+
+
+def _raise_alarm(broker: RabbitMQBroker, command: str) -> None:
+    evaluate = broker.server.evaluate
+    evaluate(command)
+    services.wait_until(lambda: evaluate("length(rabbit_alarm:get_alarms())") != "0", "the alarm")
+
+
+@contextmanager
+def full_queue(broker: RabbitMQBroker) -> Iterator[None]:
+    """The task queue is at its length limit, and rejects new messages.
+
+    A policy has the effect of ``x-max-length`` and ``x-overflow``, but can begin and end.
+    """
+    broker.server.evaluate(SET_POLICY)
+    time.sleep(1)  # a queue applies a policy asynchronously
+    yield
+    broker.server.evaluate(DELETE_POLICY)
+    time.sleep(1)
+
+
+def shorten_consumer_timeout(broker: RabbitMQBroker) -> None:
+    for name, seconds in (("consumer_timeout", CONSUMER_TIMEOUT), ("channel_tick_interval", 1)):
+        broker.server.evaluate(f"application:set_env(rabbit, {name}, {seconds * 1000})")

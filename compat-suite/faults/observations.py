@@ -22,6 +22,7 @@ class Evidence:
     """What one run leaves behind. Sizes are in bytes."""
 
     events: list[Event] = field(default_factory=list)
+    healed_at: float = 0
     crashes: int = 0
     ignored_sigterm: int = 0
     refused_connections: int = 0
@@ -32,6 +33,7 @@ class Evidence:
     server_peak: int = 0
     server_leftover: int = 0
     worker_peak: int = 0
+    queues_created: int = 0
 
     def keys(self, kind: str) -> list[str]:
         return [event.key for event in self.events if event.kind == kind]
@@ -70,10 +72,31 @@ def places_late(evidence: Evidence) -> int:
     return max((sum(o > own for o in order[:at]) for at, own in enumerate(order)), default=0)
 
 
+def stalled(evidence: Evidence) -> int:
+    """Tasks that could have run during the fault, and had not finished when it ended."""
+    in_time = (event for event in evidence.events if event.at < evidence.healed_at)
+    finished = {event.key for event in in_time if event.kind == "finished"}
+    return len(set(evidence.keys("urgent")) - finished)
+
+
+def revoked_runs(evidence: Evidence) -> int:
+    return len(set(evidence.keys("revoked")) & set(evidence.keys("started")))
+
+
+def prefetched(evidence: Evidence) -> int:
+    samples = (event.value for event in evidence.events if event.kind == "prefetched")
+    return max((each for each in samples if isinstance(each, int)), default=0)
+
+
 OBSERVATIONS = {
     "lost": Observation(unfinished("lost")),
     "stuck": Observation(unfinished("stuck")),
     "repeated": Observation(repeated),
+    "stalled": Observation(stalled),
+    # Celery forgets revocations when its workers restart. The shim promises to keep them.
+    "revoked runs": Observation(revoked_runs, factor=0),
+    # The queue's depth and the number of started tasks are not read at the same instant.
+    "prefetched": Observation(prefetched, slack=10),
     "failed calls": Observation(lambda seen: len(seen.keys("raised")) + hung_calls(seen)),
     "hung calls": Observation(hung_calls),
     # Tasks that are handed to different processes can start a few places apart.
@@ -88,6 +111,8 @@ OBSERVATIONS = {
     "idle commands": Observation(lambda seen: len(seen.commands), 1.1, 3),
     "worker round trips": Observation(lambda seen: seen.round_trips["worker"], 1.15),
     "client round trips": Observation(lambda seen: seen.round_trips["client"], 1.15),
+    # The shim has a few queues of its own, but none for each message.
+    "queues created": Observation(lambda seen: seen.queues_created, slack=10),
     "largest reply kB": Observation(lambda seen: seen.largest_reply // 1000, 2, 4000),
     "server peak kB": Observation(lambda seen: seen.server_peak // 1000, 1.25, 2000),
     "server leftover kB": Observation(lambda seen: seen.server_leftover // 1000, 1.25, 250),

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
+from typing import Any
 
-from .conditions import CONDITIONS
+from .conditions import Condition
 from .setups import SETUPS
 from .workloads import WORKLOADS
 
@@ -36,15 +37,20 @@ class Scenario:
         """The scenario that real Celery runs for comparison."""
         return replace(self, setup=SETUPS[self.setup].control or self.setup)
 
+    @property
+    def definition(self) -> Condition[Any]:
+        """The condition as this setup defines it."""
+        return SETUPS[self.setup].conditions[self.condition]
+
     def cell(self, workload: str) -> str:
         return f"{self.setup}/{self.condition}/{workload}"
 
 
 def scenarios() -> Iterator[Scenario]:
     for setup_name, setup in SETUPS.items():
-        for name in setup.conditions:
-            condition = CONDITIONS[name]
-            yield Scenario(setup_name, name, condition.shared)
+        for name, condition in setup.conditions.items():
+            if condition.shared:
+                yield Scenario(setup_name, name, condition.shared)
             for workload in condition.alone:
                 if setup.proxied or not WORKLOADS[workload].needs_proxies:
                     yield Scenario(setup_name, name, (workload,))

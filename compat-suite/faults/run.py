@@ -15,8 +15,7 @@ from swap.process import Process
 from tests import services
 from tests.services.processes import descendants
 
-from .brokers import RedisBroker
-from .conditions import CONDITIONS
+from .brokers import Broker, RedisBroker
 from .deployment import Deployment
 from .observations import Evidence
 from .plan import Scenario
@@ -58,9 +57,9 @@ def private_memory(pid: int) -> int:
 
 
 class Run:
-    def __init__(self, scenario: Scenario, broker: RedisBroker, deployment: Deployment) -> None:
+    def __init__(self, scenario: Scenario, broker: Broker, deployment: Deployment) -> None:
         self._names = set(scenario.workloads)
-        self._condition = CONDITIONS[scenario.condition]
+        self._condition = scenario.definition
         workloads = [WORKLOADS[name] for name in scenario.workloads]
         self._backlog = any(each.backlog for each in workloads)
         self._wanted = {name for each in workloads for name in each.observations}
@@ -105,6 +104,7 @@ class Run:
                     worker.terminate()
                 self._deployment.open(Gate.RELEASE)
             time.sleep(self._condition.seconds)
+            self._evidence.healed_at = time.time()
             if self._condition.sigterm:
                 self._evidence.ignored_sigterm = sum(worker.is_running for worker in workers)
                 for worker in workers:
@@ -142,6 +142,7 @@ class Run:
         before = {role: proxy.round_trips for role, proxy in proxies.items()}
         with ExitStack() as stack:
             if "idle commands" in self._wanted:
+                assert isinstance(self._broker, RedisBroker)
                 evidence.commands = stack.enter_context(self._broker.commands())
             yield
         for role, proxy in proxies.items():
@@ -151,10 +152,9 @@ class Run:
 
     def _inspect_broker(self) -> None:
         evidence, broker = self._evidence, self._broker
+        broker.measure(evidence)
+        self._deployment.close()
         evidence.events = list(self._ledger.read())
-        evidence.refused_connections = broker.refused_connections()
-        evidence.server_peak = broker.peak_bytes()
-        evidence.server_leftover = broker.stored_bytes()
         if unfinished := self._ledger.keys("sent") - self._ledger.keys("finished"):
             contents = broker.contents()
             evidence.events += [Event("queued", k) for k in unfinished if k.encode() in contents]

@@ -124,11 +124,15 @@ def polling(caller: Caller) -> None:
     caller.call(lambda: current_app.AsyncResult(result.id).state)
 
 
-def recovery(caller: Caller) -> None:
-    """After the fault, a new client's task runs and the worker answers remote control."""
+def after_fault(caller: Caller) -> None:
     caller.wait_for_fault()
     caller.wait_until_healed()
     caller.send(caller.task())
+
+
+def recovery(caller: Caller) -> None:
+    """After the fault, a new client's task runs and the worker answers remote control."""
+    after_fault(caller)
     for _ in range(PING_ATTEMPTS):
         if caller.call(lambda: current_app.control.ping(timeout=3, limit=1)):
             caller.note("answered")
@@ -149,11 +153,11 @@ def idle(caller: Caller) -> None:
     time.sleep(IDLE_SECONDS)
 
 
-def large_backlog(caller: Caller) -> None:
+def large_backlog(count: int, caller: Caller) -> None:
     """Small tasks first, so that an adaptive prefetch has grown when the large ones come."""
     for _ in range(600):
         caller.send(signature("nothing"))
-    for _ in range(30):
+    for _ in range(count):
         caller.send(caller.task(payload="x" * 5 * MEGABYTE))
     caller.ready()
 
@@ -161,6 +165,66 @@ def large_backlog(caller: Caller) -> None:
 def failures(caller: Caller) -> None:
     for _ in range(20):
         caller.send(caller.task("fail", payload="x" * (MEGABYTE // 2)))
+    caller.ready()
+
+
+def revoked(caller: Caller) -> None:
+    """Revoked ETA tasks fall due after the fault, just before one that has to run."""
+    results = [caller.send_revoked(caller.task(), COUNTDOWN) for _ in range(12)]
+    caller.send(caller.task(), countdown=COUNTDOWN + 1)
+    caller.wait_for_fault()
+    caller.wait_until_healed()
+    caller.call(results[0].revoke)  # on a connection that was idle during the fault
+
+
+def _occupy_both_slots(caller: Caller, gate: Gate) -> None:
+    for _ in range(2):
+        caller.send(caller.task(until=gate.value))
+    caller.wait_until_started()
+
+
+def draining(caller: Caller) -> None:
+    """A backlog with a chain in it drains during the fault, while the worker holds a retry."""
+    caller.send(caller.task("retry_once", delay=2 * COUNTDOWN))
+    _occupy_both_slots(caller, Gate.FAULT)
+    for number in range(100):
+        if number == 50:
+            caller.send(caller.task() | caller.task())
+        caller.send_urgent(caller.task("slow", seconds=0.05))
+    caller.ready()
+
+
+def redelivered(caller: Caller) -> None:
+    """A backlog waits in the broker for the whole fault."""
+    _occupy_both_slots(caller, Gate.RELEASE)
+    for _ in range(500):
+        caller.send(caller.task())
+    caller.ready()
+
+
+def eta_backlog(caller: Caller) -> None:
+    """Many ETA tasks fall due during the fault."""
+    for _ in range(200):
+        caller.send(caller.task(), countdown=COUNTDOWN)
+    caller.ready()
+
+
+def slow_backlog(caller: Caller) -> None:
+    for _ in range(100):
+        caller.send(caller.task("slow", seconds=1))
+    for _ in range(10):
+        time.sleep(0.5)
+        caller.measure_prefetch()
+    caller.ready()
+
+
+def behind_long(caller: Caller) -> None:
+    """Short tasks are sent while a long one runs and a slot is free."""
+    caller.send(caller.task(until=Gate.RELEASE.value))
+    caller.wait_until_started()
+    for _ in range(5):
+        caller.send_urgent(caller.task())
+    caller.wait_until_started()
     caller.ready()
 
 
@@ -187,7 +251,13 @@ SHARED = {
     "state": Workload(polling),
     "recovery": Workload(recovery, observations=DELIVERY + WORKER),
 }
-"""These can share one worker, and run under every condition."""
+"""These can share one worker, and run under every condition on Redis."""
+
+OTHER_SHARED = {
+    "revoked": Workload(revoked, observations=(*DELIVERY, "revoked runs")),
+    # For a broker without remote control.
+    "worker-exits": Workload(after_fault, observations=(*DELIVERY, "crashes", "ignored SIGTERM")),
+}
 
 NO_BACKEND: dict[str, Any] = {"result_backend": None}
 QUIET = ("--without-gossip", "--without-mingle", "--without-heartbeat")
@@ -197,7 +267,10 @@ ALONE = {
     "acks-early": Workload(long, slots=2, settings={"task_acks_late": False}),
     "two-slot-storm": Workload(retry_storm),
     "large-backlog": Workload(
-        large_backlog, observations=DELIVERY + MEMORY, backlog=True, settings=NO_BACKEND
+        partial(large_backlog, 30),
+        observations=DELIVERY + MEMORY,
+        backlog=True,
+        settings=NO_BACKEND,
     ),
     "failures": Workload(failures, observations=DELIVERY + MEMORY, backlog=True),
     "task-trips": _round_trips(Caller.task, 30),
@@ -210,7 +283,23 @@ ALONE = {
         settings={**NO_BACKEND, "broker_transport_options": {"polling_interval": 10}},
         worker_options=QUIET,
     ),
+    "idle-connections": Workload(idle, observations=("worker connections",)),
+    "large-arguments": Workload(
+        partial(large_backlog, 60),
+        observations=(*DELIVERY, "worker peak MB"),
+        backlog=True,
+        settings=NO_BACKEND,
+    ),
+    "draining": Workload(draining, observations=(*DELIVERY, "stalled", "crashes")),
+    "redelivered": Workload(
+        redelivered, observations=(*DELIVERY, "queues created", "worker round trips")
+    ),
+    "eta-backlog": Workload(eta_backlog, observations=(*DELIVERY, "queues created")),
+    "early-ack-backlog": Workload(
+        slow_backlog, observations=(*DELIVERY, "prefetched"), settings={"task_acks_late": False}
+    ),
+    "behind-long": Workload(behind_long, observations=(*DELIVERY, "stalled")),
 }
 """These measure or configure a whole deployment, so each gets its own."""
 
-WORKLOADS = SHARED | ALONE
+WORKLOADS = SHARED | OTHER_SHARED | ALONE

@@ -1,10 +1,14 @@
 """Counting the evidence of a fault run, and comparing the counts with Celery's."""
 
 import pytest
-from faults import recording
-from faults.conditions import CONDITIONS
+from compat.problems import Problem
+from faults import rabbitmq4, recording
+from faults.__main__ import install_servers
+from faults.deployment import merge
 from faults.observations import Evidence, observe
 from faults.plan import SHORT, scenarios, select
+from faults.rabbitmq4 import Unavailable
+from faults.setups import SETUPS
 from faults.verdict import regressions
 from faults.workloads import WORKLOADS
 from swap.ledger import Event
@@ -14,8 +18,8 @@ pytestmark = pytest.mark.unit
 OPERATIONAL = "raised kombu.exceptions.OperationalError"
 
 
-def verdict(shim, celery, condition="pause", workload="plain"):
-    return regressions(shim, celery, CONDITIONS[condition], WORKLOADS[workload])
+def verdict(shim, celery, condition="pause", workload="plain", setup="redis"):
+    return regressions(shim, celery, SETUPS[setup].conditions[condition], WORKLOADS[workload])
 
 
 def events(*lines):
@@ -131,3 +135,60 @@ def test_a_filtered_workload_keeps_its_neighbours():
 def test_the_short_form_names_only_existing_scenarios():
     chosen = select([], [], [], short=True)
     assert {f"{each.setup}/{each.condition}" for each in chosen} == set(SHORT)
+
+
+def test_an_urgent_task_is_stalled_unless_it_finished_during_the_fault():
+    urgent = [Event("urgent", f"draining:{number}/0") for number in range(3)]
+    finished = [Event("finished", "draining:0/0", at=9), Event("finished", "draining:1/0", at=11)]
+    assert observe(Evidence(urgent + finished, healed_at=10), "draining") == {"stalled": 2}
+
+
+def test_a_revoked_task_must_not_run_even_where_celery_runs_it():
+    seen = events("revoked revoked:0/0", "revoked revoked:1/0", "started revoked:1/0")
+    counts = observe(Evidence(seen), "revoked")
+    assert verdict(counts, {"revoked runs": 2}, "warm-restart", "revoked", "rabbitmq") == [
+        "revoked runs 1 (Celery 2)"
+    ]
+
+
+def test_a_worker_must_recover_from_a_half_open_connection_even_where_celery_does_not():
+    stuck = {"stuck": 1, "unanswered pings": 1}
+    assert verdict(stuck, stuck, "half-open-worker", "recovery", "rabbitmq") == [
+        "stuck 1 (Celery 1)",
+        "unanswered pings 1 (Celery 1)",
+    ]
+
+
+def test_prefetched_is_the_highest_sample():
+    samples = [Event("prefetched", "early-ack-backlog", value=each) for each in (3, 90, -1)]
+    assert observe(Evidence(samples), "early-ack-backlog") == {"prefetched": 90}
+
+
+def test_a_warm_restart_on_a_healthy_broker_must_not_repeat_tasks():
+    assert verdict({"repeated": 1}, {}, "warm-restart", setup="sqs") == ["repeated 1 (Celery 0)"]
+
+
+def test_transport_options_are_merged_and_other_settings_are_replaced():
+    first = {"result_backend": "rpc://", "broker_transport_options": {"a": 1, "b": 1}}
+    second = {"result_backend": None, "broker_transport_options": {"b": 2}}
+    assert merge(first, {}, second) == {
+        "result_backend": None,
+        "broker_transport_options": {"a": 1, "b": 2},
+    }
+
+
+def test_without_micromamba_rabbitmq4_is_skipped_unless_it_was_asked_for(monkeypatch, tmp_path):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.delenv(rabbitmq4.VARIABLE, raising=False)
+    monkeypatch.setattr(rabbitmq4, "CACHE", tmp_path)
+    skipped = install_servers(list(scenarios()), required=[])
+    assert skipped.keys() == {"rabbitmq4", "rabbitmq4-quorum"}
+    assert "install micromamba" in skipped["rabbitmq4"]
+    with pytest.raises(Unavailable):
+        install_servers(list(scenarios()), required=["rabbitmq4"])
+
+
+def test_a_wrong_rabbitmq4_folder_is_an_error(monkeypatch, tmp_path):
+    monkeypatch.setenv(rabbitmq4.VARIABLE, str(tmp_path))
+    with pytest.raises(Problem, match="TEST_RABBITMQ4 must name"):
+        install_servers(list(scenarios()), required=[])

@@ -1,4 +1,4 @@
-"""The servers of one deployment, and the measurements taken on them."""
+"""Redis as the broker and the result backend, alone or behind sentinels."""
 
 from __future__ import annotations
 
@@ -12,19 +12,20 @@ from redis.retry import Retry
 from tests import services
 from tests.services.service import HOST
 
-ROLES = ("worker", "client")
+from faults.observations import Evidence
+
+from .base import Broker
+
 TIMEOUT = 60
 
 
-class RedisBroker:
-    """One Redis as broker and result backend. Workers and clients each reach it by a proxy."""
+class RedisBroker(Broker):
+    server: services.Redis
 
     def __init__(self, stack: ExitStack, server: services.Redis, *, proxied: bool = True) -> None:
+        super().__init__(stack, server, proxied=proxied)
         self._stack = stack
-        self.server = server
         self.admin = self._connect()
-        roles = ROLES if proxied else ()
-        self.proxies = {role: stack.enter_context(services.Proxy(server)) for role in roles}
 
     def settings(self, role: str) -> dict[str, Any]:
         url = self.proxies[role].url
@@ -39,15 +40,11 @@ class RedisBroker:
         dumps = (self.admin.dump(key) for key in self.admin.scan_iter(count=1000))
         return b"".join(dump or b"" for dump in dumps)
 
-    def stored_bytes(self) -> int:
+    def measure(self, evidence: Evidence) -> None:
+        evidence.refused_connections = self.statistic("rejected_connections")
+        evidence.server_peak = self.statistic("used_memory_peak")
         keys = self.admin.scan_iter(count=1000)
-        return sum(self.admin.memory_usage(key, samples=0) or 0 for key in keys)
-
-    def peak_bytes(self) -> int:
-        return self.statistic("used_memory_peak")
-
-    def refused_connections(self) -> int:
-        return self.statistic("rejected_connections")
+        evidence.server_leftover = sum(self.admin.memory_usage(key, samples=0) or 0 for key in keys)
 
     @contextmanager
     def commands(self) -> Iterator[list[str]]:

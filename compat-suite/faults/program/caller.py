@@ -12,12 +12,12 @@ from typing import Any, TypeVar
 from swap.ledger import Ledger
 from swap.project.shop.events import record
 
-from celery import signature
+from celery import current_app, signature
 
 from .gates import POLL_INTERVAL, Gate
 
 T = TypeVar("T")
-PUBLIC_PACKAGES = ("builtins", "celery", "kombu", "redis")
+PUBLIC_PACKAGES = ("amqp", "botocore", "builtins", "celery", "kombu", "redis")
 START_TIMEOUT = 60
 # Longer than a run, so that a result that never comes always counts as a hung call.
 RESULT_TIMEOUT = 900
@@ -58,6 +58,28 @@ class Caller:
                 record("sent", key)
             self._first_steps.update(keys[:1])
         return result
+
+    def send_urgent(self, task: Any) -> None:
+        """Send a task that has to finish before the fault ends."""
+        record("urgent", task.kwargs["key"])
+        self.send(task)
+
+    def send_revoked(self, task: Any, countdown: float) -> Any:
+        """Send a task and revoke it. It is not recorded as sent, because it must not run."""
+        self._unsent = []
+        self._calls += 1
+        result = task.apply_async(countdown=countdown)
+        result.revoke()
+        record("revoked", task.kwargs["key"])
+        return result
+
+    def measure_prefetch(self) -> None:
+        """Record how many tasks have left the queue without starting, as an autoscaler sees it."""
+        with current_app.connection_for_read() as connection:
+            name = current_app.conf.task_default_queue
+            depth = connection.default_channel.queue_declare(name, passive=True).message_count
+        waiting = self._first_steps - self._ledger.keys("started")
+        record("prefetched", self._workload, value=len(waiting) - depth)
 
     def get(self, result: Any, expected: object = "done") -> None:
         def check() -> None:

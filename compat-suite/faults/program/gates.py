@@ -19,6 +19,10 @@ class Gate(str, Enum):
     def open(self, folder: Path) -> None:
         (folder / self.value).touch()
 
+    @property
+    def is_open(self) -> bool:
+        return Path(os.environ["FAULTS_GATES"], self.value).exists()
+
     def wait(self) -> None:
-        while not Path(os.environ["FAULTS_GATES"], self.value).exists():
+        while not self.is_open:
             time.sleep(POLL_INTERVAL)

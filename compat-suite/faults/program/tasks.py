@@ -28,6 +28,16 @@ def work(key: str, until: str | None = None, payload: str = "") -> str:
     return execute(key, until)
 
 
+@app.task(name="slow")
+def slow(key: str, seconds: float) -> str:
+    """Take time only until the fault is over, so that the rest of a backlog drains quickly."""
+    record("started", key)
+    if not Gate.HEALED.is_open:
+        time.sleep(seconds)
+    record("finished", key)
+    return "done"
+
+
 @app.task(name="nothing")
 def nothing() -> None:
     """Too short even to write to the ledger."""
