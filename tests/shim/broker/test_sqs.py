@@ -7,6 +7,8 @@ import boto3
 import pytest
 from tests.waiting import wait_for
 
+from taskmq_celery.wire.broker import findings
+
 
 @pytest.fixture
 def client(sqs, moto):
@@ -46,6 +48,49 @@ def test_predefined_queues_with_fifo_and_redrive(sqs, client):
     assert sqs.notes(5) == list("01234")
     wait_for(lambda: sqs.depth("failed") == 2)
     assert "'ordered.fifo' has no redrive policy" in worker.output
+
+
+def test_a_fifo_queue_is_blocked_by_no_running_scheduled_or_unknown_task(sqs):
+    sqs.configure("task_default_queue='jobs.fifo'")
+    sqs.send("note", "tomorrow", countdown=86_400), sqs.send("unknown"), sqs.send("block", "long")
+    worker = sqs.worker("-c", "2")
+    sqs.notes(1)
+    for number in range(3):
+        sqs.send("note", number)
+    assert sqs.notes(4) == ["long", *"012"]
+    assert "'jobs.fifo' is FIFO" in worker.output
+    assert any("'jobs.fifo' is FIFO" in line for line in findings(sqs.app))
+
+
+def test_an_acks_late_task_on_a_fifo_queue_survives_its_worker(sqs):
+    sqs.configure("task_default_queue='jobs.fifo', task_acks_late=True")
+    sqs.send("block", "long")
+    worker = sqs.worker("-P", "threads")
+    sqs.notes(1)
+    worker.kill()
+    sqs.worker()
+    assert sqs.notes(2) == ["long", "long"]
+
+
+DENY = """
+import botocore.client, botocore.exceptions
+call = botocore.client.BaseClient._make_api_call
+def deny(client, operation, parameters):
+    if operation.startswith("ChangeMessageVisibility"):
+        raise botocore.exceptions.ClientError({"Error": {"Code": "AccessDenied"}}, operation)
+    return call(client, operation, parameters)
+botocore.client.BaseClient._make_api_call = deny
+"""
+
+
+def test_without_permission_to_extend_a_long_task_runs_once(sqs):
+    sqs.configure(code=DENY)
+    sqs.send("block", "long")
+    sqs.worker()
+    worker = sqs.worker("-c", "2")
+    sqs.send("note", "eta", countdown=4)
+    assert sqs.notes(2) == ["long", "eta"]
+    assert "denies sqs:ChangeMessageVisibility" in worker.output
 
 
 def test_a_message_that_celery_received_often_still_runs(sqs, client):

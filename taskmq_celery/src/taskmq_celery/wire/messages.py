@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import base64
 import datetime
+import json
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -26,7 +27,15 @@ from taskmq_celery.codec import JsonCodec, content_types
 from taskmq_celery.configuration.engine_config import is_wanted, result_ttl
 from taskmq_celery.message import BODY, ID, MESSAGE, limits
 
-__all__ = ["EMBEDDED", "Body", "BrokerMessage", "MalformedMessage", "MessageReader", "decode_body"]
+__all__ = [
+    "EMBEDDED",
+    "Body",
+    "BrokerMessage",
+    "MalformedMessage",
+    "MessageReader",
+    "decode_body",
+    "timestamp",
+]
 
 JSON = "application/json"
 STRING = frozenset({str})
@@ -35,7 +44,7 @@ EMBEDDED = ("callbacks", "errbacks", "chain", "chord")
 
 _split_body = msgspec.json.Decoder(tuple[msgspec.Raw, msgspec.Raw, msgspec.Raw]).decode
 _encode_plain = msgspec.json.Encoder().encode
-_encode_text = kombu_json.JSONEncoder(separators=(",", ":")).encode
+_tagged: Callable[[Any], Any] = kombu_json.JSONEncoder().default
 
 
 class MalformedMessage(ValueError):
@@ -158,8 +167,8 @@ class MessageReader:
             args=parts[0],
             kwargs=parts[1],
             codec=JsonCodec.name,
-            eta=_timestamp(headers.get("eta")),
-            expires_at=_timestamp(headers.get("expires")),
+            eta=timestamp(headers.get("eta")),
+            expires_at=timestamp(headers.get("expires")),
             timeout=soft,
             hard_timeout=hard,
             ack="on_receipt" if getattr(task, "acks_late", None) is False else "on_success",
@@ -226,7 +235,16 @@ def _metadata(message: BrokerMessage, headers: Mapping[str, Any], embed: msgspec
     if (message.is_plain and headers is message.headers) or _is_plain(fields):
         with suppress(ValueError):  # half of a surrogate pair
             return _encode_plain([*fields, embed]).decode()
-    return f"{_encode_text(fields)[:-1]},{bytes(embed).decode()}]"
+    text = json.dumps(fields, separators=(",", ":"), default=_tagged_or_repr)
+    return f"{text[:-1]},{bytes(embed).decode()}]"
+
+
+def _tagged_or_repr(value: Any) -> Any:
+    """Transports put their client library's objects into a message's properties."""
+    try:
+        return _tagged(value)
+    except TypeError:
+        return repr(value)
 
 
 def _is_plain(values: Iterable[Any]) -> bool:
@@ -242,7 +260,7 @@ def _is_plain(values: Iterable[Any]) -> bool:
     return True
 
 
-def _timestamp(when: Any) -> float | None:
+def timestamp(when: Any) -> float | None:
     """An ISO 8601 time as epoch seconds. Without a zone it is in UTC."""
     if not when:
         return None

@@ -16,12 +16,24 @@ DRIVERS = {
     "sqs": "sqs:SqsDriver",
     "filesystem": "filesystem:FilesystemDriver",
     "sqlalchemy": "sql:SqlDriver",
+    "kombu.transport.azureservicebus": "servicebus:ServiceBusDriver",
+    "kombu.transport.confluentkafka": "kafka:KafkaDriver",
+    "kombu.transport.gcpubsub": "pubsub:PubSubDriver",
+    "kombu.transport.pgmq": "pgmq:PgmqDriver",
+    **{
+        f"kombu.transport.{name}": "deleting:DeletingDriver"
+        for name in ("azurestoragequeues", "consul", "etcd", "mongodb", "pyro", "zookeeper")
+    },
 }
-"""By the ``driver_name`` of kombu's transport. Each needs its own client library."""
+"""By the ``driver_name`` of kombu's transport, which subclasses inherit, or by its module.
+
+Each driver needs its own client library.
+"""
 
 
 def driver_class(connection: Any) -> type[Driver]:
     """The driver for a kombu connection. Does not connect."""
-    name = DRIVERS.get(connection.transport.driver_name, "generic:GenericDriver")
-    found: type[Driver] = symbol_by_name(f"{__name__}.{name}")
+    transport = connection.transport
+    name = DRIVERS.get(transport.driver_name) or DRIVERS.get(type(transport).__module__)
+    found: type[Driver] = symbol_by_name(f"{__name__}.{name or 'generic:GenericDriver'}")
     return found

@@ -5,26 +5,21 @@ These drivers claim the message instead, in kombu's own storage, and delete it w
 
 from __future__ import annotations
 
-import base64
 import time
-import uuid
 from abc import abstractmethod
 from collections.abc import Sequence
 
-from kombu.utils import json
-
 from taskmq_celery.wire.broker.fetched import Fetched
-from taskmq_celery.wire.messages import BrokerMessage
 
-from .base import Demand, prepared
-from .generic import GenericDriver
+from .base import Demand
+from .generic import ChannelDriver
 
 __all__ = ["ClaimingDriver"]
 
 RECOVERY_INTERVAL = 2.0
 
 
-class ClaimingDriver(GenericDriver):
+class ClaimingDriver(ChannelDriver):
     """Any worker returns the claims of dead workers to their queues."""
 
     revocation_interval = 1.0
@@ -45,16 +40,8 @@ class ClaimingDriver(GenericDriver):
     def recover(self) -> None:
         """Give the claims of dead workers to `redeliver`."""
 
-    def on_subscribe(self, name: str) -> None:
-        self._poll_at = 0.0
-
-    def poll(self, demand: Demand) -> list[Fetched]:
-        found: list[Fetched] = []
-        for name in list(self.queues):
-            if len(found) < demand.room:
-                self.queues[name] = self.queues.pop(name)  # last in the next round
-                found += self.claim(name, demand.room - len(found))
-        return found
+    def fetch(self, demand: Demand) -> list[Fetched]:
+        return self.take_in_turns(demand.room, self.claim)
 
     def keep_alive(self, held: Sequence[Fetched]) -> list[Fetched]:
         if time.monotonic() >= self._recover_at:
@@ -70,26 +57,9 @@ class ClaimingDriver(GenericDriver):
         for fetched in messages:
             self.redeliver(fetched)
 
-    def reject(self, fetched: Fetched) -> None:
-        self.ack([fetched])
-
     def record_start(self, fetched: Fetched) -> None:
         self._annotate(fetched, crashes=self.crashes(fetched) + 1)
 
     def _annotate(self, fetched: Fetched, **notes: object) -> None:
         if fetched.error is None:
             self.rewrite(fetched, self.encode(fetched.queue, fetched.copy(**notes)))
-
-    def encode(self, queue: str, message: BrokerMessage) -> str:
-        """The inverse of `decode`."""
-        fields = prepared(self.channel, message)
-        fields["body"] = base64.b64encode(message.body).decode()
-        fields["properties"].update(
-            body_encoding="base64",
-            delivery_tag=str(uuid.uuid4()),
-            delivery_info={"exchange": "", "routing_key": queue},
-        )
-        return str(json.dumps(fields))
-
-    def risks(self) -> list[str]:
-        return []

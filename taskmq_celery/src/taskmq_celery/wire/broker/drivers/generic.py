@@ -1,37 +1,40 @@
-"""Any kombu transport, through its own consumer and acknowledgements."""
+"""Drivers on a kombu channel, and the driver for transports that have none of their own."""
 
 from __future__ import annotations
 
+import base64
 import time
 import uuid
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from functools import cached_property, partial
 from typing import Any
 
+from kombu.entity import Exchange, Queue
 from kombu.exceptions import ChannelError
 from kombu.utils import json
 
 from taskmq_celery.wire.broker.fetched import Fetched
 from taskmq_celery.wire.messages import BrokerMessage
 
-from .base import Demand, Driver, prepared
+from .base import DEAD_QUEUE, Demand, Driver, NotPermitted, prepared
 
-__all__ = ["GenericDriver"]
+__all__ = ["EARLY_ACK", "ChannelDriver", "GenericDriver"]
 
 DRAIN_TIMEOUT = 0.05
-ACKNOWLEDGING = frozenset({"azureservicebus", "confluentkafka", "gcpubsub", "pgmq", "qpid"})
-"""kombu's modules for the brokers that keep a message until it is acknowledged."""
+EARLY_ACK = (
+    "As with Celery, a task without acks_late=True is acknowledged just before it starts, and is "
+    "lost if its worker is killed."
+)
 
 
-class GenericDriver(Driver):
-    """Has the guarantees of the kombu transport, and no more."""
+class ChannelDriver(Driver):
+    """Declares queues and publishes through kombu."""
 
     def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
         super().__init__(app, connection, learned)
         self.queues: dict[str, Any] = {}
-        self._tags: dict[str, str] = {}
-        self._arrived: list[Fetched] = []
+        self._declared: dict[str, Any] = {}
         self._poll_at = 0.0
 
     @cached_property
@@ -42,44 +45,41 @@ class GenericDriver(Driver):
     def polling_interval(self) -> float:
         return float(getattr(self.connection.transport, "polling_interval", 0) or 0)
 
+    def declare(self, name: str) -> Any:
+        """The kombu queue, created with the app's own arguments and bindings."""
+        if name not in self._declared:
+            queue = self.app.amqp.queues.get(name) or Queue(name, Exchange(name), name)
+            bound = queue.bind(self.channel)
+            bound.declare()
+            self._declared[name] = bound
+        return self._declared[name]
+
     def subscribe(self, queues: Mapping[str, Any]) -> None:
         for name in self.queues.keys() - queues.keys():
-            del self.queues[name]
+            del self.queues[name], self._declared[name]
             self.on_cancel(name)
         for name in queues.keys() - self.queues.keys():
-            self.queues[name] = queues[name].bind(self.channel)
-            self.queues[name].declare()
+            self.queues[name] = self.declare(name)
             self.on_subscribe(name)
 
     def on_subscribe(self, name: str) -> None:
-        tag = self._tags[name] = uuid.uuid4().hex
-        self.queues[name].consume(tag, partial(self._on_message, name), no_ack=False)
+        self._poll_at = 0.0
 
     def on_cancel(self, name: str) -> None:
-        if name in self._tags:
-            self.channel.basic_cancel(self._tags.pop(name))
+        pass
 
-    def _on_message(self, queue: str, raw: Any) -> None:
-        message = self.channel.message_to_python(raw)
-        self._arrived.append(Fetched.from_kombu(queue, message, message))
-
-    def fetch(self, demand: Demand) -> list[Fetched]:
-        if not (demand.room and self.queues) or time.monotonic() < self._poll_at:
-            return []
-        found = self.poll(demand)
-        if found is not None and not found:
+    def take_in_turns(self, room: int, take: Callable[[str, int], list[Fetched]]) -> list[Fetched]:
+        """Ask one queue after the other, unless all were empty within the polling interval."""
+        found: list[Fetched] = []
+        if not room or time.monotonic() < self._poll_at:
+            return found
+        for name in list(self.queues):
+            if len(found) < room:
+                self.queues[name] = self.queues.pop(name)  # last in the next round
+                found += take(name, room - len(found))
+        if not found:
             self._poll_at = time.monotonic() + self.polling_interval
-        return found or []
-
-    def poll(self, demand: Demand) -> list[Fetched] | None:
-        """Ask the broker; ``None`` to ask later instead."""
-        if demand.ready:  # the call may block for seconds, and they could not start meanwhile
-            return None
-        self.channel.basic_qos(0, demand.unacked + demand.room, False)
-        with suppress(TimeoutError):
-            self.connection.drain_events(timeout=DRAIN_TIMEOUT)
-        arrived, self._arrived = self._arrived, []
-        return arrived
+        return found
 
     def decode(self, queue: str, payload: bytes, handle: Any) -> Fetched:
         """Read the JSON in which kombu's virtual transports store a message."""
@@ -91,6 +91,74 @@ class GenericDriver(Driver):
             raw = BrokerMessage(payload, "application/data", "binary", {}, {}, {})
             return Fetched(queue, raw, handle, error=f"not a kombu message: {error!r}")
 
+    def encode(self, queue: str, message: BrokerMessage) -> str:
+        """The inverse of `decode`."""
+        fields = prepared(self.channel, message)
+        fields["body"] = base64.b64encode(message.body).decode()
+        fields["properties"].update(
+            body_encoding="base64",
+            delivery_tag=str(uuid.uuid4()),
+            delivery_info={"exchange": "", "routing_key": queue},
+        )
+        return str(json.dumps(fields))
+
+    def reject(self, fetched: Fetched) -> None:
+        self.ack([fetched])
+
+    def put(self, queue: str, message: BrokerMessage) -> None:
+        try:
+            self.publish(queue, message)
+        except Exception as error:  # of any client library
+            if queue != DEAD_QUEUE:
+                raise
+            raise NotPermitted(repr(error)) from error
+
+    def publish(self, queue: str, message: BrokerMessage) -> None:
+        self.declare(queue)
+        self.channel.basic_publish(prepared(self.channel, message), "", queue)
+
+    def depth(self, queue: str) -> int:
+        with suppress(ChannelError):
+            return max(0, self.channel.queue_declare(queue, passive=True).message_count or 0)
+        return 0
+
+    def purge(self, queue: str) -> int:
+        return max(0, self.channel.queue_purge(queue) or 0)
+
+
+class GenericDriver(ChannelDriver):
+    """Uses kombu's consumer and acknowledgements, with Celery's timing and guarantees."""
+
+    def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
+        super().__init__(app, connection, learned)
+        self._arrived: list[Fetched] = []
+        self._prefix = uuid.uuid4().hex
+
+    def on_subscribe(self, name: str) -> None:
+        self.queues[name].consume(self._prefix + name, partial(self._on_message, name), False)
+
+    def on_cancel(self, name: str) -> None:
+        self.channel.basic_cancel(self._prefix + name)
+
+    def _on_message(self, queue: str, raw: Any) -> None:
+        message = self.channel.message_to_python(raw)
+        self._arrived.append(Fetched.from_kombu(queue, message, message))
+
+    def fetch(self, demand: Demand) -> list[Fetched]:
+        # The call may block for seconds, and ready tasks could not start meanwhile.
+        if demand.ready or not (demand.room and self.queues) or time.monotonic() < self._poll_at:
+            return []
+        self.channel.basic_qos(0, demand.unacked + demand.room, False)
+        try:
+            self.connection.drain_events(timeout=DRAIN_TIMEOUT)
+        except TimeoutError:
+            self._poll_at = time.monotonic() + self.polling_interval
+        arrived, self._arrived = self._arrived, []
+        return arrived
+
+    def can_hold(self, fetched: Fetched) -> bool:
+        return False
+
     def ack(self, messages: Sequence[Fetched]) -> None:
         for fetched in messages:
             fetched.handle.ack()
@@ -101,10 +169,6 @@ class GenericDriver(Driver):
 
     def reject(self, fetched: Fetched) -> None:
         fetched.handle.reject()
-
-    def put(self, queue: str, message: BrokerMessage) -> None:
-        self.channel.queue_declare(queue, durable=True, auto_delete=False)
-        self.channel.basic_publish(prepared(self.channel, message), "", queue)
 
     @contextmanager
     def browse(self, queue: str) -> Iterator[list[Fetched]]:
@@ -119,23 +183,9 @@ class GenericDriver(Driver):
                 if not message.acknowledged:
                     message.requeue()
 
-    def depth(self, queue: str) -> int:
-        with suppress(ChannelError):
-            return int(self.channel.queue_declare(queue, passive=True).message_count)
-        return 0
-
-    def purge(self, queue: str) -> int:
-        return int(self.channel.queue_purge(queue) or 0)
-
     def risks(self) -> list[str]:
-        name = type(self.connection.transport).__module__.rpartition(".")[2]
-        if name in ACKNOWLEDGING:
-            return [
-                f"On the {name} transport, as with Celery, a task that waits or runs longer than "
-                "the broker's lock timeout may run twice, and only the broker's own delivery limit "
-                "stops a task that keeps killing its worker."
-            ]
+        name = type(self.connection.transport).__module__
         return [
-            f"The {name} transport may delete a message when it is fetched. As with Celery, the "
-            "tasks that a worker holds are then lost if it is killed."
+            f"The transport {name} may delete a message when it is fetched, and workers cannot "
+            f"renew its locks. {EARLY_ACK}"
         ]

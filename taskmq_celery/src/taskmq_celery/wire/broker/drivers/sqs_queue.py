@@ -74,6 +74,17 @@ class SqsQueue:
     def has_redrive_policy(self) -> bool:
         return bool(self._settings.get("RedrivePolicy"))
 
+    @cached_property
+    def can_hide(self) -> bool:
+        """IAM checks the permission before SQS finds that this receipt handle is invalid."""
+        entry = {"Id": "0", "ReceiptHandle": "permission-check", "VisibilityTimeout": 0}
+        try:
+            with suppress(ClientError):
+                self.call("change_message_visibility_batch", Entries=[entry])
+        except NotPermitted:
+            return False
+        return True
+
     @property
     def backoff_tasks(self) -> Sequence[str]:
         return self._channel.predefined_queues.get(self._name, {}).get("backoff_tasks") or ()
