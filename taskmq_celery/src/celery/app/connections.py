@@ -153,8 +153,10 @@ class Connected:
         if self._pool is None or self._pool[0] != os.getpid():
             self._pool = os.getpid(), self.amqp.connection_pool(self.conf.broker_pool_limit)
             template = self._pool[1].connection
-            if self._confirms_publishes and template.transport.driver_type == "amqp":
-                template.transport_options["confirm_publish"] = True
+            if self._confirms_publishes and template.transport.driver_name == "py-amqp":
+                from taskmq_celery.wire.amqp_publishers import watch_connections  # slow
+
+                watch_connections(template, confirm=True)
         return self._pool[1]
 
     def _confirm_publishes(self) -> None:
@@ -201,6 +203,11 @@ class Connected:
     def _acquired_producer(self) -> Iterator[Any]:
         with self.producer_pool.acquire(block=True) as producer:
             yield producer
+
+    def _forget_pool(self) -> None:
+        """Open new connections from now on. Closing the old ones would hang if they are dead."""
+        self._pool = None
+        self.amqp.forget_producers()
 
     def _close_pool(self) -> None:
         """Close the connections of this process; the next use opens them again."""

@@ -16,6 +16,9 @@ from weakref import WeakKeyDictionary
 
 from kombu.messaging import Producer
 
+from taskmq_celery.wire.amqp_publishers import round_trip, watch_connections
+from taskmq_celery.wire.kombu_sockets import is_py_amqp
+
 __all__ = ("ReplySender", "close_reply_sender", "reply_sender")
 
 CHECK_INTERVAL = 0.05
@@ -34,7 +37,7 @@ def reply_sender(app: Any) -> ReplySender | None:
     if pid not in by_process:
         connection = app.connection_for_write(heartbeat=0)
         wants_confirms = connection.transport_options.get("confirm_publish")
-        is_usable = connection.transport.driver_type == "amqp" and not wants_confirms
+        is_usable = is_py_amqp(connection) and not wants_confirms
         by_process.setdefault(pid, ReplySender(connection) if is_usable else None)
     return by_process[pid]
 
@@ -63,7 +66,7 @@ class ReplySender:
             try:
                 publish(self._producer or self._connect())
                 if time.monotonic() >= self._check_at:
-                    self._producer.channel.basic_qos(0, 0, False)  # changes nothing, but answers
+                    round_trip(self._producer.channel)
                     self._unchecked.clear()
                     self._check_at = time.monotonic() + CHECK_INTERVAL
             except BaseException as error:
@@ -83,6 +86,7 @@ class ReplySender:
 
     def _connect(self) -> Any:
         self._connection = self._template.clone()
+        watch_connections(self._connection, confirm=False)
         self._connection.ensure_connection(max_retries=0)
         self._producer = Producer(self._connection.channel(), auto_declare=False)
         return self._producer

@@ -22,7 +22,8 @@ from celery.events.event import Event, group_from
 from celery.states import FAILURE, REJECTED, RETRY
 from celery.utils.time import utcoffset
 from taskmq_celery.configuration.broker_urls import carries_control
-from taskmq_celery.wire.kombu_sockets import close_idle_sockets, socket_options
+from taskmq_celery.wire.amqp_publishers import round_trip, watch_connections
+from taskmq_celery.wire.kombu_sockets import close_idle_sockets, is_py_amqp, socket_options
 from taskmq_celery.wire.mode import is_redis
 
 from .heartbeat import Heart
@@ -175,6 +176,8 @@ class WorkerDispatcher(EventDispatcher):
             self.connection = self.app.connection_for_write(
                 heartbeat=0, transport_options=socket_options(self.app.conf)
             )
+            if is_py_amqp(self.connection):
+                watch_connections(self.connection, confirm=False)
             self.producer = Producer(
                 self.connection,
                 exchange=self.exchange,
@@ -189,6 +192,8 @@ class WorkerDispatcher(EventDispatcher):
         for type, fields in batch:
             if group_from(type) != "task":
                 self.publish(type, fields, self.producer)
+        if is_py_amqp(self.connection):  # or a half-open connection would swallow all events
+            round_trip(self.producer.channel)
 
 
 class WorkerEvents:

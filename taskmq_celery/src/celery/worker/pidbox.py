@@ -10,7 +10,7 @@ from celery.exceptions import WorkerShutdown, WorkerTerminate
 from celery.platforms import EX_OK
 from celery.utils.collections import AttributeDict
 from celery.utils.log import get_logger
-from taskmq_celery.wire.kombu_sockets import SubscriptionCheck, socket_options
+from taskmq_celery.wire.kombu_sockets import SubscriptionCheck, is_py_amqp, socket_options
 from taskmq_celery.wire.mode import broker_kind, is_redis
 
 from . import state
@@ -30,6 +30,7 @@ PATIENCE = 2.0
 PAUSE = 0.5
 """Longest time in seconds until the thread notices that it is to end."""
 LONGEST_PAUSE = 10.0
+AMQP_TIMEOUT = 30.0
 
 
 class Pidbox:
@@ -93,8 +94,7 @@ class Pidbox:
         while not self._is_over:
             self._listening.clear()
             try:
-                with self._connect() as connection:
-                    self._serve(connection)
+                self._serve_once()
             except _StoppedError:
                 return
             except Exception as error:  # whatever it is: the next connection may be better
@@ -103,12 +103,26 @@ class Pidbox:
                     if isinstance(error, self._errors):
                         if self._logs_outages:
                             c.on_connection_error_after_connected(error)
+                        else:  # a reply would first try a connection that is dead too
+                            c.app._forget_pool()
                         continue
                 logger.warning("Remote control: %s; trying again in %.1f s", one_line(error), pause)
                 self._sleep(pause)
                 pause = min(2 * pause, LONGEST_PAUSE)
             finally:
                 self.on_stop()
+
+    def _serve_once(self) -> None:
+        with self._connect() as connection:
+            if not is_py_amqp(connection):
+                self._serve(connection)
+                return
+            connection.connection.sock.settimeout(AMQP_TIMEOUT)
+            try:
+                self._serve(connection)
+            except self._errors:
+                connection.collect()  # closing a half-open connection would wait for an answer
+                raise
 
     def _sleep(self, seconds: float) -> None:
         until = time.monotonic() + seconds

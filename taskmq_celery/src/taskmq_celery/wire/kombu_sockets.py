@@ -1,4 +1,4 @@
-"""Keep a worker's kombu connections to Redis few, and notice when they go silent."""
+"""Keep a worker's kombu connections few, and notice when they go silent."""
 
 from __future__ import annotations
 
@@ -8,9 +8,13 @@ from typing import Any
 from .mode import is_redis
 from .polling import check_interval
 
-__all__ = ["SubscriptionCheck", "close_idle_sockets", "socket_options"]
+__all__ = ["SubscriptionCheck", "close_idle_sockets", "is_py_amqp", "socket_options"]
 
 TIMEOUT = 5.0
+
+
+def is_py_amqp(connection: Any) -> bool:
+    return bool(connection.transport.driver_name == "py-amqp")
 
 
 def socket_options(conf: Any) -> dict[str, Any]:

@@ -25,6 +25,9 @@ TICK = 0.25
 MAX_PAUSE = 8.0
 """The longest backoff, in seconds, after connections that open and then fail."""
 CELERY_MULTIPLIER = 4
+REVOCATIONS_WAIT = 10.0
+"""Seconds after connecting for which tasks wait until the stored revocations are read."""
+RETRY_INTERVAL = 0.005
 RECONNECT_GRACE = 5.0
 """Seconds for which a stopping worker waits for a connection, to acknowledge finished tasks."""
 
@@ -67,8 +70,10 @@ class QueueConsumer:
         self.dispatcher = Dispatcher(app, revocations)
         self.started = threading.Event()
         """Set when the queues are first consumed, or the consumer has given up."""
+        self.connected = threading.Event()
+        """Set for each new connection. The thread that reads the revocations clears it."""
+        self.revocations_read_at = 0.0
         self._app = app
-        self._revocations = revocations
         self._notify = notify
         self._driver: Driver | None = None
         self._last_driver: Driver | None = None
@@ -84,7 +89,8 @@ class QueueConsumer:
 
     def exchange(self, settlements: Sequence[Settlement], wanted: Reservation | None) -> Exchange:
         """Never raises for an outage: the thread reconnects, and sends what is left."""
-        dispatcher, deliveries = self.dispatcher, []
+        dispatcher = self.dispatcher
+        deliveries: list[Delivery] | None = []
         with self.lock:
             self._prefetch.finished += dispatcher.settle(settlements)
             dispatcher.release_due()
@@ -92,19 +98,31 @@ class QueueConsumer:
             if driver is not None and self._error is None:
                 try:
                     dispatcher.flush(driver)
-                    deliveries = dispatcher.hand_out(driver, wanted) if wanted else []
+                    if wanted and dispatcher.jobs.ready:
+                        is_held_up = self._awaits_revocations(driver)
+                        deliveries = None if is_held_up else dispatcher.hand_out(driver, wanted)
                 except Exception as error:
                     self._error = error
                 # Starting a held job leaves the limit as it is, and a wake-up would delay the job.
                 is_start = deliveries and not settlements and self._has_free_slots()
                 if not (driver.is_pushed and is_start):
                     driver.wake()
+            if deliveries is None:
+                return Exchange(next_due_at=time.time() + RETRY_INTERVAL)
             self._unmet = wanted.limit - len(deliveries) if wanted else 0
             if wanted is None:
                 return Exchange()
             dropped, dispatcher.dropped = dispatcher.dropped, []
             due_at = dispatcher.jobs.next_due_at()
         return Exchange(deliveries=deliveries, dropped=dropped, next_due_at=due_at)
+
+    def _awaits_revocations(self, driver: Driver) -> bool:
+        is_unread = driver.revocation_interval and self.revocations_read_at < self.connected_at
+        return bool(is_unread) and time.monotonic() < self.connected_at + REVOCATIONS_WAIT
+
+    @property
+    def is_connected(self) -> bool:
+        return self._driver is not None
 
     def store_signals(self) -> tuple[float, int] | None:
         """See `Driver.store_signals`. The value also changes with each connection."""
@@ -125,6 +143,7 @@ class QueueConsumer:
         """Return every held message and disconnect."""
         self._await_acknowledgements()
         self.stopped.set()
+        self.connected.set()
         driver = self._driver
         if driver is not None:
             driver.wake()
@@ -190,11 +209,11 @@ class QueueConsumer:
         if not self.started.is_set():
             for risk in driver.risks():
                 logger.warning("%s", risk)
-        self._revocations.refresh()
         with self.lock:
             self._subscribe(driver, self.link.queues())
             self._driver, self._last_driver, self._error = driver, driver, None
             self.connected_at = time.monotonic()
+        self.connected.set()
         self._notify()
 
     def _step(self, driver: Driver) -> bool:
@@ -219,7 +238,7 @@ class QueueConsumer:
                 dispatcher.receive(driver, fetched, slots)
             self._prefetch.finished += len(dispatcher.jobs.scheduled) - scheduled
             if is_tick:
-                self._give_back_surplus(queues, demand)
+                self._give_back_surplus(driver, queues, demand)
             dispatcher.flush(driver)
         if waiting:
             self.link.on_waiting(waiting)
@@ -236,24 +255,26 @@ class QueueConsumer:
             [j for j in jobs if not j.token and j.fetched.queue not in queues]
         )
 
-    def _give_back_surplus(self, queues: Collection[str], demand: Demand) -> None:
+    def _give_back_surplus(self, driver: Driver, queues: Collection[str], demand: Demand) -> None:
         """Let other workers have what was prefetched for short tasks and waits behind long ones."""
         self._give_back_unsubscribed(queues)
         ready = [job for job in self.dispatcher.jobs.ready if not job.sealed.envelope.eta]
         if len(ready) > demand.window * (len(queues) + 1):  # more than the broker would send again
-            self.dispatcher.give_back([job for job in ready if not job.is_revoked])
+            self.dispatcher.give_back(
+                [job for job in ready if not job.is_revoked and driver.can_requeue(job.fetched)]
+            )
 
     def _keep_alive(self, driver: Driver) -> None:
         held = [job.fetched for job in self.dispatcher.jobs if not (job.is_acked or job.is_orphan)]
         expiring = driver.keep_alive(held)
         if expiring:
-            self.dispatcher.republish(set(expiring))
+            self.dispatcher.release_expiring(set(expiring))
 
     def _demand(self, now: float) -> Demand:
         jobs, slots = self.dispatcher.jobs, self.link.slots()
         running = len(jobs.running)
         if multiplier := self.link.prefetch_multiplier():
-            window = multiplier * slots
+            window = minimum = multiplier * slots
         else:
             # A task's own strategy may collect more messages than there are slots. Rate-limited
             # jobs must neither block the queue at once nor pull in its whole backlog.
@@ -262,10 +283,12 @@ class QueueConsumer:
             limited = min(len(jobs.deferred) + waiting, (CELERY_MULTIPLIER - 1) * slots)
             needed = max(collected, limited)
             ahead = self._prefetch.ahead(now, needed)
-            window = slots + (needed if ahead > needed and jobs.is_ready_large() else ahead)
+            if ahead > needed and jobs.is_ready_large():
+                self._prefetch, ahead = AdaptivePrefetch(), needed
+            window, minimum = slots + ahead, slots + needed
         window = self.link.prefetch_limit(window)
         scheduled, limit = len(jobs.scheduled), self._app.conf.worker_eta_task_limit
         uncounted = min(scheduled, max(0, limit - window)) if limit else scheduled
         gone = sum([job.is_acked or job.is_orphan for job in jobs.running.values()])
         unacked = len(jobs.by_id) - gone
-        return Demand(window, unacked - uncounted, unacked, len(jobs.ready))
+        return Demand(window, unacked - uncounted, unacked, len(jobs.ready), minimum)

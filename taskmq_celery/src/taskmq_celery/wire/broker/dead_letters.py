@@ -42,18 +42,21 @@ def keep_dead_letter(
         detail=failure.message[:1000],
         died_at=time.time(),
     )
-    try:
-        driver.put(DEAD_QUEUE, letter)
-    except NotPermitted as error:
-        logger.error(
-            "Cannot keep message %s in %s, so the dead-letter policy of queue %r applies: %s",
-            *(name, DEAD_QUEUE, fetched.queue, error),
-        )
-        if not is_acked:
-            driver.abandon(fetched)
-    else:
-        if not is_acked:
+
+    def settle(error: Exception | None) -> None:
+        if error is not None:
+            logger.error(
+                "Cannot keep message %s in %s, so the dead-letter policy of queue %r applies: %s",
+                *(name, DEAD_QUEUE, fetched.queue, error),
+            )
+        if is_acked:
+            return
+        if error is None:
             driver.ack([fetched])
+        else:
+            driver.abandon(fetched)
+
+    driver.send(DEAD_QUEUE, letter, settle)
 
 
 class DeadLetterQueue:
@@ -103,7 +106,7 @@ class DeadLetterQueue:
 
     def _record(self, letter: Fetched) -> JobRecord:
         notes, sealed = letter.notes, self._read(letter)
-        return HeldJob(letter, sealed, sealed.envelope.id, notes.get("crashes", 0)).record(
+        return HeldJob(letter, sealed, notes.get("crashes", 0)).record(
             JobState.FAILED,
             dead_reason=notes.get("reason", "rejected"),
             failure=Failure(type=notes.get("error", ""), message=notes.get("detail", "")),

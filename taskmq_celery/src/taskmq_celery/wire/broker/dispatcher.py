@@ -46,6 +46,10 @@ Action = Callable[[Driver, Fetched], None]
 MAX_PARK = 30.0
 """Seconds after which a task that this worker does not know is offered to the others."""
 REMEMBERED = 2000
+ACKED_EARLY = (
+    "Task %s[%s] is acknowledged while it runs, because its message cannot be renewed. "
+    "It will not run again if this worker dies."
+)
 
 
 def _ack(driver: Driver, fetched: Fetched) -> None:
@@ -69,7 +73,11 @@ def _republish(driver: Driver, fetched: Fetched) -> None:
 
 
 def _publish_again(driver: Driver, fetched: Fetched) -> None:
-    driver.put(fetched.queue, fetched.copy())
+    def report(error: Exception | None) -> None:
+        if error is not None:
+            logger.error("Cannot requeue the acknowledged task %s: %s", fetched.task_id, error)
+
+    driver.send(fetched.queue, fetched.copy(), report)
 
 
 RETURNS = (_requeue, _retry, _republish)
@@ -122,7 +130,8 @@ class Dispatcher:
             logger.critical("Can't decode message body: %s [queue:%r]", error, fetched.queue)
             keep_dead_letter(driver, fetched, "malformed", describe(error))
             return None
-        return HeldJob(fetched, sealed, sealed.envelope.id)
+        fetched.task_id = sealed.envelope.id
+        return HeldJob(fetched, sealed)
 
     def _recognize(self, job: HeldJob) -> bool:
         """Match a redelivery with the run that it had here before the connection was lost."""
@@ -133,6 +142,7 @@ class Dispatcher:
         for running in self.jobs.running.values():
             if running.is_orphan and running.identity == identity and not running.is_revoked:
                 running.fetched, running.is_orphan = job.fetched, False
+                running.fetched.is_running = True
                 return True
         return False
 
@@ -168,8 +178,8 @@ class Dispatcher:
 
     # -- deliveries
 
-    def hand_out(self, driver: Driver, wanted: Reservation) -> list[Delivery]:
-        """Start ready jobs. If the driver raises, none is started."""
+    def hand_out(self, driver: Driver, wanted: Reservation) -> list[Delivery] | None:
+        """Start ready jobs; ``None`` to ask again shortly. If the driver raises, none starts."""
         chosen: list[HeldJob] = []
         quotas = dict(wanted.quotas)
         for job in list(self.jobs.ready):
@@ -177,10 +187,14 @@ class Dispatcher:
                 break
             queue = job.fetched.queue
             is_wanted = queue in wanted.queues and quotas.get(queue, 1) > 0
+            if is_wanted and job.crashes is None and not driver.load_crashes(job.fetched):
+                return None
             if is_wanted and self._may_start(driver, job, chosen):
                 chosen.append(job)
                 if queue in quotas:
                     quotas[queue] -= 1
+        if not driver.save_starts():
+            return None
         early = [j for j in chosen if not j.is_acked and self._acks_early(driver, j)]
         if early:
             driver.ack_before_start([job.fetched for job in early])
@@ -192,11 +206,12 @@ class Dispatcher:
         return [job.delivery(lease_until) for job in chosen]
 
     def _acks_early(self, driver: Driver, job: HeldJob) -> bool:
-        envelope = job.sealed.envelope
-        if envelope.ack == "on_receipt":
-            return True
-        task = self._app._tasks.get(envelope.task)
-        return task is not None and task.acks_late is None and not driver.can_hold(job.fetched)
+        is_asked = job.sealed.envelope.ack == "on_receipt"
+        return is_asked or (not driver.can_hold(job.fetched) and self._may_ack_early(job))
+
+    def _may_ack_early(self, job: HeldJob) -> bool:
+        task = self._app._tasks.get(job.sealed.envelope.task)
+        return task is not None and task.acks_late is None
 
     def _may_start(self, driver: Driver, job: HeldJob, chosen: list[HeldJob]) -> bool:
         if job.is_revoked or self._revocations.status(job.task_id) is not LeaseStatus.HELD:
@@ -310,11 +325,17 @@ class Dispatcher:
         for job in jobs:
             self._finish(job, _republish if job.parked_reason else _requeue)
 
-    def republish(self, messages: Collection[Fetched]) -> None:
-        """Replace those of these messages that have not started with copies."""
+    def release_expiring(self, messages: Collection[Fetched]) -> None:
+        """Settle the messages that the broker is about to take back."""
         for job in self.jobs:
-            if job.fetched in messages and not job.token:
+            if job.fetched not in messages:
+                continue
+            if not job.token:
                 self._finish(job, _republish)
+            elif self._may_ack_early(job):
+                logger.warning(ACKED_EARLY, job.sealed.envelope.task, job.task_id)
+                job.is_acked = True
+                self._commands.append((_ack, job))
 
     def unacknowledged(self) -> list[Fetched]:
         """The finished messages whose acknowledgement is still queued. Thread-safe."""
@@ -345,7 +366,9 @@ class Dispatcher:
         """The broker has taken back every unacknowledged message."""
         commands, self._commands = self._commands, []
         for action, job in commands:
-            if job.is_acked:
+            if job.is_acked and action is _ack:  # it is still running
+                job.is_acked = False
+            elif job.is_acked:
                 self._commands.append((action, job))
             elif action not in RETURNS:
                 self._on_redelivery[job.identity] = action

@@ -20,7 +20,7 @@ NOTE_TYPES: dict[str, Any] = {
     **dict.fromkeys(("redelivered", "rejected", "crashes"), int),
     **dict.fromkeys(("parked_at", "died_at"), (int, float)),
 }
-UNCOPIED_HEADERS = frozenset({"CC", "BCC", "x-delivery-count"})
+UNCOPIED_HEADERS = frozenset({"CC", "BCC", "x-acquired-count", "x-delivery-count"})
 UNCOPIED_PROPERTIES = frozenset(
     {"application_headers", "body_encoding", "content_encoding", "content_type", "delivery_info"}
     | {"delivery_tag", "expiration", "user_id"}
@@ -40,6 +40,8 @@ class Fetched:
     error: str | None = None
     """Why the body is unreadable. It is then kept exactly as it arrived."""
     renewed_at: float = field(default_factory=time.monotonic)
+    task_id: str = ""
+    is_running: bool = False
 
     @classmethod
     def from_kombu(cls, queue: str, source: Any, handle: Any) -> Fetched:

@@ -31,7 +31,6 @@ class HeldJob:
 
     fetched: Fetched
     sealed: Sealed
-    task_id: str
     crashes: int | None = 0
     """``None`` until the broker has been asked, for a redelivered message."""
     needs_start_record: bool = False
@@ -50,6 +49,11 @@ class HeldJob:
     @property
     def id(self) -> str:
         return self.sealed.envelope.id
+
+    @property
+    def task_id(self) -> str:
+        """Differs from `id` if this worker holds two messages of one task."""
+        return self.fetched.task_id
 
     @property
     def is_revoked(self) -> bool:
@@ -141,7 +145,7 @@ class HeldJobs:
 
     def start(self, job: HeldJob) -> None:
         del self.ready[job]
-        job.token = next(_tokens)
+        job.token, job.fetched.is_running = next(_tokens), True
         self.running[job.token] = job
 
     def remove(self, job: HeldJob) -> None:
@@ -150,7 +154,7 @@ class HeldJobs:
         self.running.pop(job.token, None)
         self.scheduled.discard(job)
         self.deferred.discard(job)
-        job.token, job.due_at = 0, 0.0
+        job.token, job.due_at, job.fetched.is_running = 0, 0.0, False
 
     def is_ready_large(self) -> bool:
         """Whether the jobs that wait for a slot take too much memory to fetch more."""

@@ -5,21 +5,23 @@ from __future__ import annotations
 import logging
 import sys
 import time
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from importlib import import_module
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
 from taskmq.errors import TransportError
 from taskmq.transport import LeaseStatus
 from taskmq_celery.configuration.engine_config import is_wanted
+from taskmq_celery.control.revocation import MAX_REVOKED
 from taskmq_celery.execution.run_job import EXCEPTIONS
 
 from .admin import BrokerAdmin
-from .drivers.base import REVOKED_QUEUE, REVOKED_TTL, NotPermitted
-from .fetched import json_message
+from .drivers.base import REVOKED_QUEUE, REVOKED_TTL, Driver, NotPermitted
+from .fetched import Fetched, json_message
 
 __all__ = ["Revocations", "has_shared_backend"]
 
@@ -29,7 +31,18 @@ BACKEND_RETRY = 30.0
 REASONS = {"revoked": LeaseStatus.CANCEL_REQUESTED, "terminated": LeaseStatus.TERMINATE_REQUESTED}
 NOT_STORED = "Revocations are not stored, so workers that start later will run these tasks: %s"
 
-_decode = msgspec.json.Decoder(tuple[float, LeaseStatus, list[str]]).decode
+NOT_READ = "Cannot read the stored revocations, so revoked tasks may run. Trying again: %s"
+MAX_SPARE_ENTRIES = 200
+"""The queue is rewritten when that saves more entries than this."""
+
+
+class _Entry(NamedTuple):
+    at: float
+    status: LeaseStatus
+    task_ids: list[str]
+
+
+_decode = msgspec.json.Decoder(_Entry).decode
 
 
 def has_shared_backend(app: Any) -> bool:
@@ -43,6 +56,7 @@ class Revocations:
     def __init__(self, app: Any, admin: BrokerAdmin) -> None:
         self.known: dict[str, LeaseStatus] = {}
         """The contents of the queue at the last `refresh`."""
+        self.is_stale = False
         self._app = app
         self._admin = admin
         self._backend_retry_at = 0.0
@@ -59,23 +73,25 @@ class Revocations:
                 driver.warn_once(NOT_STORED, error)
 
     def refresh(self) -> None:
-        """Read the queue, and delete its expired entries."""
+        """Read the queue. After a failure, `is_stale` is set and `known` stays as it was."""
         if self._admin.kind.revocation_interval is None:
             return
-        known: dict[str, LeaseStatus] = {}
         try:
-            with self._admin.driver() as driver, driver.browse(REVOKED_QUEUE) as entries:
-                for entry in entries:
-                    with suppress(msgspec.DecodeError):
-                        at, status, task_ids = _decode(entry.message.body)
-                        if time.time() - at > REVOKED_TTL:
-                            driver.remove(entry)
-                        else:
-                            known.update(dict.fromkeys(task_ids, status))
+            with self._admin.driver() as driver, driver.browse(REVOKED_QUEUE) as messages:
+                entries = _entries(messages)
+                self.known = {i: each.status for each in entries.values() for i in each.task_ids}
+                with suppress(NotPermitted):
+                    _compact(driver, entries)
+        except NotPermitted:
+            pass  # the worker has reported that at start
         except TransportError as error:
-            logger.debug("Cannot read the revoked tasks: %s", error)
+            if not self.is_stale:
+                logger.warning(NOT_READ, error)
+            self.is_stale = True
         else:
-            self.known = known
+            if self.is_stale:
+                logger.warning("The stored revocations have been read.")
+            self.is_stale = False
 
     def status(self, task_id: str) -> LeaseStatus:
         """``HELD`` unless the task is known to be revoked."""
@@ -104,3 +120,28 @@ class Revocations:
         for task_id in task_ids:
             if backend.get_state(task_id) not in ("SUCCESS", "FAILURE"):
                 backend.store_result(task_id, error, "REVOKED")
+
+
+def _entries(messages: Sequence[Fetched]) -> dict[Fetched, _Entry]:
+    """The readable entries, oldest first. An expired one has no task ids."""
+    entries, expired_at = {}, time.time() - REVOKED_TTL
+    for message in messages:
+        with suppress(msgspec.DecodeError):
+            entry = _decode(message.message.body)
+            entries[message] = entry if entry.at > expired_at else entry._replace(task_ids=[])
+    return dict(sorted(entries.items(), key=lambda pair: pair[1].at))
+
+
+def _compact(driver: Driver, entries: Mapping[Fetched, _Entry]) -> None:
+    """Merge the entries of each hour, so that reading is quick and readers seldom meet."""
+    hours = {(each.at // 3600, each.status) for each in entries.values() if each.task_ids}
+    if len(entries) - len(hours) <= MAX_SPARE_ENTRIES:
+        return
+    latest = {task_id: each for each in entries.values() for task_id in each.task_ids}
+    merged = defaultdict(list)
+    for task_id, entry in list(latest.items())[-MAX_REVOKED:]:
+        merged[entry.at // 3600, entry.status].append(task_id)
+    for (_, status), task_ids in merged.items():
+        driver.put(REVOKED_QUEUE, json_message([latest[task_ids[-1]].at, status.value, task_ids]))
+    for message in entries:
+        driver.remove(message)

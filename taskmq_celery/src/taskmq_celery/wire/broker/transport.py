@@ -168,13 +168,18 @@ class QueueTransport(ForwardingTransport):
         """Apply the stored revocations that remote control does not bring."""
         conf, revocations = self._app.conf, self._revocations
         has_control = conf.worker_enable_remote_control and carries_control(conf.broker_read_url)
-        consumer.started.wait()
-        while not consumer.stopped.wait(self.admin.kind.revocation_interval or BACKEND_INTERVAL):
+        while not consumer.stopped.is_set():
+            consumer.connected.wait(self.admin.kind.revocation_interval or BACKEND_INTERVAL)
+            consumer.connected.clear()
+            now = time.monotonic()
             # After each connection, remote control needs a moment until it listens.
-            if has_control and time.monotonic() > consumer.connected_at + 5:
+            is_current = consumer.revocations_read_at > consumer.connected_at + 4
+            is_told = has_control and is_current and not revocations.is_stale
+            if is_told or consumer.stopped.is_set() or not consumer.is_connected:
                 self.admin.close_if_idle()
                 continue
             revocations.refresh()
+            consumer.revocations_read_at = now
             for job in consumer.dispatcher.jobs:
                 if job.token or job.task_id in revocations.known:
                     status = revocations.status(job.task_id)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from typing import Any, ClassVar, NamedTuple
 
@@ -18,10 +18,12 @@ __all__ = [
     "DEAD_QUEUE",
     "REVOKED_QUEUE",
     "REVOKED_TTL",
+    "STARTS_QUEUE",
     "SUSPECT",
     "Demand",
     "Driver",
     "NotPermitted",
+    "OnSent",
     "logger",
     "prepared",
 ]
@@ -35,10 +37,13 @@ DEAD_QUEUE = "taskmq.dead"
 REVOKED_QUEUE = "taskmq.revoked"
 REVOKED_TTL = 7 * 86_400
 """Seconds for which a revocation is kept."""
+STARTS_QUEUE = "taskmq.starts"
+
+OnSent = Callable[[Exception | None], None]
 
 
 class NotPermitted(TransportUnavailable):
-    """The broker does not let this user create or use one of our own queues."""
+    """The broker refuses a command or a message of ours, although it is reachable."""
 
 
 class Demand(NamedTuple):
@@ -52,6 +57,8 @@ class Demand(NamedTuple):
     """All held messages, scheduled ones included."""
     ready: int
     """Held messages that wait for a slot."""
+    minimum: int = 0
+    """The part of `window` that is not prefetched on a guess."""
 
     @property
     def room(self) -> int:
@@ -105,7 +112,10 @@ class Driver(ABC):
         return True
 
     def keep_alive(self, held: Sequence[Fetched]) -> list[Fetched]:
-        """Keep the broker from taking messages back. Returns those that it cannot keep."""
+        """Keep the broker from taking messages back. Returns those that it cannot keep.
+
+        They are given to `republish`, or acknowledged if their task runs and permits that.
+        """
         return []
 
     def store_signals(self) -> int | None:
@@ -131,6 +141,10 @@ class Driver(ABC):
     @abstractmethod
     def requeue(self, messages: Sequence[Fetched]) -> None: ...
 
+    def can_requeue(self, fetched: Fetched) -> bool:
+        """Whether `requeue` is harmless, so that it may be done just to balance the load."""
+        return True
+
     def retry(self, fetched: Fetched) -> None:
         """`requeue` at the wish of a task that ran."""
         self.requeue([fetched])
@@ -152,12 +166,29 @@ class Driver(ABC):
         """Return a message with its count of `crashes` set, if the broker allows it."""
         return False
 
+    def load_crashes(self, fetched: Fetched) -> bool:
+        """Whether `crashes` is ready to answer. If not, it is being looked up."""
+        return True
+
     def crashes(self, fetched: Fetched) -> int:
         """How many workers were lost while they ran a redelivered message."""
         return int(fetched.notes.get("crashes", 1))
 
     def record_start(self, fetched: Fetched) -> None:  # noqa: B027  # optional
         """Raise `crashes` durably. Settling the message takes that back."""
+
+    def save_starts(self) -> bool:
+        """Whether the tasks given to `record_start` may start. If not, that is being stored."""
+        return True
+
+    def send(self, queue: str, message: BrokerMessage, then: OnSent) -> None:
+        """`put` for a consumer, which may finish later. ``then`` gets the error, if any."""
+        try:
+            self.put(queue, message)
+        except NotPermitted as error:
+            then(error)
+        else:
+            then(None)
 
     # -- administration
 

@@ -1,0 +1,211 @@
+"""A short-lived RabbitMQ connection, for our own queues and for confirmed copies of messages."""
+
+from __future__ import annotations
+
+import random
+import threading
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any
+
+from amqp.exceptions import AccessRefused, NotFound, ResourceLocked
+
+from taskmq_celery.wire.broker.drivers.base import NotPermitted, prepared
+from taskmq_celery.wire.broker.fetched import Fetched, json_message
+from taskmq_celery.wire.messages import BrokerMessage
+
+__all__ = ["MAX_PREFETCH", "AdminConnection", "close_quickly"]
+
+MAX_PREFETCH = 65_535
+TIMEOUT = 10.0
+"""Seconds to wait for an answer, or for another reader of a queue."""
+HEARTBEAT = 5
+"""RabbitMQ takes back the messages of a reader that is silent for twice this many seconds."""
+IDLE_TIMEOUT = 3.0
+"""An idle connection sends no heartbeats, so it is closed after this many seconds."""
+ALARM = "RabbitMQ blocks publishers during a memory or disk alarm"
+
+
+class AdminConnection:
+    """Connects on demand to the broker of ``template``. Refusals raise `NotPermitted`."""
+
+    def __init__(self, template: Any) -> None:
+        self._template = template
+        self._lock = threading.RLock()
+        self._connection: Any = None
+        self._used_at = self._blocked_until = 0.0
+
+    @contextmanager
+    def channel(self) -> Iterator[Any]:
+        """A new channel. Closing it returns the messages that it holds."""
+        with self._lock:
+            try:
+                channel = self._open_channel()
+                channel.auto_decode = False
+                try:
+                    yield channel
+                except (AccessRefused, NotFound, ResourceLocked) as error:
+                    channel.close()  # py-amqp has reopened it
+                    if isinstance(error, AccessRefused):
+                        raise NotPermitted(error.reply_text) from error
+                    raise
+                channel.close()
+            except (NotFound, ResourceLocked):
+                raise
+            except BaseException:
+                self._disconnect()
+                raise
+            finally:
+                self._used_at = time.monotonic()
+
+    def _open_channel(self) -> Any:
+        if self._connection is not None and not self._is_idle():
+            with suppress(OSError, *self._connection.connection_errors):  # it may have been cut
+                return self._connection.channel()
+        self._disconnect()
+        options = {
+            **self._template.transport_options,
+            "confirm_publish": False,
+            "heartbeat": HEARTBEAT,
+            "on_blocked": self._on_blocked,
+        }
+        connection = self._template.clone(heartbeat=HEARTBEAT, transport_options=options)
+        connection.ensure_connection(
+            max_retries=len(connection.alt), interval_start=0, interval_step=0
+        )
+        connection.connection.sock.settimeout(TIMEOUT)
+        self._connection = connection
+        threading.Thread(
+            target=self._close_when_idle, args=(connection,), name="taskmq-idle", daemon=True
+        ).start()
+        return connection.channel()
+
+    def _is_idle(self) -> bool:
+        return time.monotonic() - self._used_at > IDLE_TIMEOUT
+
+    def _close_when_idle(self, connection: Any) -> None:
+        while self._connection is connection:
+            time.sleep(0.5)
+            with self._lock:
+                if self._is_idle():
+                    self.close()
+
+    def _on_blocked(self, _reason: str) -> None:
+        self._blocked_until = time.monotonic() + HEARTBEAT
+        raise NotPermitted(ALARM)
+
+    def _drain(self, timeout: float) -> None:
+        self._connection.heartbeat_check()
+        self._connection.drain_events(timeout=timeout)
+
+    def declare(self, queue: str, arguments: Mapping[str, Any]) -> None:
+        """Create a durable queue, classic unless the arguments differ."""
+        with self.channel() as channel:
+            arguments = {"x-queue-type": "classic", **arguments}
+            channel.queue_declare(queue, durable=True, auto_delete=False, arguments=arguments)
+
+    def depth(self, queue: str) -> int | None:
+        """``None`` if the queue does not exist."""
+        with suppress(NotFound, ResourceLocked), self.channel() as channel:
+            return int(channel.queue_declare(queue, passive=True).message_count)
+        return None
+
+    def delete(self, queue: str) -> None:
+        with self.channel() as channel:
+            channel.queue_delete(queue)
+
+    def publish(self, queue: str, messages: Sequence[BrokerMessage]) -> list[bool]:
+        """Returns for each message whether the queue has taken it."""
+        if time.monotonic() < self._blocked_until:
+            raise NotPermitted(ALARM)
+        unanswered: set[int] = set()
+        refused: set[int] = set()
+        returned: list[object] = []
+
+        def answer(tag: int, multiple: bool) -> set[int]:
+            tags = unanswered.intersection(range(1 if multiple else tag, tag + 1))
+            unanswered.difference_update(tags)
+            return tags
+
+        with self.channel() as channel:
+            channel.events["basic_ack"].add(answer)
+            channel.events["basic_nack"].add(lambda *nack: refused.update(answer(*nack)))
+            channel.events["basic_return"].add(lambda *_: returned.append(queue))
+            channel.confirm_select()
+            # An alarm holds up a publish, which then succeeds after we have given up on it.
+            # So the first message is one that goes nowhere.
+            unanswered.add(1)
+            channel.basic_publish(prepared(channel, json_message(None)), "", "")
+            while unanswered:
+                self._drain(TIMEOUT)
+            for tag, message in enumerate(messages, 2):
+                unanswered.add(tag)
+                channel.basic_publish(prepared(channel, message), "", queue, mandatory=True)
+            while unanswered:
+                self._drain(TIMEOUT)
+        return [not returned and tag not in refused for tag in range(2, len(messages) + 2)]
+
+    @contextmanager
+    def browse(self, queue: str, timeout: float = TIMEOUT) -> Iterator[list[Fetched]]:
+        """Every message of a queue. Raises ``TimeoutError`` if other readers keep holding some.
+
+        A reader is a consumer for as long as it holds messages, so the only one has them all.
+        """
+        if self.depth(queue) is None:
+            yield []
+            return
+        deadline = time.monotonic() + timeout
+        while time.monotonic() < deadline:
+            with self.channel() as channel:
+                raw = self._read_alone(channel, queue)
+                if raw is not None:
+                    messages = map(channel.message_to_python, raw)
+                    yield [Fetched.from_kombu(queue, message, message) for message in messages]
+                    return
+            time.sleep(random.uniform(0.01, 0.1))  # jitter
+        raise TimeoutError(f"another client is reading the queue {queue!r}")
+
+    def _read_alone(self, channel: Any, queue: str) -> list[Any] | None:
+        raw: list[Any] = []
+        _, expected, readers = channel.queue_declare(queue, passive=True)
+        if readers or not expected:
+            return None if readers else raw
+        # Of two readers that arrive together, each takes one message, sees the other, and leaves.
+        channel.basic_qos(0, 1, False)
+        channel.basic_consume(queue, callback=raw.append)
+        if channel.queue_declare(queue, passive=True).consumer_count > 1:
+            return None
+        channel.basic_qos(0, MAX_PREFETCH if expected <= MAX_PREFETCH else 0, False)
+        channel.basic_consume(queue, callback=raw.append)
+        try:
+            while len(raw) < expected:
+                self._drain(2.0)
+        except TimeoutError:  # messages have expired meanwhile, or the broker is slow
+            _, ready, readers = channel.queue_declare(queue, passive=True)
+            return None if ready or readers > 2 else raw
+        return raw
+
+    def _disconnect(self) -> None:
+        connection, self._connection = self._connection, None
+        if connection is not None:
+            with suppress(Exception):  # it may be broken in any way
+                connection.collect()
+
+    def close(self) -> None:
+        with self._lock:
+            connection, self._connection = self._connection, None
+            if connection is not None:
+                close_quickly(connection)
+
+
+def close_quickly(connection: Any, *channels: Any) -> None:
+    """Close a kombu connection without waiting long for a broker that is gone."""
+    with suppress(Exception):
+        if connection.connected:
+            connection.connection.sock.settimeout(5.0)
+            for channel in filter(None, channels):
+                channel.close()  # waits until its last acks are processed
+            connection.connection.close()
+    with suppress(Exception):
+        connection.collect()

@@ -1,0 +1,551 @@
+"""The connection that holds a worker's messages.
+
+A channel-wide prefetch limit is raised by one for each scheduled message. Quorum queues and
+RabbitMQ 4 only have a fixed limit for each consumer, so there the consumer is replaced when its
+limit no longer fits. The messages of the old one stay unacknowledged.
+"""
+
+from __future__ import annotations
+
+import re
+import selectors
+import socket
+import time
+import uuid
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from contextlib import AbstractContextManager, suppress
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import takewhile
+from typing import Any
+
+from amqp import spec
+from amqp.exceptions import AMQPNotImplementedError, ConsumerCancelled, NotFound
+from kombu.exceptions import OperationalError
+
+from taskmq.transport import MAX_BATCH_BYTES
+from taskmq_celery.wire.broker.delayed_delivery import (
+    DELIVERY_EXCHANGE,
+    declare_delayed_delivery,
+    is_quorum,
+    original_route,
+    uses_quorum_queues,
+)
+from taskmq_celery.wire.broker.drivers.base import (
+    BEAT_QUEUE,
+    DEAD_QUEUE,
+    REVOKED_QUEUE,
+    REVOKED_TTL,
+    STARTS_QUEUE,
+    Demand,
+    Driver,
+    NotPermitted,
+    OnSent,
+    logger,
+)
+from taskmq_celery.wire.broker.fetched import Fetched
+from taskmq_celery.wire.broker.options import seconds_option
+from taskmq_celery.wire.messages import BrokerMessage
+
+from .admin import MAX_PREFETCH, AdminConnection, close_quickly
+from .background import BATCH, Background, batch_size
+from .holding import HoldingQueues
+from .start_log import StartLog
+
+__all__ = ["RabbitMQDriver"]
+
+DEFAULT_CONSUMER_TIMEOUT = 1800.0
+RENEW_AFTER, GIVE_UP_AFTER = 1 / 3, 5 / 6
+"""Shares of the consumer timeout."""
+SOCKET_TIMEOUT = 30.0
+LEAVE_TIMEOUT = 8.0
+OWN_QUEUES: dict[str, dict[str, int]] = {
+    BEAT_QUEUE: {},
+    DEAD_QUEUE: {},
+    REVOKED_QUEUE: {"x-message-ttl": REVOKED_TTL * 1000, "x-max-length": 50_000},
+    STARTS_QUEUE: {"x-message-ttl": 86_400_000, "x-max-length": 5000},
+}
+RESTRICTED = (
+    "This RabbitMQ user cannot use queues named taskmq.* (%s). Without them, a long task is "
+    "acknowledged shortly before consumer_timeout, a task that kills its worker is not capped, "
+    "revocations reach running workers only, and dead letters are rejected instead of kept. Grant "
+    r"configure, write and read on ^taskmq\. and write on amq.default."
+)
+NOT_COUNTED = "Cannot count the starts of redelivered tasks at present, so they run uncounted: %s"
+NOT_RENEWED = "Cannot renew the messages of long tasks at present: %s"
+
+
+@dataclass(eq=False)
+class _Consumer:
+    prefetch: int
+    tag: str = field(default_factory=lambda: f"taskmq-{uuid.uuid4().hex}")
+    unacked: set[Fetched] = field(default_factory=set)
+
+
+@dataclass(slots=True)
+class _Handle:
+    tag: int
+    consumer: _Consumer | None
+    """``None`` for a copy from a holding queue."""
+
+
+class RabbitMQDriver(Driver):
+    """See the module."""
+
+    revocation_interval = 2.0
+    is_pushed = True
+
+    def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
+        super().__init__(app, connection, learned)
+        # A publisher that an alarm has blocked could not return the messages that it has read.
+        self._reader, self._writer = AdminConnection(connection), AdminConnection(connection)
+        self._background = Background(self.wake)
+        self._starts = StartLog(
+            self._background,
+            self._reader,
+            self._publish,
+            partial(self.warn_once, NOT_COUNTED),
+            learned.setdefault("starts", set()),
+        )
+        self._holding = HoldingQueues(
+            connection,
+            self._background,
+            self._writer,
+            self._on_copy,
+            partial(self.warn_once, NOT_RENEWED),
+        )
+        self._timeout = seconds_option(app.conf, "consumer_timeout", DEFAULT_CONSUMER_TIMEOUT)
+        self._channel: Any = None
+        self._queues: dict[str, Any] = {}
+        self._consumers: dict[str, _Consumer] = {}
+        self._demand = Demand(0, 0, 0, 0)
+        self._qos = 0, False
+        self._arrived: list[Fetched] = []
+        self._arrived_bytes = 0
+        self._surplus: list[int] = []
+        """Tags of messages that were not kept, because too many bytes arrived at once."""
+        self._open_tags: dict[int, float] = {}
+        """When each of the channel's unsettled delivery tags arrived, in ascending order."""
+        self._outgoing: dict[str, list[tuple[BrokerMessage, OnSent]]] = defaultdict(list)
+
+    # -- consuming
+
+    def _open(self) -> None:
+        connection = self.connection
+        silence = 2 * connection.connection.heartbeat or SOCKET_TIMEOUT
+        connection.connection.sock.settimeout(min(silence, SOCKET_TIMEOUT))
+        self._channel = connection.channel()
+        self._channel.auto_decode = False
+        self._wake_reader, self._wake_writer = socket.socketpair()
+        self._wake_writer.setblocking(False)
+        self._selector = selectors.DefaultSelector()
+        for source in (self._wake_reader, connection.connection.sock):
+            self._selector.register(source, selectors.EVENT_READ)
+        has_quorum = uses_quorum_queues(self.app) or "quorum" in self.learned
+        self._per_consumer = has_quorum or connection.qos_semantics_matches_spec
+        if has_quorum:
+            logger.info("Global QoS is disabled: the prefetch limit applies to each queue.")
+
+    def subscribe(self, queues: Mapping[str, Any]) -> None:
+        if self._channel is None:
+            self._open()
+        for name in self._consumers.keys() - queues.keys():
+            self._channel.basic_cancel(self._consumers.pop(name).tag)
+        added = queues.keys() - self._queues.keys()
+        self._queues = {name: queue.bind(self._channel) for name, queue in queues.items()}
+        for name in added:
+            self._queues[name].declare()
+        if added and uses_quorum_queues(self.app):
+            declare_delayed_delivery(self.app, self.connection)
+
+    def fetch(self, demand: Demand) -> list[Fetched]:
+        self._demand = demand
+        self._background.run_callbacks()
+        self._send_batch()
+        if self._per_consumer:
+            self._limit_consumers(demand)
+        else:
+            self._limit_channel(demand)
+        while self._surplus:
+            self._nack(self._surplus.pop())
+        self._drain()
+        arrived, self._arrived, self._arrived_bytes = self._arrived, [], 0
+        return arrived
+
+    def _drain(self) -> None:
+        drain = self._channel.connection.drain_events
+        with suppress(TimeoutError):
+            while len(self._arrived) < BATCH and self._arrived_bytes < MAX_BATCH_BYTES:
+                drain(timeout=0)
+
+    def _set_qos(self, limit: int, is_global: bool) -> None:
+        self._qos = limit, is_global
+        self._channel.basic_qos(0, limit, is_global)
+
+    def _limit_channel(self, demand: Demand) -> None:
+        # Copies from a holding queue do not count towards RabbitMQ's limit.
+        limit = max(1, demand.unacked - len(self._holding.held) + demand.window - demand.active)
+        if limit > MAX_PREFETCH:
+            limit = 0 if demand.room else MAX_PREFETCH
+        if (limit, True) != self._qos:
+            self._set_qos(limit, True)
+        for name in self._queues:
+            if name not in self._consumers:
+                self._consume(name, 0)
+
+    def _limit_consumers(self, demand: Demand) -> None:
+        window = min(demand.window, MAX_PREFETCH)
+        for name in self._queues:
+            old = self._consumers.get(name)
+            if old is None or self._needs_replacing(name, window, demand):
+                self._set_qos(window, False)
+                self._consume(name, window)  # first, or an auto-delete queue would go
+                if old is not None:
+                    self._channel.basic_cancel(old.tag)
+
+    def _needs_replacing(self, name: str, window: int, demand: Demand) -> bool:
+        consumer = self._consumers[name]
+        is_starved = demand.room > 0 and len(consumer.unacked) >= consumer.prefetch
+        if self._arguments(name).get("x-single-active-consumer"):
+            # Another worker may become the active one, so no task may be running here.
+            return is_starved and not demand.active
+        return consumer.prefetch > window or (is_starved and not self._arrived)
+
+    def _arguments(self, name: str) -> Mapping[str, Any]:
+        return self.app.amqp.queues[name].queue_arguments or {}
+
+    def _consume(self, name: str, prefetch: int) -> None:
+        consumer = self._consumers[name] = _Consumer(prefetch)
+        callback = partial(self._on_message, name, consumer)
+        self._queues[name].consume(consumer.tag, callback, no_ack=False)
+
+    def _on_message(self, queue: str, consumer: _Consumer, raw: Any) -> None:
+        info = raw.delivery_info
+        if info["exchange"] == DELIVERY_EXCHANGE:  # a retry takes the original route
+            info["exchange"], info["routing_key"] = original_route(self.app.amqp.queues[queue])
+        self._open_tags[raw.delivery_tag] = time.monotonic()
+        handle = _Handle(raw.delivery_tag, consumer)
+        fetched = Fetched.from_kombu(queue, self._channel.message_to_python(raw), handle)
+        is_full = len(self._arrived) >= self._demand.minimum * len(self._queues)
+        if is_full and self._arrived_bytes >= MAX_BATCH_BYTES and self.can_requeue(fetched):
+            self._surplus.append(raw.delivery_tag)
+        else:
+            consumer.unacked.add(fetched)
+            self._arrived.append(fetched)
+            self._arrived_bytes += len(fetched.message.body)
+
+    def wait(self, timeout: float) -> None:
+        for key, _ in self._selector.select(0 if self._arrived else timeout):
+            if key.fileobj is self._wake_reader:
+                self._wake_reader.recv(4096)
+
+    def wake(self) -> None:
+        if self._channel is not None:
+            with suppress(OSError):
+                self._wake_writer.send(b"!")
+
+    def can_recover(self, error: Exception) -> bool:
+        if isinstance(error, AMQPNotImplementedError):  # a quorum queue, by the vhost's default
+            self.learned["quorum"] = True
+        elif (seconds := self._reported_timeout(error)) is not None:
+            self.learned["consumer_timeout"] = seconds
+            logger.warning(
+                "RabbitMQ took messages back after its consumer_timeout of %g s. This worker "
+                "renews them earlier from now on. To do so from the start, set "
+                "broker_transport_options={'consumer_timeout': %g}.",
+                *(seconds, seconds),
+            )
+            return True
+        transient = NotFound, OperationalError  # NotFound: the queue's node is down
+        return isinstance(error, transient) or super().can_recover(error)
+
+    def _reported_timeout(self, error: Exception) -> float | None:
+        """Since 4.3, RabbitMQ does not name the value, and cancels the consumer if it can."""
+        named = re.search(r"Timeout value used: (-?\d+) ms", str(error))
+        if named and int(named[1]) > 0:
+            return int(named[1]) / 1000
+        times = [*self._open_tags.values(), *(one.renewed_at for one in self._holding.held)]
+        age = int(time.monotonic() - min(times)) if times else 0
+        if age and isinstance(error, ConsumerCancelled) and self._version() >= (4, 3):
+            with suppress(Exception):  # deleting a queue cancels its consumers too
+                return None if None in map(self._reader.depth, self._queues) else age
+        return max(1, age) if named else None
+
+    def _version(self) -> tuple[int, ...]:
+        """Empty for another AMQP server."""
+        server = self._channel.connection.server_properties
+        text = server.get("version", "") if server.get("product") == "RabbitMQ" else ""
+        return tuple(map(int, re.findall(r"\d+", text)[:2]))
+
+    # -- holding
+
+    def keep_alive(self, held: Sequence[Fetched]) -> list[Fetched]:
+        self.connection.heartbeat_check(self.app.conf.broker_heartbeat_checkrate)
+        if not self._background.pending:
+            self._starts.prune()
+        expiring = []
+        for name in {fetched.queue for fetched in held}:
+            before = time.monotonic() - self._timeout_of(name) * RENEW_AFTER
+            if due := [one for one in held if one.renewed_at < before and one.queue == name]:
+                expiring += self._renew(name, due)
+        return expiring
+
+    def _timeout_of(self, name: str) -> float:
+        known = self._arguments(name).get("x-consumer-timeout", 0) / 1000 or self._timeout
+        return float(min(known, self.learned.get("consumer_timeout", 86_400)))
+
+    def _renew(self, name: str, due: list[Fetched]) -> list[Fetched]:
+        """Returns the messages to `republish`, and the running ones that cannot be renewed.
+
+        Copies of waiting tasks go through their own queue if they would come straight back.
+        A requeue is the last resort: it is subject to the queue's TTL and delivery limit.
+        """
+        overdue = [fetched for fetched in due if self._is_overdue(fetched)]
+        if self._background.pending or self._outgoing:
+            return overdue
+        waiting = [fetched for fetched in due if not fetched.is_running]
+        is_direct = bool(waiting and self._demand.room and not self._backlog(name))
+        # From a holding queue, a message would be minutes late if its own queue is full by then.
+        is_bounded = "reject-publish" in str(self._arguments(name).get("x-overflow"))
+        held = [one for one in due if one.is_running] + ([] if is_direct or is_bounded else waiting)
+        if held and self._version() >= (3, 10) and RESTRICTED not in self.learned:
+            self._holding.renew(name, held)
+        return overdue + waiting[:BATCH] if is_direct else overdue
+
+    def _is_overdue(self, fetched: Fetched) -> bool:
+        age = time.monotonic() - fetched.renewed_at
+        return age > self._timeout_of(fetched.queue) * GIVE_UP_AFTER
+
+    def _backlog(self, name: str) -> int:
+        return int(self._channel.queue_declare(name, passive=True).message_count)
+
+    def _on_copy(self, fetched: Fetched, tag: int) -> None:
+        self._ack([fetched])
+        fetched.handle, fetched.renewed_at = _Handle(tag, None), time.monotonic()
+
+    # -- settling
+
+    def ack(self, messages: Sequence[Fetched]) -> None:
+        self._ack(messages)
+        for fetched in messages:
+            self._starts.end(fetched)
+
+    def _ack(self, messages: Sequence[Fetched]) -> None:
+        """One command acknowledges those that no other unsettled message precedes."""
+        tags = {fetched.handle.tag for fetched in messages if fetched.handle.consumer}
+        oldest = list(takewhile(tags.__contains__, self._open_tags))
+        if oldest:
+            self._channel.basic_ack(oldest[-1], multiple=True)
+        for tag in tags.difference(oldest):
+            self._channel.basic_ack(tag)
+        for fetched in messages:
+            if fetched.handle.consumer is None:
+                self._holding.channel.basic_ack(fetched.handle.tag)
+            self._forget(fetched)
+
+    def ack_before_start(self, messages: Sequence[Fetched]) -> None:
+        self.ack(messages)
+        # An ack has no answer. These commands change nothing, and have one.
+        self._set_qos(*self._qos)
+        if any(fetched.handle.consumer is None for fetched in messages):
+            self._holding.channel.basic_qos(0, MAX_PREFETCH, False)
+        self.wake()
+
+    def can_requeue(self, fetched: Fetched) -> bool:
+        is_limited = "x-delivery-limit" in self._arguments(fetched.queue)
+        is_counted = is_limited or fetched.message.headers.get("x-delivery-count")
+        return not is_counted and fetched.handle.consumer is not None
+
+    def requeue(self, messages: Sequence[Fetched]) -> None:
+        for fetched in messages:
+            if fetched.handle.consumer is None:
+                self._replace(fetched, redelivered=True)
+            else:
+                self._return(fetched)
+
+    def _return(self, fetched: Fetched) -> None:
+        if fetched.handle.consumer is None:
+            self._holding.dead_letter(fetched.handle.tag)
+        else:
+            self._nack(fetched.handle.tag)
+        self._forget(fetched)
+
+    def _nack(self, tag: int) -> None:
+        """Since RabbitMQ 4.3 this does not count towards a delivery limit, unlike a reject."""
+        self._channel.send_method(spec.Basic.Nack, "Lbb", (tag, False, True))
+        self._open_tags.pop(tag, None)
+
+    def retry(self, fetched: Fetched) -> None:
+        requeue = partial(self._reject, fetched, requeue=True)
+        if self._starts.end(fetched):  # the next worker must not take this run for a crash
+            self._starts.prune(then=requeue)
+        else:
+            requeue()
+
+    def reject(self, fetched: Fetched) -> None:
+        self._starts.end(fetched)
+        self._reject(fetched, requeue=False)
+
+    def _reject(self, fetched: Fetched, *, requeue: bool) -> None:
+        if fetched.handle.consumer is not None:
+            self._channel.basic_reject(fetched.handle.tag, requeue)
+            self._forget(fetched)
+        elif requeue:
+            self._replace(fetched, redelivered=True)
+        else:  # only its own queue knows the dead-letter exchange
+            headers = {k: v for k, v in fetched.message.headers.items() if k != "x-death"}
+            fetched.message = fetched.message._replace(headers=headers)
+            self._replace(fetched, rejected=True)
+
+    def republish(self, fetched: Fetched, **notes: Any) -> None:
+        is_classic = not is_quorum(self.app.amqp.queues[fetched.queue])
+        if is_classic and self._is_overdue(fetched) and self.can_requeue(fetched):
+            self.requeue([fetched])  # it keeps its place before the backlog
+        else:
+            self._replace(fetched, **notes)
+
+    def _replace(self, fetched: Fetched, **notes: Any) -> None:
+        def settle(error: Exception | None) -> None:
+            if error is None:
+                self._ack([fetched])
+            else:
+                self._return(fetched)
+
+        self._holding.cancel(fetched)
+        self.send(fetched.queue, fetched.copy(**notes), settle)
+
+    def _forget(self, fetched: Fetched) -> None:
+        handle = fetched.handle
+        if handle.consumer is not None:
+            self._open_tags.pop(handle.tag, None)
+            handle.consumer.unacked.discard(fetched)
+        self._holding.cancel(fetched)
+        self._holding.held.discard(fetched)
+
+    # -- counting crashes
+
+    def load_crashes(self, fetched: Fetched) -> bool:
+        return RESTRICTED in self.learned or self._starts.load(fetched)
+
+    def crashes(self, fetched: Fetched) -> int:
+        return 1 + self._starts.count(fetched)
+
+    def record_start(self, fetched: Fetched) -> None:
+        if RESTRICTED not in self.learned:
+            self._starts.add(fetched)
+
+    def save_starts(self) -> bool:
+        return self._starts.save()
+
+    # -- publishing
+
+    def send(self, queue: str, message: BrokerMessage, then: OnSent) -> None:
+        self._outgoing[queue].append((message, then))
+        self.wake()
+
+    def _send_batch(self) -> None:
+        if not self._outgoing or self._background.pending:
+            return
+        queue = next(iter(self._outgoing))
+        waiting = self._outgoing.pop(queue)
+        count = batch_size(message for message, _ in waiting)
+        if waiting[count:]:
+            self._outgoing[queue] = waiting[count:]
+        messages, callbacks = zip(*waiting[:count], strict=True)
+        publish = partial(self._publish, queue, messages)
+        self._background.submit(publish, partial(_report, queue, callbacks))
+
+    def _publish(self, queue: str, messages: Sequence[BrokerMessage]) -> list[bool]:
+        if self._writer.depth(queue) is None:
+            if queue in OWN_QUEUES:
+                self._writer.declare(queue, OWN_QUEUES[queue])
+            else:
+                with self._writer.channel() as channel:
+                    self.app.amqp.queues[queue].bind(channel).declare()
+        return self._writer.publish(queue, messages)
+
+    def put(self, queue: str, message: BrokerMessage) -> None:
+        if not self._publish(queue, [message])[0]:
+            raise _refusal(queue)
+
+    # -- administration
+
+    def browse(self, queue: str) -> AbstractContextManager[list[Fetched]]:
+        return self._reader.browse(queue)
+
+    def remove(self, fetched: Fetched) -> None:
+        fetched.handle.ack()
+
+    def depth(self, queue: str) -> int:
+        return self._reader.depth(queue) or 0
+
+    def purge(self, queue: str) -> int:
+        with suppress(NotFound), self.app.connection_for_write() as connection:
+            return int(connection.default_channel.queue_purge(queue) or 0)
+        return 0
+
+    def has_exchange(self, name: str) -> bool:
+        with suppress(NotFound), self._reader.channel() as channel:
+            channel.exchange_declare(name, "direct", passive=True)
+            return True
+        return False
+
+    def risks(self) -> list[str]:
+        try:
+            self._reader.delete("taskmq.check")  # it does not exist
+        except NotPermitted as error:
+            self.learned[RESTRICTED] = True
+            return [RESTRICTED % error]
+        except (OSError, OperationalError, *self.connection.connection_errors) as error:
+            return [f"Cannot open a second connection to RabbitMQ, for taskmq.* queues: {error}"]
+        return []
+
+    def findings(self) -> list[str]:
+        found, options = self.risks(), self.app.conf.broker_transport_options or {}
+        if not options.get("confirm_publish"):
+            found.append(
+                "Only workers wait for publisher confirms. As with Celery, other producers can "
+                "lose a task when RabbitMQ fails: set the transport option confirm_publish."
+            )
+        if "consumer_timeout" not in options:
+            found.append(
+                "Workers renew long tasks and ETA tasks every 10 minutes. If the server's "
+                "consumer_timeout is shorter, set the transport option of that name (seconds)."
+            )
+        return found
+
+    def leave(self) -> None:
+        """Finish publishing. A batch that is under way is awaited, or its tasks could run twice."""
+        self._starts.prune()
+        deadline = time.monotonic() + LEAVE_TIMEOUT
+        while self._background.pending or (self._outgoing and time.monotonic() < deadline):
+            self._send_batch()
+            self.wait(0.1)
+            self.connection.heartbeat_check()
+            self._drain()
+            self._background.run_callbacks()
+        self._holding.delete_if_empty()
+
+    def close(self) -> None:
+        close_quickly(self.connection, self._channel, self._holding.channel)
+        self._background.close()
+        if not self._background.pending:  # otherwise they close when they are idle
+            self._reader.close()
+            self._writer.close()
+        if self._channel is not None:
+            self._selector.close()
+            self._wake_reader.close()
+            self._wake_writer.close()
+
+
+def _refusal(queue: str) -> NotPermitted:
+    return NotPermitted(f"the queue {queue!r} is full")
+
+
+def _report(queue: str, callbacks: Sequence[OnSent], outcome: list[bool] | Exception) -> None:
+    for index, callback in enumerate(callbacks):
+        if isinstance(outcome, Exception):
+            callback(outcome)
+        else:
+            callback(None if outcome[index] else _refusal(queue))

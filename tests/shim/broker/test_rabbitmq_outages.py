@@ -1,0 +1,333 @@
+"""On a RabbitMQ in trouble, the worker's bookkeeping fails first, and tasks go on."""
+
+import json
+import re
+import time
+from contextlib import contextmanager, suppress
+
+import pytest
+from amqp.exceptions import MessageNacked
+from kombu import Connection
+from kombu.exceptions import OperationalError
+from tests import services
+from tests.waiting import wait_for
+
+from taskmq_celery.wire.broker.drivers.rabbitmq.start_log import BUDGET
+
+QUORUM = "task_default_queue_type='quorum'"
+BOUNDED = (
+    "worker_prefetch_multiplier=1, task_queues=[Queue('celery', queue_arguments="
+    "{'x-max-length': 3, 'x-overflow': 'reject-publish'})]"
+)
+CHAIN = "@app.task(name='first')\ndef first(x): note.delay(f'after {x}'), note(x)\n"
+
+
+@pytest.fixture(scope="module")
+def server(require_server):
+    """For this module alone, because an alarm stops every publisher."""
+    require_server(services.RabbitMQ.program)
+    with services.RabbitMQ() as own:
+        yield own
+
+
+@pytest.fixture
+def site(server, deploy, request):
+    return deploy(server.create_vhost(request.node.name.replace("[", "").replace("]", "")))
+
+
+@pytest.fixture
+def proxy(start_service, rabbitmq_server):
+    return start_service(services.Proxy, rabbitmq_server)
+
+
+@contextmanager
+def alarm(server):
+    name = "{resource_limit, disk, node()}"
+    server.evaluate(f"rabbit_alarm:set_alarm({{{name}, []}}), rabbit_alarm:get_alarms()")
+    try:
+        yield
+    finally:
+        server.evaluate(f"rabbit_alarm:clear_alarm({name}), rabbit_alarm:get_alarms()")
+
+
+def queues(server, site, prefix="taskmq"):
+    vhost = site.url.rpartition("/")[2]
+    return server.evaluate(
+        f'[binary_to_atom(N) || {{_, _, _, <<"{prefix}", _/binary>> = N}} <- '
+        f'rabbit_amqqueue:list_names(<<"{vhost}">>)]'
+    )
+
+
+def redeliver(site, count):
+    """Fetch and return messages, as a worker that dies does."""
+    wait_for(lambda: site.depth() == count)
+    with Connection(site.url) as connection:
+        for _ in range(count):
+            assert connection.default_channel.basic_get("celery")
+    wait_for(lambda: site.depth() == count)
+
+
+def test_a_redelivered_backlog_keeps_its_order_and_is_counted_within_a_budget(site, server):
+    for number in range(400):
+        site.send("note", number)
+    redeliver(site, 400)
+    vhost = site.url.rpartition("/")[2]
+    started = time.monotonic()
+    worker = site.worker()
+    assert site.notes(400) == [str(number) for number in range(400)]
+    worker.stop()
+    assert queues(server, site) == "['taskmq.starts']"
+    assert site.depth("taskmq.starts") == 0
+    published = server.evaluate(
+        f'{{ok, Q}} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"{vhost}">>, queue, '
+        '<<"taskmq.starts">>)), [{_, S}] = rabbit_amqqueue:info(Q, [backing_queue_status]), '
+        "proplists:get_value(next_seq_id, S)"
+    )
+    assert 0 < int(published) <= BUDGET + (time.monotonic() - started)
+
+
+def test_a_killer_deep_in_a_redelivered_backlog_is_capped(site):
+    for number in range(150):
+        site.send("note", number)
+    culprit = site.send("crash")
+    redeliver(site, 151)
+    for _ in range(6):
+        worker = site.program.worker("-P", "solo", "--without-mingle", "--without-gossip")
+        wait_for(lambda w=worker: w.process.poll() is not None or site.depth("taskmq.dead"))
+    assert [letter.id for letter in site.dead_letters.list()] == [culprit]
+    assert site.notes().count("crash") <= 5
+
+
+def test_an_alarm_stops_neither_the_backlog_nor_its_successors(site, server):
+    site.configure(code=CHAIN, consumer_timeout=1.5)
+    site.send("block", "long")
+    for number in range(20):
+        site.send("first", number)
+    site.send("note", "eta", countdown=8)
+    site.send("note", "refused", serializer="pickle")
+    redeliver(site, 23)
+    with alarm(server):
+        worker = site.worker("-c", "2", "-P", "threads")
+        assert set(site.notes(22)) == {"long", "eta", *map(str, range(20))}
+        worker.wait_for("acknowledged while it runs")
+        assert "Cannot keep message" in worker.output
+        assert worker.output.count("they run uncounted") == 1
+    site.unblock()
+    site.notes(43)
+    assert worker.stop() == 0
+    assert len(set(site.notes())) == len(site.notes()) == 43
+    assert site.depth() == 0
+
+
+def test_revoke_returns_during_an_alarm_and_takes_effect_after_it(site, server):
+    task_id = site.send("note", "revoked", countdown=3600)
+    worker = site.worker("-l", "INFO")
+    site.app.control.revoke("declares the exchange")
+    with alarm(server):
+        site.app.control.revoke(task_id)
+    worker.wait_for("Discarding revoked task")
+
+
+def test_an_eta_task_survives_a_restart_while_its_queue_is_full(site):
+    site.configure(BOUNDED, consumer_timeout=1, confirm_publish=True)
+    site.send("note", "eta", countdown=8), site.send("block", "long")
+    worker = site.worker()
+    site.notes(1)
+    wait_for(lambda: len(re.findall(r"note\[.*received", worker.output)) > 1, "the renewal")
+    site.send("note", 1), site.send("note", 2)
+    with suppress(OperationalError, MessageNacked):  # unless the ETA task has the last place
+        site.send("reject")
+    worker.process.terminate(), site.unblock()
+    assert worker.exit_code() == 0
+    site.worker()
+    assert sorted(site.notes(5)) == ["1", "2", "eta", "long", "long done"]
+
+
+@pytest.mark.parametrize("kind", ["classic", "quorum"])
+@pytest.mark.parametrize("is_busy", [False, True], ids=["idle", "busy"])
+def test_renewal_outlasts_a_ttl_and_a_delivery_limit(site, server, kind, is_busy):
+    vhost = site.url.rpartition("/")[2]
+    site.configure(
+        f"task_default_queue_type={kind!r}, worker_prefetch_multiplier=1", consumer_timeout=6
+    )
+    policy = '[{<<"message-ttl">>, 3000}, {<<"delivery-limit">>, 0}]'
+    if kind == "classic":
+        policy = '[{<<"message-ttl">>, 3000}]'
+    worker = site.worker()
+    server.evaluate(
+        f'ok = rabbit_policy:set(<<"{vhost}">>, <<"short">>, <<"^celery$">>, {policy}, 0, '
+        '<<"queues">>, <<"tests">>)'
+    )
+    site.send("note", "eta", countdown=7), site.send("note", "tomorrow", countdown=86_400)
+    if is_busy:
+        site.send("block", "long")
+        time.sleep(7)  # the ETA: nothing can be observed while the only slot is taken
+        site.unblock()
+    assert "eta" in site.notes(3 if is_busy else 1)
+    assert ("taskmq.held" in queues(server, site)) == is_busy
+    if is_busy:  # a requeue would be over the delivery limit, as with Celery
+        assert worker.stop() == 0
+        assert queues(server, site) == "[]"
+
+
+def test_a_killed_workers_renewed_task_returns_when_its_full_queue_has_room(site, server):
+    retry_interval = "dead_letter_worker_publisher_confirm_timeout"
+    server.evaluate(f"application:set_env(rabbit, {retry_interval}, 500)")
+    site.configure(BOUNDED, consumer_timeout=9, confirm_publish=True)
+    site.send("block", "long")
+    worker = site.worker("-P", "threads")
+    vhost = site.url.rpartition("/")[2]
+    unacked = (
+        f'{{ok, Q}} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"{vhost}">>, queue, <<"celery">>)), '
+        "[{_, N}] = rabbit_amqqueue:info(Q, [messages_unacknowledged]), N"
+    )
+    site.notes(1)
+    wait_for(lambda: server.evaluate(unacked) == "0", "the renewal")
+    for number in range(3):
+        site.send("note", number)
+    worker.kill(), site.unblock()
+    time.sleep(16)  # the copy expires, and is refused
+    site.worker()
+    assert sorted(site.notes(6)) == ["0", "1", "2", "long", "long", "long done"]
+
+
+def test_early_acknowledgement_keeps_the_prefetch_limit(rabbit):
+    rabbit.configure("task_acks_late=False, worker_prefetch_multiplier=1")
+    for _ in range(50):
+        rabbit.send("block", "long")
+    rabbit.worker()
+    rabbit.notes(1)
+    assert min(rabbit.depth() for _ in range(20)) >= 48
+
+
+def test_large_messages_after_small_ones_stay_in_the_broker(rabbit):
+    large = "@app.task(name='large')\ndef large(text): block('large')"
+    rabbit.configure(code=large, confirm_publish=False)
+    for number in range(1500):
+        rabbit.send("note", number)
+    for _ in range(40):
+        rabbit.send("large", "x" * 2_000_000)
+    wait_for(lambda: rabbit.depth() == 1540)
+    rabbit.worker()
+    rabbit.notes(1501)
+    wait_for(lambda: rabbit.depth() >= 37)
+    rabbit.unblock()
+    assert rabbit.notes(1580).count("large") == 40
+
+
+def test_successors_control_and_events_resume_after_half_open_connections(
+    rabbitmq_url, proxy, deploy
+):
+    site = deploy(proxy.through(rabbitmq_url))
+    site.configure("broker_heartbeat=2", CHAIN)
+    site.app.conf.broker_url = rabbitmq_url
+    site.send("first", 1)
+    site.worker("--heartbeat-interval", "1")
+    site.notes(2)
+    assert site.app.control.ping(limit=1, timeout=30)
+    proxy.strand()
+    site.send("first", 2)
+    assert sorted(site.notes(4)) == ["1", "2", "after 1", "after 2"]
+    wait_for(lambda: site.app.control.ping(limit=1))
+    with site.app.connection_for_read() as connection:
+        events = []
+        receiver = site.app.events.Receiver(connection, handlers={"*": events.append})
+        receiver.capture(limit=1, timeout=60, wakeup=False)
+    assert events[0]["type"] == "worker-heartbeat"
+
+
+def test_a_paused_broker_does_not_duplicate_a_successor(rabbitmq_url, proxy, deploy):
+    site = deploy(proxy.through(rabbitmq_url))
+    site.configure(code=CHAIN + "@app.task(name='late')\ndef late(): block('late'), first(2)")
+    site.send("first", 1)
+    worker = site.worker()
+    site.notes(2), site.send("late"), site.notes(3)
+    proxy.stall(), site.unblock()
+    time.sleep(11)  # longer than it takes to give up a half-open connection
+    proxy.heal()
+    site.notes(6), site.send("note", "last"), site.notes(7), worker.stop()
+    assert site.notes().count("after 2") == 1
+
+
+def test_revoke_survives_a_cut_connection(rabbitmq_url, proxy, deploy):
+    site = deploy(proxy.through(rabbitmq_url))
+    site.app.control.revoke("one")
+    proxy.reset()
+    site.app.control.revoke("two")
+    assert site.depth("taskmq.revoked") == 2
+
+
+def test_a_worker_that_cannot_read_revocations_says_so_and_keeps_trying(rabbit):
+    revoked = rabbit.send("note", "revoked", countdown=3600)
+    rabbit.app.control.revoke(revoked)
+    rabbit.send("note", "wanted")
+    with Connection(rabbit.url) as stuck:
+        stuck.default_channel.basic_consume("taskmq.revoked", callback=lambda _: None)
+        worker = rabbit.worker("-l", "INFO")
+        assert rabbit.notes(1) == ["wanted"]
+        worker.wait_for("Cannot read the stored revocations")
+    worker.wait_for(rf"Discarding revoked task: note\[{revoked}")
+
+
+def test_workers_that_start_together_all_read_the_revocations_and_merge_them(rabbit):
+    ids = [rabbit.send("note", "revoked") for _ in range(40)]
+    rabbit.app.control.revoke("creates the queue")
+    with Connection(rabbit.url) as connection:
+        for task_id in [*map(str, range(3000)), *ids]:
+            entry = json.dumps([time.time(), "cancel_requested", [task_id]])
+            connection.Producer().publish(entry, routing_key="taskmq.revoked", delivery_mode=1)
+    wait_for(lambda: rabbit.depth("taskmq.revoked") == 3041)
+    rabbit.send("note", "wanted")
+    options = "-P", "solo", "--without-mingle", "-l", "INFO"
+    workers = [rabbit.program.worker(*options, "-n", name) for name in "abcd"]
+    wait_for(lambda: rabbit.notes(1) and rabbit.depth() == 0)
+    for worker in workers:
+        worker.wait_for("ready")
+        worker.stop()
+    assert rabbit.notes() == ["wanted"]
+    assert 1 <= rabbit.depth("taskmq.revoked") <= 2
+    rabbit.send("note", "again", task_id=ids[0]), rabbit.send("note", "last")
+    rabbit.worker()
+    assert rabbit.notes(2) == ["wanted", "last"]
+
+
+def cancel_consumers(server, site):
+    """What RabbitMQ 4.3 sends when a consumer timeout expires."""
+    vhost = site.url.rpartition("/")[2]
+    server.evaluate(
+        "[begin {resource, _, _, Name} = proplists:get_value(queue_name, C), "
+        "Channel = proplists:get_value(channel_pid, C), "
+        "Tag = proplists:get_value(consumer_tag, C), "
+        "rabbit_channel:send_command(Channel, {'basic.cancel', Tag, true}) end "
+        f'|| C <- rabbit_amqqueue:consumers_all(<<"{vhost}">>), '
+        'element(4, proplists:get_value(queue_name, C)) == <<"celery">>]'
+    )
+
+
+@pytest.fixture
+def claims_to_be_4_3(server):
+    setting = "application:set_env(rabbit, server_properties, {})"
+    server.evaluate(setting.format('[{version, "4.3.0"}]'))
+    yield
+    server.evaluate(setting.format("[]"))
+
+
+@pytest.mark.usefixtures("claims_to_be_4_3")
+def test_a_cancelled_consumer_reveals_the_timeout_and_a_deleted_queue_does_not(site, server):
+    site.configure(QUORUM)
+    site.send("block", "long")
+    worker = site.worker("-c", "2")
+    site.notes(1)
+    time.sleep(1.5)  # the age of the message is the estimate
+    with Connection(site.url) as connection:
+        connection.default_channel.queue_delete("celery")
+    wait_for(lambda: worker.output.count("Global QoS") == 2)
+    wait_for(lambda: re.search(r"[\[ ]celery[,\]]", queues(server, site, "celery")))
+    assert "consumer_timeout" not in worker.output
+    site.send("block", "next")
+    site.notes(2)
+    time.sleep(1.5)
+    cancel_consumers(server, site)
+    worker.wait_for("after its consumer_timeout of")
+    site.unblock(), site.send("note", "last")
+    assert sorted(site.notes(5)) == ["last", "long", "long done", "next", "next done"]
