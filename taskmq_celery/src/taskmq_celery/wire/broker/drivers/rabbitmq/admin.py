@@ -175,6 +175,9 @@ class AdminConnection:
         channel.basic_qos(0, 1, False)
         channel.basic_consume(queue, callback=raw.append)
         if channel.queue_declare(queue, passive=True).consumer_count > 1:
+            with suppress(TimeoutError):  # py-amqp warns of a message that arrives while it closes
+                while not raw:
+                    self._drain(0.1)
             return None
         channel.basic_qos(0, MAX_PREFETCH if expected <= MAX_PREFETCH else 0, False)
         channel.basic_consume(queue, callback=raw.append)
