@@ -105,8 +105,8 @@ class RPCBackend(NativeBackend):
 
     def on_task_call(self, producer: Any, task_id: str) -> None:
         if self._wire.broker == "kombu" and not task_join_will_block():
-            policy = self.app.conf.task_publish_retry_policy or {}
-            producer.maybe_declare(self.binding, retry=self.app.conf.task_publish_retry, **policy)
+            # Without a limit, as in Celery: a caller that was connected outlasts a broker restart.
+            producer.maybe_declare(self.binding, retry=self.app.conf.task_publish_retry)
 
     @property
     def _inbox(self) -> Inbox:
