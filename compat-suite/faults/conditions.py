@@ -160,6 +160,7 @@ RABBITMQ: dict[str, Condition[RabbitMQBroker]] = {
         workers=4,
         worker_options=QUIET,
     ),
+    "sigterm-pause": replace(_rabbitmq_restart, fault=injection.pause, disconnects=True),
     "sigterm-reset": replace(_rabbitmq_restart, fault=injection.reset, disconnects=True),
     "sigterm-memory-alarm": replace(_rabbitmq_restart, fault=injection.memory_alarm),
     "sigterm-full-queue": replace(_rabbitmq_restart, fault=injection.full_queue),

@@ -16,7 +16,7 @@ from amqp.exceptions import MessageNacked
 
 from celery.exceptions import Reject
 from celery.utils.log import get_logger
-from taskmq_celery.execution.shutdown_deadline import ShutdownDeadline
+from taskmq_celery.execution.shutdown_deadline import ShutdownDeadline, is_overdue
 
 from .publishing import as_messages
 from .republishing import resuming
@@ -75,7 +75,7 @@ def requeue_on_outage(request: Any, action: Callable[[], T]) -> T:
     Raises ``Reject(requeue=True)`` if the outage lasts, and any other error at once.
     """
     token, once = _can_requeue.set(True), may_repeat(request)
-    published = Counter[Any]()
+    published, began_at = Counter[Any](), time.monotonic()
     try:
         for pause in BACKOFF:
             try:
@@ -88,7 +88,7 @@ def requeue_on_outage(request: Any, action: Callable[[], T]) -> T:
                     "Task %s: broker or result backend unavailable: %r", request.id, error
                 )
                 last, once = error, True
-            if isinstance(last, ShutdownDeadline):
+            if isinstance(last, ShutdownDeadline) or is_overdue(began_at):
                 break
             time.sleep(pause)
     finally:

@@ -7,6 +7,7 @@ would be lost. So a message that the broker refuses is sent again, a limited num
 from __future__ import annotations
 
 import logging
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -15,6 +16,8 @@ from typing import TYPE_CHECKING, Any
 
 from kombu.exceptions import OperationalError
 from kombu.utils.functional import retry_over_time
+
+from taskmq_celery.execution.shutdown_deadline import is_overdue
 
 if TYPE_CHECKING:
     from .amqp import AMQP
@@ -85,10 +88,12 @@ def publish_again(
     lost = tuple(connection.recoverable_connection_errors)
     endless = policy.get("max_retries") is None
     most = _most(amqp, policy)
-    warned = False
+    warned, began_at = False, time.monotonic()
 
     def refused(error: Exception, waits: Iterator[float], count: int) -> float:
         nonlocal warned
+        if is_overdue(began_at):  # kombu takes seconds for each attempt to connect
+            raise error
         if endless and not warned:
             warned = True
             logger.warning(

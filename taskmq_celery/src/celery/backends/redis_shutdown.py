@@ -6,6 +6,7 @@ import time
 from functools import cache
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from celery.app.outages import is_outage
 from taskmq_celery.execution import shutdown_deadline
 
 __all__ = ("interruptible",)
@@ -23,7 +24,11 @@ class _Interruptible(_Base):  # type: ignore[misc]  # see _Base
 
     def connect(self, *args: Any, **kwargs: Any) -> Any:
         shutdown_deadline.check()
-        return super().connect(*args, **kwargs)
+        try:
+            return super().connect(*args, **kwargs)
+        except Exception:
+            shutdown_deadline.note_failure()
+            raise
 
     def read_response(self, *args: Any, **kwargs: Any) -> Any:
         if shutdown_deadline.is_bounded():
@@ -32,13 +37,20 @@ class _Interruptible(_Base):  # type: ignore[misc]  # see _Base
             except AttributeError:  # redis-py 8 needs select.poll, which eventlet removes
                 pass
             except BaseException:
+                shutdown_deadline.note_failure()
                 self.disconnect()  # the reply may still come
                 raise
-        return super().read_response(*args, **kwargs)
+        try:
+            return super().read_response(*args, **kwargs)
+        except Exception as error:
+            if is_outage(error):  # a healthy server may refuse a command of the handshake
+                shutdown_deadline.note_failure()
+            raise
 
     def _wait_for_reply(self) -> None:
         timeout, began_at = self.socket_timeout or float("inf"), time.monotonic()
         while not self.can_read(timeout=min(CHECK_INTERVAL, timeout)):
+            shutdown_deadline.note_failure()
             shutdown_deadline.check()
             if time.monotonic() - began_at >= timeout:
                 raise self.timeout_error("Timeout reading from socket")

@@ -1,4 +1,4 @@
-"""Limit how long a finished task waits for its result backend once the worker is stopping.
+"""Limit how long a finished task waits for its backend or broker once the worker is stopping.
 
 Without a limit, Celery's timeouts and retries hold up a shutdown for many minutes. Forked children
 see the stop through shared memory; spawned children do not, and wait as in Celery.
@@ -11,11 +11,21 @@ import struct
 import time
 from collections.abc import Callable
 from contextvars import ContextVar
+from dataclasses import dataclass
 from typing import TypeVar
 
 from taskmq.errors import TransportUnavailable
 
-__all__ = ["ShutdownDeadline", "begin_shutdown", "call_bounded", "check", "is_bounded", "prepare"]
+__all__ = [
+    "ShutdownDeadline",
+    "begin_shutdown",
+    "call_bounded",
+    "check",
+    "is_bounded",
+    "is_overdue",
+    "note_failure",
+    "prepare",
+]
 
 T = TypeVar("T")
 
@@ -24,7 +34,14 @@ LIMIT = 10.0
 LIMIT_AFTER_FAILURE = 1.0
 TIME = struct.Struct("d")
 
-_began_at: ContextVar[float | None] = ContextVar("write_began_at", default=None)
+
+@dataclass
+class _Write:
+    began_at: float
+    has_failed: bool = False
+
+
+_write: ContextVar[_Write | None] = ContextVar("bounded_write", default=None)
 
 
 class ShutdownDeadline(TransportUnavailable):
@@ -51,24 +68,38 @@ def call_bounded(write: Callable[[], T]) -> T:
     """Call ``write``. Inside it, `check` enforces the deadline."""
     if _State.stopped_at is None or is_bounded():
         return write()
-    token = _began_at.set(time.monotonic())
+    token = _write.set(_Write(time.monotonic()))
     try:
         return write()
     finally:
-        _began_at.reset(token)
+        _write.reset(token)
 
 
 def is_bounded() -> bool:
     """Whether the caller is inside `call_bounded`, in a worker."""
-    return _began_at.get() is not None
+    return _write.get() is not None
+
+
+def is_overdue(began_at: float) -> bool:
+    """Whether a stopping worker should give up a write that began at this monotonic time."""
+    if _State.stopped_at is None:
+        return False
+    (stopped_at,) = TIME.unpack_from(_State.stopped_at)
+    return bool(stopped_at and time.monotonic() > max(stopped_at, began_at) + _State.limit)
+
+
+def note_failure() -> None:
+    """Backends call it after an error or a silence of their server."""
+    if (write := _write.get()) is not None:
+        write.has_failed = True
 
 
 def check() -> None:
-    """Raises `ShutdownDeadline`. Backends call it while they wait."""
-    began_at = _began_at.get()
-    if began_at is None or _State.stopped_at is None:
-        return
-    (stopped_at,) = TIME.unpack_from(_State.stopped_at)
-    if stopped_at and time.monotonic() > max(stopped_at, began_at) + _State.limit:
+    """Raises `ShutdownDeadline`. Backends call it while they wait.
+
+    A write that is slow for another reason, such as publishing a chord's body, goes on.
+    """
+    write = _write.get()
+    if write is not None and write.has_failed and is_overdue(write.began_at):
         _State.limit = LIMIT_AFTER_FAILURE
         raise ShutdownDeadline("the worker is stopping, and the result backend does not answer")
