@@ -159,7 +159,8 @@ class Storage:
         self.queue_name = getattr(queue, "name", queue)
 
     def list_queues(self):
-        return []
+        with queues():
+            return []
 
     def create_queue(self, name):
         create(name, 30)
@@ -194,13 +195,15 @@ class PubSub:
     def get_topic(self, request):
         pass
 
-    delete_subscription = get_topic
+    def delete_subscription(self, request):
+        with queues() as state:
+            state.pop(request["subscription"], None)
 
     def create_subscription(self, request):
-        route = request["topic"], request["filter"].split('"')[1]
+        route = request["topic"], request.get("filter", '""').split('"')[1]
         create(request["name"], request["ack_deadline_seconds"], route)
 
-    def publish(self, topic, data, routing_key, retry):
+    def publish(self, topic, data, retry, routing_key=""):
         with queues() as state:
             names = [name for name in state if state[name].route == (topic, routing_key)]
         for name in names:

@@ -95,6 +95,11 @@ def test_two_beats_send_each_run_once(site):
     assert all(one != other for one, other in itertools.combinations(keys, 2))
 
 
+def test_remote_control_on_the_filesystem(files):
+    files.worker()
+    assert len(files.app.control.ping(timeout=30, limit=1)) == 1
+
+
 def test_a_custom_transport_works_and_warns_of_its_crash_window(files):
     code = (
         "from kombu.transport import filesystem\n"

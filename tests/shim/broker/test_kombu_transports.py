@@ -54,7 +54,7 @@ def broker(request, deploy, start_service):
         if name == "kafka":
             options = {"kafka_consumer_config": KAFKA}
     site = deploy(url, polling_interval=0.05, wait_time_seconds=1, **options)
-    site.configure("worker_enable_remote_control=False", code)
+    site.configure(code=code)
     site.program.environment["PUBSUB_EMULATOR_HOST"] = "127.0.0.1:1"  # turns monitoring off
     shutil.copy(Path(__file__).with_name("fake_clouds.py"), site.program.folder)
     site.name = name
@@ -124,6 +124,19 @@ def test_a_killed_worker_loses_only_its_running_task(broker):
     assert sorted(broker.notes(6)) == [*"01234", "held"]
 
 
+@on("pubsub", "mongodb")
+def test_a_busy_worker_answers_remote_control(broker):
+    if broker.name == "mongodb":  # kombu's cursor dies on an empty broadcast collection
+        call(broker, "app.control.broadcast('ping')")
+    worker = broker.program.ready_worker("-c", "1")
+    call(broker, "block.delay('long'); note.delay('next')")
+    broker.notes(1)
+    if broker.name == "pubsub":
+        worker.wait_for("mingle: all alone")  # its channel has closed
+    active = call(broker, "", "app.control.inspect(timeout=30, limit=1).active()")
+    assert [task["args"] for tasks in active.values() for task in tasks] == [["long"]]
+
+
 @on("kafka")
 def test_a_busy_worker_stays_in_its_consumer_group(broker):
     worker = broker.worker()
@@ -133,6 +146,19 @@ def test_a_busy_worker_stays_in_its_consumer_group(broker):
     broker.unblock()
     assert sorted(broker.notes(8)) == [*"01234", "eta", "long", "long done"]
     assert "maximum poll interval" not in worker.output
+
+
+@on("kafka")
+def test_a_rebalance_repeats_no_task(broker):
+    broker.worker("--prefetch-multiplier", "8")
+    call(broker, "block.delay('long')")
+    broker.notes(1)
+    call(broker, "for number in range(10): note.delay(number)")
+    second = broker.worker()
+    call(broker, "for number in range(60): note.delay('more')")
+    second.wait_for("succeeded")
+    broker.unblock()
+    assert sorted(broker.notes(72)) == [*"0123456789", "long", "long done", *["more"] * 60]
 
 
 @on("pubsub")
@@ -151,6 +177,7 @@ def test_a_refused_dead_letter_and_an_outage_do_not_stop_the_worker(broker):
     worker.wait_for("Cannot keep message")
     (broker.program.folder / "down").touch()
     worker.wait_for("the service is unavailable")
+    worker.wait_for("the service is unavailable")  # while it reconnects
     (broker.program.folder / "down").unlink()
     assert broker.notes(1) == ["eta"]
 

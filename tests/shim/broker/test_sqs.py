@@ -62,6 +62,16 @@ def test_a_fifo_queue_is_blocked_by_no_running_scheduled_or_unknown_task(sqs):
     assert any("'jobs.fifo' is FIFO" in line for line in findings(sqs.app))
 
 
+def test_a_busy_worker_leaves_a_fifo_queue_to_the_others(sqs):
+    sqs.configure("task_default_queue='jobs.fifo'")
+    sqs.send("block", "long")
+    sqs.worker()
+    sqs.notes(1)
+    sqs.send("note", "next")
+    sqs.worker()
+    assert sqs.notes(2) == ["long", "next"]
+
+
 def test_an_acks_late_task_on_a_fifo_queue_survives_its_worker(sqs):
     sqs.configure("task_default_queue='jobs.fifo', task_acks_late=True")
     sqs.send("block", "long")

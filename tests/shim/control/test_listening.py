@@ -86,6 +86,11 @@ def test_rabbitmq(rabbitmq_url: str, tmp_path: Path) -> None:
         ("sentinel://a:1?lease=3;sentinel://b:2/0", "sentinel://a:1;sentinel://b:2/0"),
         ("rediss://host/0?ssl_cert_reqs=none", "rediss://host/0?ssl_cert_reqs=none"),
         (["redis://a?lease=3", "redis://b"], ["redis://a", "redis://b"]),
+        (
+            "azurestoragequeues://?sv=1&sig=x@https://h",
+            "azurestoragequeues://?sv=1&sig=x@https://h",
+        ),
+        ("librabbitmq://host//", "pyamqp://host//"),
         (None, None),
     ],
 )
@@ -93,12 +98,11 @@ def test_what_kombu_is_told_of_a_url(url: Any, kept: Any) -> None:
     assert connection_url(url) == kept
 
 
-def test_a_broker_that_cannot_broadcast():
-    with (
-        make_app("filesystem://") as app,
-        pytest.raises(NotImplementedError, match="filesystem://"),
-    ):
-        app.control.inspect().ping()
+def test_a_broker_that_cannot_broadcast_gives_no_replies(caplog):
+    with make_app("sqs://dummy:dummy@127.0.0.1:1") as app:
+        assert app.control.inspect().ping() is None
+        assert app.control.ping() == []
+    assert "sqs:// cannot broadcast" in caplog.text
 
 
 def test_a_worker_that_is_not_to_listen(redis_url: str) -> None:

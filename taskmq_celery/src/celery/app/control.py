@@ -6,6 +6,7 @@ speak with these. What the store can do by itself, such as revoking, needs no wo
 
 from __future__ import annotations
 
+import logging
 import warnings
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property
@@ -30,10 +31,9 @@ __all__ = ("Control", "Inspect", "flatten_reply")
 TERM_SIGNAME = "SIGTERM"
 """What a task is ended with, unless told otherwise."""
 
-NO_WAY = (
-    "remote control needs a broker that can broadcast (Redis, RabbitMQ, SQLite, PostgreSQL): "
-    "{}:// has none, so {!r} reaches no worker"
-)
+NO_WAY = "%s:// cannot broadcast, so the remote control command %r reaches no worker"
+
+logger = logging.getLogger(__name__)
 
 W_DUPNODE = """Received multiple replies from node {}: {}.
 Each worker needs a name of its own: give it one with the option -n."""
@@ -461,7 +461,8 @@ class Control:
         url = self.app.conf.broker_write_url
         if not carries_control(url):
             scheme = str(url if isinstance(url, str) else url[0]).partition(":")[0]
-            raise NotImplementedError(NO_WAY.format(scheme, command))
+            logger.warning(NO_WAY, scheme, command)
+            return [] if reply else None
         with self.app.connection_or_acquire(connection) as open_connection:
             mailbox = self.mailbox(open_connection)
             # A pooled connection would stay open, without heartbeats, after the caller's is closed.

@@ -10,6 +10,7 @@ from celery.exceptions import WorkerShutdown, WorkerTerminate
 from celery.platforms import EX_OK
 from celery.utils.collections import AttributeDict
 from celery.utils.log import get_logger
+from taskmq_celery.wire.kombu_channels import own_channel
 from taskmq_celery.wire.kombu_sockets import SubscriptionCheck, is_py_amqp, socket_options
 from taskmq_celery.wire.mode import broker_kind, is_redis
 
@@ -159,7 +160,7 @@ class Pidbox:
 
     def _serve(self, connection: Any) -> None:
         consumer = self.consumer
-        channel = connection.channel()
+        channel = own_channel(connection)
         self.connection, self._anew = connection, False
         conf, mailbox, source = (
             consumer.app.conf,

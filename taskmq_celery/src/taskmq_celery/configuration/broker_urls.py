@@ -189,7 +189,10 @@ def connection_url(url: Any) -> Any:
     """A broker URL, or several, for kombu: without the options that only the engine reads."""
     if isinstance(url, (list, tuple)):
         return [connection_url(each) for each in url]
-    if not isinstance(url, str) or "?" not in url:
+    if not isinstance(url, str):
+        return url
+    url = url.replace("librabbitmq://", "pyamqp://")  # the RabbitMQ driver needs py-amqp
+    if "?" not in url or url.startswith("azure"):  # a shared access signature may begin with "?"
         return url
     return ";".join(_without_ours(each) for each in url.split(";"))
 
@@ -247,10 +250,11 @@ CONTROLLED = frozenset(
     {*BROKERS, "memory", "redis", "rediss", "redis+socket", "sentinel", *DATABASE_SCHEMES},
 )
 """Schemes of brokers through which kombu can talk with workers, too."""
+LOSSY_CONTROL = frozenset({"filesystem", "gcpubsub", "mongodb", "mongodb+srv"})
+"""kombu broadcasts on these as well, but a connected worker may miss commands."""
 
 
-def carries_control(url: str | Sequence[str] | None) -> bool:
+def carries_control(url: str | Sequence[str] | None, *, reliably: bool = False) -> bool:
     """Whether kombu can broadcast to workers through this broker."""
-    url = url or "amqp://"
-    first = url if isinstance(url, str) else url[0]
-    return first.partition(":")[0] in CONTROLLED
+    scheme = first_url(url).partition(":")[0]
+    return scheme in CONTROLLED or (scheme in LOSSY_CONTROL and not reliably)

@@ -13,7 +13,7 @@ from celery.utils.log import get_logger
 from celery.worker import state
 from celery.worker.reconnecting import NO_RETRY, Tries
 from taskmq_celery.message import MESSAGE
-from taskmq_celery.wire.kombu_sockets import socket_options
+from taskmq_celery.wire.kombu_sockets import is_py_amqp, socket_options
 
 from .task_consumer import QoS
 
@@ -66,6 +66,9 @@ class BrokerLink:
         connection = self._consumer.connection_for_read(heartbeat=self._consumer.amqheartbeat)
         if options := socket_options(self._conf):
             connection.transport_options = {**connection.transport_options, **options}
+        if self._uri and not is_py_amqp(connection):
+            # kombu does not know every error of a cloud service that is down, such as HTTP 500.
+            connection.recoverable_connection_errors = (Exception,)
         most = self._conf.broker_connection_max_retries
         tries = Tries(connection, most)
         try:

@@ -291,4 +291,4 @@ class QueueConsumer:
         uncounted = min(scheduled, max(0, limit - window)) if limit else scheduled
         gone = sum([job.is_acked or job.is_orphan for job in jobs.running.values()])
         unacked = len(jobs.by_id) - gone
-        return Demand(window, unacked - uncounted, unacked, len(jobs.ready), minimum)
+        return Demand(window, unacked - uncounted, unacked, len(jobs.ready), minimum, gone)

@@ -167,7 +167,8 @@ class QueueTransport(ForwardingTransport):
     def _watch_revocations(self, consumer: QueueConsumer) -> None:
         """Apply the stored revocations that remote control does not bring."""
         conf, revocations = self._app.conf, self._revocations
-        has_control = conf.worker_enable_remote_control and carries_control(conf.broker_read_url)
+        is_reliable = carries_control(conf.broker_read_url, reliably=True)
+        has_control = conf.worker_enable_remote_control and is_reliable
         while not consumer.stopped.is_set():
             consumer.connected.wait(self.admin.kind.revocation_interval or BACKEND_INTERVAL)
             consumer.connected.clear()

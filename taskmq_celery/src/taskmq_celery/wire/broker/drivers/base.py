@@ -59,6 +59,13 @@ class Demand(NamedTuple):
     """Held messages that wait for a slot."""
     minimum: int = 0
     """The part of `window` that is not prefetched on a guess."""
+    acked: int = 0
+    """Running tasks whose message is no longer held."""
+
+    @property
+    def free(self) -> int:
+        """`room`, if tasks that were acknowledged early are to cause no prefetching."""
+        return max(0, self.room - self.acked)
 
     @property
     def room(self) -> int:

@@ -41,7 +41,7 @@ class ClaimingDriver(ChannelDriver):
         """Give the claims of dead workers to `redeliver`."""
 
     def fetch(self, demand: Demand) -> list[Fetched]:
-        return self.take_in_turns(demand.room, self.claim)
+        return self.take_in_turns(demand.free, self.claim)
 
     def keep_alive(self, held: Sequence[Fetched]) -> list[Fetched]:
         if time.monotonic() >= self._recover_at:

@@ -38,7 +38,7 @@ class DeletingDriver(ChannelDriver):
 
     def fetch(self, demand: Demand) -> list[Fetched]:
         # One at a time, as an error in a later read would lose the earlier ones.
-        found = self.take_in_turns(min(demand.room, 1), self._take)
+        found = self.take_in_turns(min(demand.free, 1), self._take)
         self.learned["has_polled"] = True
         return found
 

@@ -15,6 +15,7 @@ from kombu.exceptions import ChannelError
 from kombu.utils import json
 
 from taskmq_celery.wire.broker.fetched import Fetched
+from taskmq_celery.wire.kombu_channels import own_channel
 from taskmq_celery.wire.messages import BrokerMessage
 
 from .base import DEAD_QUEUE, Demand, Driver, NotPermitted, prepared
@@ -39,7 +40,7 @@ class ChannelDriver(Driver):
 
     @cached_property
     def channel(self) -> Any:
-        return self.connection.channel()
+        return own_channel(self.connection)
 
     @property
     def polling_interval(self) -> float:
@@ -146,9 +147,9 @@ class GenericDriver(ChannelDriver):
 
     def fetch(self, demand: Demand) -> list[Fetched]:
         # The call may block for seconds, and ready tasks could not start meanwhile.
-        if demand.ready or not (demand.room and self.queues) or time.monotonic() < self._poll_at:
+        if demand.ready or not (demand.free and self.queues) or time.monotonic() < self._poll_at:
             return []
-        self.channel.basic_qos(0, demand.unacked + demand.room, False)
+        self.channel.basic_qos(0, demand.unacked + demand.free, False)
         try:
             self.connection.drain_events(timeout=DRAIN_TIMEOUT)
         except TimeoutError:

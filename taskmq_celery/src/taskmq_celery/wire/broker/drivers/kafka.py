@@ -57,7 +57,7 @@ class KafkaDriver(ChannelDriver):
         super().wait(min(timeout, POLL_INTERVAL))
 
     def fetch(self, demand: Demand) -> list[Fetched]:
-        found = self.take_in_turns(demand.room, self._take)
+        found = self.take_in_turns(demand.free, self._take)
         for queue in self.queues:
             if time.monotonic() - self._polled_at.get(queue, 0.0) > PAUSE_AFTER:
                 # Kafka evicts a consumer that does not poll within max.poll.interval.ms.

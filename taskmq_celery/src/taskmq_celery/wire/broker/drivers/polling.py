@@ -129,7 +129,7 @@ class PollingDriver(ChannelDriver):
         return list(filter(self.admit, arrived))
 
     def room(self, demand: Demand, arrived: int) -> int:
-        return demand.room - arrived
+        return demand.free - arrived
 
     def admit(self, fetched: Fetched) -> bool:
         """Whether the worker gets a message that has arrived."""

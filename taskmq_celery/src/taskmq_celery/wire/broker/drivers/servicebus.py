@@ -37,7 +37,7 @@ class ServiceBusDriver(PollingDriver):
 
     def room(self, demand: Demand, arrived: int) -> int:
         """No poll while a task is about to start: its acknowledgement would wait for the poll."""
-        return 0 if arrived or demand.ready else demand.room
+        return 0 if arrived or demand.ready else demand.free
 
     def receive(self, queue: str, limit: int) -> list[Fetched]:
         return self._threads[queue].submit(self._receive, queue, limit).result()
