@@ -7,6 +7,7 @@ import os
 import time
 import uuid
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from compat.problems import Problem
@@ -20,6 +21,8 @@ PROJECT = Path(__file__).parent / "project"
 CELERY = ("celery", "-A", "shop")
 LEASE = 10
 PROGRESS_TIMEOUT = 90
+# More than beat alone sends in that time.
+MIN_PROGRESS = 60
 POLL_INTERVAL = 0.2
 
 
@@ -78,11 +81,14 @@ class Deployment:
             raise Problem(f"{left} tasks of {storm} did not finish within {PROGRESS_TIMEOUT} s")
 
     def wait_until_sent(self, total: int) -> None:
-        def missing() -> int:
-            return total - len(self.ledger.keys("sent"))
+        """Producers slow down to the workers' pace, so only a lack of progress is an error."""
 
-        if not self._wait(lambda: missing() <= 0, PROGRESS_TIMEOUT + total / self._rate):
-            raise Problem(f"the producers stalled with {missing()} tasks left to send")
+        def has_sent(count: int) -> bool:
+            return len(self.ledger.keys("sent")) >= count
+
+        while (sent := len(self.ledger.keys("sent"))) < total:
+            if not self._wait(partial(has_sent, min(total, sent + MIN_PROGRESS))):
+                raise Problem(f"the producers stalled with {total - sent} tasks left to send")
 
     def soak(self, tasks: int) -> None:
         """Change nothing while this many more tasks are sent."""
