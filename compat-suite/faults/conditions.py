@@ -88,9 +88,9 @@ def _options(**options: object) -> dict[str, Any]:
     return {"broker_transport_options": options}
 
 
-# The shim renews the messages that it holds every second, instead of every ten minutes.
+# The shim renews the messages that it holds every two seconds, instead of every ten minutes.
 # The server keeps its own timeout, and Celery ignores the option.
-RENEW_OFTEN = _options(consumer_timeout=3)
+RENEW_OFTEN = _options(consumer_timeout=6)
 # With the default, both sides would notice a silent connection only after minutes.
 FAST_HEARTBEAT = {"broker_heartbeat": 10}
 RPC = {"result_backend": "rpc://"}
@@ -136,7 +136,7 @@ RABBITMQ: dict[str, Condition[RabbitMQBroker]] = {
     "disk-alarm": replace(
         _alarm,
         fault=injection.disk_alarm,
-        settings=_options(consumer_timeout=3, confirm_publish=False),
+        settings=_options(consumer_timeout=6, confirm_publish=False),
     ),
     "full-queue": replace(_alarm, fault=injection.full_queue),
     "rpc-reset": replace(
@@ -166,6 +166,9 @@ RABBITMQ: dict[str, Condition[RabbitMQBroker]] = {
     "sigterm-full-queue": replace(_rabbitmq_restart, fault=injection.full_queue),
 }
 
+# The SDK's random backoff takes up to 15 s a call. It would decide by chance, for Celery too,
+# whether a worker exits within the grace period.
+NO_SDK_RETRIES = {"broker_transport_options": {"client-config": {"retries": {"max_attempts": 0}}}}
 # moto keeps its queues in memory, so it cannot be restarted.
 _sqs: Condition[SQSBroker] = Condition(shared=(*HELD, "get-chain", "worker-exits"), alone=())
 _sqs_outage = replace(_sqs, seconds=4, disconnects=True)
@@ -177,6 +180,10 @@ SQS: dict[str, Condition[SQSBroker]] = {
     "visibility-timeout": replace(_sqs, seconds=15, settings=_options(visibility_timeout=10)),
     "warm-restart": replace(_sqs, seconds=GRACE_PERIOD, sigterm=True),
     "sigterm-reset": replace(
-        _sqs_outage, fault=injection.reset, seconds=GRACE_PERIOD, sigterm=True
+        _sqs_outage,
+        fault=injection.reset,
+        seconds=GRACE_PERIOD,
+        sigterm=True,
+        settings=NO_SDK_RETRIES,
     ),
 }

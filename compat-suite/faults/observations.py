@@ -111,6 +111,8 @@ OBSERVATIONS = {
     "idle commands": Observation(lambda seen: len(seen.commands), 1.1, 3),
     "worker round trips": Observation(lambda seen: seen.round_trips["worker"], 1.15),
     "client round trips": Observation(lambda seen: seen.round_trips["client"], 1.15),
+    # Load decides how many acknowledgements share a packet, and the shim counts the first starts.
+    "backlog round trips": Observation(lambda seen: seen.round_trips["worker"], 2, 300),
     # The shim has a few queues of its own, but none for each message.
     "queues created": Observation(lambda seen: seen.queues_created, slack=10),
     "largest reply kB": Observation(lambda seen: seen.largest_reply // 1000, 2, 4000),

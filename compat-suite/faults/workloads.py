@@ -292,7 +292,7 @@ ALONE = {
     ),
     "draining": Workload(draining, observations=(*DELIVERY, "stalled", "crashes")),
     "redelivered": Workload(
-        redelivered, observations=(*DELIVERY, "queues created", "worker round trips")
+        redelivered, observations=(*DELIVERY, "queues created", "backlog round trips")
     ),
     "eta-backlog": Workload(eta_backlog, observations=(*DELIVERY, "queues created")),
     "early-ack-backlog": Workload(
