@@ -5,6 +5,9 @@
 A row is a set of drivers and a set of servers. The oldest drivers are the lower bounds in
 taskmq_core/pyproject.toml. Current servers come from conda-forge and need micromamba; the others
 are the ones that `make servers` installs. Environments are kept in .cache/matrix.
+
+The row kombu-transports runs Celery workloads on kombu's less common transports instead. It also
+needs npm, for Azurite, and Debian's package zookeeper.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ TOP = Path(__file__).resolve().parent.parent
 CACHE = TOP / ".cache" / "matrix"
 DRIVERS = ("redis", "psycopg", "kombu")
 SUITES = ("redis", "postgres", "amqp", "amqp_generic")
+KOMBU_EXTRAS = "kombu[azurestoragequeues,confluentkafka,consul,mongodb,pgmq,zookeeper]"
 
 
 @dataclass(frozen=True)
@@ -30,12 +34,14 @@ class Row:
     drivers: str
     servers: tuple[str, ...] = ()
     suites: tuple[str, ...] = SUITES
+    """Conformance suites. A row without any tests kombu's transports."""
 
 
 ROWS = {
     "oldest-drivers": Row("oldest"),
     "current-servers": Row("newest", ("redis-server", "postgresql", "rabbitmq-server")),
     "valkey": Row("newest", ("valkey-server",), ("redis",)),
+    "kombu-transports": Row("newest", ("mongodb", "etcd=3.4", "consul"), ()),
 }
 
 
@@ -61,11 +67,21 @@ def python_with(drivers: str) -> tuple[Path, list[str]]:
 
 def install_server(package: str) -> tuple[Path, str]:
     """Install a conda-forge package; return the folder of its programs and its version."""
-    prefix = CACHE / package
+    name = package.partition("=")[0]
+    prefix = CACHE / name
     command = ["micromamba", "update" if prefix.exists() else "create", "--yes", "--quiet"]
     subprocess.run([*command, "--prefix", prefix, "--channel", "conda-forge", package], check=True)
-    (record,) = (prefix / "conda-meta").glob(f"{package}-[0-9]*.json")
+    (record,) = (prefix / "conda-meta").glob(f"{name}-[0-9]*.json")
     return prefix / "bin", record.stem.rpartition("-")[0]
+
+
+def install_kombu_clients(python: Path) -> Path:
+    """Install the client libraries and Azurite; return the folder of Azurite's programs."""
+    pip: list[str | Path] = [python, "-m", "pip", "--disable-pip-version-check"]
+    subprocess.run([*pip, "install", "--quiet", KOMBU_EXTRAS, "python-etcd"], check=True)
+    prefix = CACHE / "azurite"
+    subprocess.run(["npm", "install", "--silent", "--prefix", prefix, "azurite"], check=True)
+    return prefix / "node_modules" / ".bin"
 
 
 def run(row: Row) -> tuple[bool, list[str]]:
@@ -74,8 +90,12 @@ def run(row: Row) -> tuple[bool, list[str]]:
     servers = dict(install_server(package) for package in row.servers)
     files = [f"tests/conformance/test_{suite}.py" for suite in row.suites]
     folders = [*servers, *(folder.parent / "lib" / "erlang" / "bin" for folder in servers)]
+    if not row.suites:
+        files = ["tests/shim/broker/test_kombu_transports.py"]
+        folders.append(install_kombu_clients(python))
     # With CI set, a missing server fails its tests instead of skipping them.
     environment = os.environ | {"CI": "true", "TEST_SERVERS": os.pathsep.join(map(str, folders))}
+    environment["KOMBU_SERVERS"] = "1"
     command: list[str | Path] = [python, "-m", "pytest", "-q", "-n", "auto", *files]
     return not subprocess.call(command, cwd=TOP, env=environment), [*versions, *servers.values()]
 
