@@ -44,13 +44,13 @@ def provide(name, **members):
 def queues():
     if Path("down").exists():
         raise RuntimeError("the service is unavailable")
-    with Path("cloud").open("a+b") as file:
-        fcntl.flock(file, fcntl.LOCK_EX)
-        file.seek(0)
-        state = pickle.loads(file.read() or pickle.dumps({}))  # noqa: S301  # written below
+    stored, draft = Path("cloud"), Path("cloud.new")  # a worker may be killed while it writes
+    with Path("cloud.lock").open("a") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        state = pickle.loads(stored.read_bytes()) if stored.exists() else {}  # noqa: S301  # ours
         yield state
-        file.truncate(0)
-        file.write(pickle.dumps(state))
+        draft.write_bytes(pickle.dumps(state))
+        draft.replace(stored)
 
 
 def create(name, lock, route=None):

@@ -49,6 +49,8 @@ class KafkaDriver(ChannelDriver):
                 self._commit(name, {number: spans[number].stop - 1 for number in lost & {*spans}})
             for number in lost:
                 spans.pop(number, None)
+            if name in self._paused:  # a partition would still be paused when it comes back
+                consumer.resume(partitions)
 
         topic = self.channel.sanitize_queue_name(name)
         self.channel._get_consumer(name).subscribe([topic], on_revoke=on_revoke)

@@ -49,7 +49,9 @@ class ServiceBusDriver(PollingDriver):
         for raw in receiver.receive_messages(max_message_count=limit, max_wait_time=seconds):
             until = getattr(raw, "locked_until_utc", None)
             timeout = until.timestamp() - time.time() if until else self.channel.peek_lock_seconds
-            if timeout > 0:  # otherwise it expired in the client's buffer, and was delivered again
+            if timeout <= 0:  # it has waited in the client's buffer, or this host's clock is wrong
+                logger.warning("Skipping a Service Bus message whose lock expired at %s", until)
+            else:
                 number = getattr(raw, "sequence_number", None) or object()
                 receipt = Receipt(
                     number, raw, max(1, timeout), getattr(raw, "delivery_count", 0) or 0
