@@ -313,21 +313,16 @@ def claims_to_be_4_3(server):
 
 
 @pytest.mark.usefixtures("claims_to_be_4_3")
-def test_a_cancelled_consumer_reveals_the_timeout_and_a_deleted_queue_does_not(site, server):
+def test_the_timeout_is_learned_from_cancellations_at_the_same_age(site, server):
     site.configure(QUORUM)
     site.send("block", "long")
     worker = site.worker("-c", "2")
-    site.notes(1)
-    time.sleep(1.5)  # the age of the message is the estimate
-    with Connection(site.url) as connection:
-        connection.default_channel.queue_delete("celery")
-    wait_for(lambda: worker.output.count("Global QoS") == 2)
-    wait_for(lambda: re.search(r"[\[ ]celery[,\]]", queues(server, site, "celery")))
-    assert "consumer_timeout" not in worker.output
-    site.send("block", "next")
-    site.notes(2)
-    time.sleep(1.5)
-    cancel_consumers(server, site)
+    for connections in (1, 2):
+        wait_for(lambda n=connections: worker.output.count("Global QoS") == n)
+        assert "consumer_timeout" not in worker.output
+        site.send("note", connections), site.notes(connections + 1)
+        time.sleep(1)  # the age of the message is the estimate
+        cancel_consumers(server, site)
     worker.wait_for("after its consumer_timeout of")
     site.unblock(), site.send("note", "last")
-    assert sorted(site.notes(5)) == ["last", "long", "long done", "next", "next done"]
+    assert sorted(site.notes(5)) == ["1", "2", "last", "long", "long done"]

@@ -81,7 +81,7 @@ class QueueConsumer:
         self._learned: dict[str, Any] = {}
         self._queues: Collection[str] | None = None
         self._prefetch = AdaptivePrefetch()
-        self._unmet = 0
+        self._unmet = self._window_at_tick = 0
         self.connected_at = self._tick_at = 0.0
         self.stopped = threading.Event()
         self._thread = threading.Thread(target=self._run, name="taskmq-consumer", daemon=True)
@@ -238,7 +238,11 @@ class QueueConsumer:
                 dispatcher.receive(driver, fetched, slots)
             self._prefetch.finished += len(dispatcher.jobs.scheduled) - scheduled
             if is_tick:
-                self._give_back_surplus(driver, queues, demand)
+                self._give_back_unsubscribed(queues)
+                # Messages that are still on their way would overtake those that are given back.
+                if not arrived and self._window_at_tick == demand.window:
+                    self._give_back_surplus(driver, queues, demand)
+                self._window_at_tick = demand.window
             dispatcher.flush(driver)
         if waiting:
             self.link.on_waiting(waiting)
@@ -257,7 +261,6 @@ class QueueConsumer:
 
     def _give_back_surplus(self, driver: Driver, queues: Collection[str], demand: Demand) -> None:
         """Let other workers have what was prefetched for short tasks and waits behind long ones."""
-        self._give_back_unsubscribed(queues)
         ready = [job for job in self.dispatcher.jobs.ready if not job.sealed.envelope.eta]
         if len(ready) > demand.window * (len(queues) + 1):  # more than the broker would send again
             self.dispatcher.give_back(

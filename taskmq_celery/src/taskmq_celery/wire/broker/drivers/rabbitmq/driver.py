@@ -56,6 +56,8 @@ from .start_log import StartLog
 __all__ = ["RabbitMQDriver"]
 
 DEFAULT_CONSUMER_TIMEOUT = 1800.0
+MIN_USUAL_TIMEOUT = 295
+"""RabbitMQ advises against a consumer timeout below five minutes."""
 RENEW_AFTER, GIVE_UP_AFTER = 1 / 3, 5 / 6
 """Shares of the consumer timeout."""
 SOCKET_TIMEOUT = 30.0
@@ -167,11 +169,15 @@ class RabbitMQDriver(Driver):
             self._limit_consumers(demand)
         else:
             self._limit_channel(demand)
-        while self._surplus:
-            self._nack(self._surplus.pop())
+        self._return_surplus()
         self._drain()
         arrived, self._arrived, self._arrived_bytes = self._arrived, [], 0
         return arrived
+
+    def _return_surplus(self) -> None:
+        surplus, self._surplus = self._surplus, []
+        for tag in surplus:
+            self._nack(tag)
 
     def _drain(self) -> None:
         drain = self._channel.connection.drain_events
@@ -199,8 +205,12 @@ class RabbitMQDriver(Driver):
         for name in self._queues:
             old = self._consumers.get(name)
             if old is None or self._needs_replacing(name, window, demand):
+                if old and old.prefetch > window and not self._queues[name].auto_delete:
+                    self._channel.basic_cancel(old.tag)
+                    self._return_surplus()  # before later messages can overtake it
+                    old = None
                 self._set_qos(window, False)
-                self._consume(name, window)  # first, or an auto-delete queue would go
+                self._consume(name, window)
                 if old is not None:
                     self._channel.basic_cancel(old.tag)
 
@@ -267,10 +277,14 @@ class RabbitMQDriver(Driver):
             return int(named[1]) / 1000
         times = [*self._open_tags.values(), *(one.renewed_at for one in self._holding.held)]
         age = int(time.monotonic() - min(times)) if times else 0
-        if age and isinstance(error, ConsumerCancelled) and self._version() >= (4, 3):
-            with suppress(Exception):  # deleting a queue cancels its consumers too
-                return None if None in map(self._reader.depth, self._queues) else age
-        return max(1, age) if named else None
+        if named:
+            return max(1, age)
+        if not (age and isinstance(error, ConsumerCancelled) and self._version() >= (4, 3)):
+            return None
+        # Deleting a queue cancels its consumers too, but hardly twice at the same age.
+        previous, self.learned["cancelled_at_age"] = self.learned.get("cancelled_at_age"), age
+        is_repeated = previous is not None and abs(age - previous) <= 2
+        return age if is_repeated or age >= MIN_USUAL_TIMEOUT else None
 
     def _version(self) -> tuple[int, ...]:
         """Empty for another AMQP server."""
