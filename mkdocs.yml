@@ -129,3 +129,4 @@ nav:
       - adr/0023-retries-go-behind.md
       - adr/0024-publish-receipts.md
       - adr/0025-shutdown-in-an-outage.md
+      - adr/0026-bookkeeping-on-rabbitmq-fails-first.md

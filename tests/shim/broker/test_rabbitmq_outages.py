@@ -291,6 +291,21 @@ def test_workers_that_start_together_all_read_the_revocations_and_merge_them(rab
     assert rabbit.notes(2) == ["wanted", "last"]
 
 
+@pytest.mark.parametrize("settings", ["", QUORUM], ids=["classic", "quorum"])
+def test_a_deleted_queue_is_declared_again_without_disturbing_held_tasks(rabbit, settings):
+    rabbit.configure(settings, confirm_publish=False)
+    worker = rabbit.worker("-c", "2", "-Q", "celery,other")
+    eta = rabbit.send("note", "eta", queue="other", countdown=3)
+    rabbit.send("block", "long")
+    worker.wait_for(rf"{eta}\] received"), rabbit.notes(1)
+    with Connection(rabbit.url) as connection:
+        connection.default_channel.queue_delete("other")
+    worker.wait_for("cancelled the consumer of queue 'other'")
+    wait_for(lambda: rabbit.send("note", "new", queue="other") and "new" in rabbit.notes())
+    wait_for(lambda: "eta" in rabbit.notes())
+    assert "Connection to broker lost" not in worker.output
+
+
 def cancel_consumers(server, site):
     """What RabbitMQ 4.3 sends when a consumer timeout expires."""
     vhost = site.url.rpartition("/")[2]

@@ -273,6 +273,11 @@ class QueueConsumer:
         if expiring:
             self.dispatcher.release_expiring(set(expiring))
 
+    def _has_rate_limits(self) -> bool:
+        """Whether a job that the worker has taken may be waiting for its task's rate limit."""
+        names = {job.sealed.envelope.task for job in self.dispatcher.jobs.running.values()}
+        return any(task.rate_limit for task in map(self._app._tasks.get, names) if task)
+
     def _demand(self, now: float) -> Demand:
         jobs, slots = self.dispatcher.jobs, self.link.slots()
         running = len(jobs.running)
@@ -282,7 +287,8 @@ class QueueConsumer:
             # A task's own strategy may collect more messages than there are slots. Rate-limited
             # jobs must neither block the queue at once nor pull in its whole backlog.
             waiting = max(0, running + 1 - slots) if self._unmet else 0
-            collected = 0 if self._prefetch.finished else waiting
+            is_collecting = waiting and not (self._prefetch.finished or self._has_rate_limits())
+            collected = waiting if is_collecting else 0
             limited = min(len(jobs.deferred) + waiting, (CELERY_MULTIPLIER - 1) * slots)
             needed = max(collected, limited)
             ahead = self._prefetch.ahead(now, needed)

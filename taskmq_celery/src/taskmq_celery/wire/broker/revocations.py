@@ -27,7 +27,7 @@ __all__ = ["Revocations", "has_shared_backend"]
 
 logger = logging.getLogger("celery.worker.consumer.consumer")
 
-BACKEND_RETRY = 30.0
+RETRY_INTERVAL = 30.0
 REASONS = {"revoked": LeaseStatus.CANCEL_REQUESTED, "terminated": LeaseStatus.TERMINATE_REQUESTED}
 NOT_STORED = "Revocations are not stored, so workers that start later will run these tasks: %s"
 
@@ -59,7 +59,7 @@ class Revocations:
         self.is_stale = False
         self._app = app
         self._admin = admin
-        self._backend_retry_at = 0.0
+        self._retry_at = 0.0
 
     def add(self, task_ids: Sequence[str], status: LeaseStatus) -> None:
         """Store a revocation. Raises `TransportError`."""
@@ -74,7 +74,7 @@ class Revocations:
 
     def refresh(self) -> None:
         """Read the queue. After a failure, `is_stale` is set and `known` stays as it was."""
-        if self._admin.kind.revocation_interval is None:
+        if self._admin.kind.revocation_interval is None or time.monotonic() < self._retry_at:
             return
         try:
             with self._admin.driver() as driver, driver.browse(REVOKED_QUEUE) as messages:
@@ -82,12 +82,12 @@ class Revocations:
                 self.known = {i: each.status for each in entries.values() for i in each.task_ids}
                 with suppress(NotPermitted):
                     _compact(driver, entries)
-        except NotPermitted:
-            pass  # the worker has reported that at start
         except TransportError as error:
             if not self.is_stale:
                 logger.warning(NOT_READ, error)
             self.is_stale = True
+            if isinstance(error, NotPermitted):
+                self._retry_at = time.monotonic() + RETRY_INTERVAL
         else:
             if self.is_stale:
                 logger.warning("The stored revocations have been read.")
@@ -97,13 +97,13 @@ class Revocations:
         """``HELD`` unless the task is known to be revoked."""
         if self._admin.kind.revocation_interval is not None:
             return self.known.get(task_id, LeaseStatus.HELD)
-        if time.monotonic() < self._backend_retry_at or not has_shared_backend(self._app):
+        if time.monotonic() < self._retry_at or not has_shared_backend(self._app):
             return LeaseStatus.HELD
         try:
             meta = self._app.backend.get_task_meta(task_id, cache=False)
         except Exception as error:  # of any backend's client
             logger.warning("Cannot check the result backend for revoked tasks: %r", error)
-            self._backend_retry_at = time.monotonic() + BACKEND_RETRY
+            self._retry_at = time.monotonic() + RETRY_INTERVAL
             if "django.db" in sys.modules:  # Django does not replace a broken connection itself
                 sys.modules["django.db"].close_old_connections()
             return LeaseStatus.HELD

@@ -45,12 +45,12 @@ class AdminConnection:
                 channel.auto_decode = False
                 try:
                     yield channel
-                except (AccessRefused, NotFound, ResourceLocked) as error:
+                except (AccessRefused, NotFound, ResourceLocked):
                     channel.close()  # py-amqp has reopened it
-                    if isinstance(error, AccessRefused):
-                        raise NotPermitted(error.reply_text) from error
                     raise
                 channel.close()
+            except AccessRefused as error:
+                raise NotPermitted(error.reply_text) from error
             except (NotFound, ResourceLocked):
                 raise
             except BaseException:

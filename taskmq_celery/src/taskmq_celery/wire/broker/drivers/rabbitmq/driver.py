@@ -12,7 +12,6 @@ import selectors
 import socket
 import time
 import uuid
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, field
@@ -21,7 +20,7 @@ from itertools import takewhile
 from typing import Any
 
 from amqp import spec
-from amqp.exceptions import AMQPNotImplementedError, ConsumerCancelled, NotFound
+from amqp.exceptions import AMQPNotImplementedError, ChannelError, ConsumerCancelled, NotFound
 from kombu.exceptions import OperationalError
 
 from taskmq.transport import MAX_BATCH_BYTES
@@ -33,11 +32,6 @@ from taskmq_celery.wire.broker.delayed_delivery import (
     uses_quorum_queues,
 )
 from taskmq_celery.wire.broker.drivers.base import (
-    BEAT_QUEUE,
-    DEAD_QUEUE,
-    REVOKED_QUEUE,
-    REVOKED_TTL,
-    STARTS_QUEUE,
     Demand,
     Driver,
     NotPermitted,
@@ -45,29 +39,22 @@ from taskmq_celery.wire.broker.drivers.base import (
     logger,
 )
 from taskmq_celery.wire.broker.fetched import Fetched
-from taskmq_celery.wire.broker.options import seconds_option
 from taskmq_celery.wire.messages import BrokerMessage
 
 from .admin import MAX_PREFETCH, AdminConnection, close_quickly
-from .background import BATCH, Background, batch_size
+from .background import BATCH, Background
+from .consumer_timeout import ConsumerTimeout
 from .holding import HoldingQueues
+from .publisher import Publisher
 from .start_log import StartLog
 
 __all__ = ["RabbitMQDriver"]
 
-DEFAULT_CONSUMER_TIMEOUT = 1800.0
-MIN_USUAL_TIMEOUT = 295
-"""RabbitMQ advises against a consumer timeout below five minutes."""
 RENEW_AFTER, GIVE_UP_AFTER = 1 / 3, 5 / 6
 """Shares of the consumer timeout."""
 SOCKET_TIMEOUT = 30.0
 LEAVE_TIMEOUT = 8.0
-OWN_QUEUES: dict[str, dict[str, int]] = {
-    BEAT_QUEUE: {},
-    DEAD_QUEUE: {},
-    REVOKED_QUEUE: {"x-message-ttl": REVOKED_TTL * 1000, "x-max-length": 50_000},
-    STARTS_QUEUE: {"x-message-ttl": 86_400_000, "x-max-length": 5000},
-}
+REDECLARE_INTERVAL = 2.0
 RESTRICTED = (
     "This RabbitMQ user cannot use queues named taskmq.* (%s). Without them, a long task is "
     "acknowledged shortly before consumer_timeout, a task that kills its worker is not capped, "
@@ -103,10 +90,11 @@ class RabbitMQDriver(Driver):
         # A publisher that an alarm has blocked could not return the messages that it has read.
         self._reader, self._writer = AdminConnection(connection), AdminConnection(connection)
         self._background = Background(self.wake)
+        self._publisher = Publisher(self._writer, self._background, app.amqp.queues.__getitem__)
         self._starts = StartLog(
             self._background,
             self._reader,
-            self._publish,
+            self._publisher.publish,
             partial(self.warn_once, NOT_COUNTED),
             learned.setdefault("starts", set()),
         )
@@ -117,10 +105,12 @@ class RabbitMQDriver(Driver):
             self._on_copy,
             partial(self.warn_once, NOT_RENEWED),
         )
-        self._timeout = seconds_option(app.conf, "consumer_timeout", DEFAULT_CONSUMER_TIMEOUT)
+        self._timeout: ConsumerTimeout = learned.setdefault("timeout", ConsumerTimeout(app))
         self._channel: Any = None
         self._queues: dict[str, Any] = {}
         self._consumers: dict[str, _Consumer] = {}
+        self._cancelled: dict[str, float] = {}
+        """The queues whose consumer RabbitMQ has cancelled, and when to declare them again."""
         self._demand = Demand(0, 0, 0, 0)
         self._qos = 0, False
         self._arrived: list[Fetched] = []
@@ -129,7 +119,6 @@ class RabbitMQDriver(Driver):
         """Tags of messages that were not kept, because too many bytes arrived at once."""
         self._open_tags: dict[int, float] = {}
         """When each of the channel's unsettled delivery tags arrived, in ascending order."""
-        self._outgoing: dict[str, list[tuple[BrokerMessage, OnSent]]] = defaultdict(list)
 
     # -- consuming
 
@@ -154,6 +143,7 @@ class RabbitMQDriver(Driver):
             self._open()
         for name in self._consumers.keys() - queues.keys():
             self._channel.basic_cancel(self._consumers.pop(name).tag)
+        self._cancelled = {name: at for name, at in self._cancelled.items() if name in queues}
         added = queues.keys() - self._queues.keys()
         self._queues = {name: queue.bind(self._channel) for name, queue in queues.items()}
         for name in added:
@@ -164,7 +154,8 @@ class RabbitMQDriver(Driver):
     def fetch(self, demand: Demand) -> list[Fetched]:
         self._demand = demand
         self._background.run_callbacks()
-        self._send_batch()
+        self._publisher.send_batch()
+        self._redeclare()
         if self._per_consumer:
             self._limit_consumers(demand)
         else:
@@ -190,19 +181,20 @@ class RabbitMQDriver(Driver):
         self._channel.basic_qos(0, limit, is_global)
 
     def _limit_channel(self, demand: Demand) -> None:
-        # Copies from a holding queue do not count towards RabbitMQ's limit.
-        limit = max(1, demand.unacked - len(self._holding.held) + demand.window - demand.active)
+        # Messages whose copies are being published count for RabbitMQ, but not for the worker.
+        unacked = len(self._open_tags) - len(self._arrived) - len(self._surplus)
+        limit = max(1, min(unacked, demand.unacked + BATCH) + demand.window - demand.active)
         if limit > MAX_PREFETCH:
             limit = 0 if demand.room else MAX_PREFETCH
         if (limit, True) != self._qos:
             self._set_qos(limit, True)
         for name in self._queues:
-            if name not in self._consumers:
+            if name not in self._consumers and name not in self._cancelled:
                 self._consume(name, 0)
 
     def _limit_consumers(self, demand: Demand) -> None:
         window = min(demand.window, MAX_PREFETCH)
-        for name in self._queues:
+        for name in self._queues.keys() - self._cancelled.keys():
             old = self._consumers.get(name)
             if old is None or self._needs_replacing(name, window, demand):
                 if old and old.prefetch > window and not self._queues[name].auto_delete:
@@ -228,7 +220,26 @@ class RabbitMQDriver(Driver):
     def _consume(self, name: str, prefetch: int) -> None:
         consumer = self._consumers[name] = _Consumer(prefetch)
         callback = partial(self._on_message, name, consumer)
-        self._queues[name].consume(consumer.tag, callback, no_ack=False)
+        on_cancel = partial(self._on_cancel, name)
+        self._queues[name].consume(consumer.tag, callback, no_ack=False, on_cancel=on_cancel)
+
+    def _on_cancel(self, name: str, tag: str) -> None:
+        """The queue was deleted, its node is down, or since RabbitMQ 4.3 a message timed out.
+
+        Only the last needs a new connection, which makes RabbitMQ deliver running tasks again.
+        """
+        if self._version() >= (4, 3) and self._oldest_age():
+            raise ConsumerCancelled(tag, spec.Basic.Cancel)
+        logger.warning("RabbitMQ has cancelled the consumer of queue %r: declaring it again.", name)
+        self._consumers.pop(name, None)
+        self._cancelled[name] = 0.0
+
+    def _redeclare(self) -> None:
+        for name in [name for name, at in self._cancelled.items() if at < time.monotonic()]:
+            self._cancelled[name] = time.monotonic() + REDECLARE_INTERVAL
+            with self.connection.channel() as channel, suppress(ChannelError):
+                self.app.amqp.queues[name].bind(channel).declare()
+                del self._cancelled[name]
 
     def _on_message(self, queue: str, consumer: _Consumer, raw: Any) -> None:
         info = raw.delivery_info
@@ -258,33 +269,14 @@ class RabbitMQDriver(Driver):
     def can_recover(self, error: Exception) -> bool:
         if isinstance(error, AMQPNotImplementedError):  # a quorum queue, by the vhost's default
             self.learned["quorum"] = True
-        elif (seconds := self._reported_timeout(error)) is not None:
-            self.learned["consumer_timeout"] = seconds
-            logger.warning(
-                "RabbitMQ took messages back after its consumer_timeout of %g s. This worker "
-                "renews them earlier from now on. To do so from the start, set "
-                "broker_transport_options={'consumer_timeout': %g}.",
-                *(seconds, seconds),
-            )
+        elif self._timeout.learn(error, self._oldest_age()):
             return True
         transient = NotFound, OperationalError  # NotFound: the queue's node is down
         return isinstance(error, transient) or super().can_recover(error)
 
-    def _reported_timeout(self, error: Exception) -> float | None:
-        """Since 4.3, RabbitMQ does not name the value, and cancels the consumer if it can."""
-        named = re.search(r"Timeout value used: (-?\d+) ms", str(error))
-        if named and int(named[1]) > 0:
-            return int(named[1]) / 1000
+    def _oldest_age(self) -> int:
         times = [*self._open_tags.values(), *(one.renewed_at for one in self._holding.held)]
-        age = int(time.monotonic() - min(times)) if times else 0
-        if named:
-            return max(1, age)
-        if not (age and isinstance(error, ConsumerCancelled) and self._version() >= (4, 3)):
-            return None
-        # Deleting a queue cancels its consumers too, but hardly twice at the same age.
-        previous, self.learned["cancelled_at_age"] = self.learned.get("cancelled_at_age"), age
-        is_repeated = previous is not None and abs(age - previous) <= 2
-        return age if is_repeated or age >= MIN_USUAL_TIMEOUT else None
+        return int(time.monotonic() - min(times)) if times else 0
 
     def _version(self) -> tuple[int, ...]:
         """Empty for another AMQP server."""
@@ -300,14 +292,10 @@ class RabbitMQDriver(Driver):
             self._starts.prune()
         expiring = []
         for name in {fetched.queue for fetched in held}:
-            before = time.monotonic() - self._timeout_of(name) * RENEW_AFTER
+            before = time.monotonic() - self._timeout.of(name) * RENEW_AFTER
             if due := [one for one in held if one.renewed_at < before and one.queue == name]:
                 expiring += self._renew(name, due)
         return expiring
-
-    def _timeout_of(self, name: str) -> float:
-        known = self._arguments(name).get("x-consumer-timeout", 0) / 1000 or self._timeout
-        return float(min(known, self.learned.get("consumer_timeout", 86_400)))
 
     def _renew(self, name: str, due: list[Fetched]) -> list[Fetched]:
         """Returns the messages to `republish`, and the running ones that cannot be renewed.
@@ -316,10 +304,11 @@ class RabbitMQDriver(Driver):
         A requeue is the last resort: it is subject to the queue's TTL and delivery limit.
         """
         overdue = [fetched for fetched in due if self._is_overdue(fetched)]
-        if self._background.pending or self._outgoing:
+        if self._background.pending or self._publisher.waiting:
             return overdue
         waiting = [fetched for fetched in due if not fetched.is_running]
-        is_direct = bool(waiting and self._demand.room and not self._backlog(name))
+        has_room = self._demand.room and name in self._consumers
+        is_direct = bool(waiting and has_room and not self._backlog(name))
         # From a holding queue, a message would be minutes late if its own queue is full by then.
         is_bounded = "reject-publish" in str(self._arguments(name).get("x-overflow"))
         held = [one for one in due if one.is_running] + ([] if is_direct or is_bounded else waiting)
@@ -329,7 +318,7 @@ class RabbitMQDriver(Driver):
 
     def _is_overdue(self, fetched: Fetched) -> bool:
         age = time.monotonic() - fetched.renewed_at
-        return age > self._timeout_of(fetched.queue) * GIVE_UP_AFTER
+        return age > self._timeout.of(fetched.queue) * GIVE_UP_AFTER
 
     def _backlog(self, name: str) -> int:
         return int(self._channel.queue_declare(name, passive=True).message_count)
@@ -455,33 +444,12 @@ class RabbitMQDriver(Driver):
     # -- publishing
 
     def send(self, queue: str, message: BrokerMessage, then: OnSent) -> None:
-        self._outgoing[queue].append((message, then))
+        self._publisher.waiting[queue].append((message, then))
         self.wake()
 
-    def _send_batch(self) -> None:
-        if not self._outgoing or self._background.pending:
-            return
-        queue = next(iter(self._outgoing))
-        waiting = self._outgoing.pop(queue)
-        count = batch_size(message for message, _ in waiting)
-        if waiting[count:]:
-            self._outgoing[queue] = waiting[count:]
-        messages, callbacks = zip(*waiting[:count], strict=True)
-        publish = partial(self._publish, queue, messages)
-        self._background.submit(publish, partial(_report, queue, callbacks))
-
-    def _publish(self, queue: str, messages: Sequence[BrokerMessage]) -> list[bool]:
-        if self._writer.depth(queue) is None:
-            if queue in OWN_QUEUES:
-                self._writer.declare(queue, OWN_QUEUES[queue])
-            else:
-                with self._writer.channel() as channel:
-                    self.app.amqp.queues[queue].bind(channel).declare()
-        return self._writer.publish(queue, messages)
-
     def put(self, queue: str, message: BrokerMessage) -> None:
-        if not self._publish(queue, [message])[0]:
-            raise _refusal(queue)
+        if error := self._publisher.publish(queue, [message])[0]:
+            raise error
 
     # -- administration
 
@@ -533,8 +501,8 @@ class RabbitMQDriver(Driver):
         """Finish publishing. A batch that is under way is awaited, or its tasks could run twice."""
         self._starts.prune()
         deadline = time.monotonic() + LEAVE_TIMEOUT
-        while self._background.pending or (self._outgoing and time.monotonic() < deadline):
-            self._send_batch()
+        while self._background.pending or (self._publisher.waiting and time.monotonic() < deadline):
+            self._publisher.send_batch()
             self.wait(0.1)
             self.connection.heartbeat_check()
             self._drain()
@@ -551,15 +519,3 @@ class RabbitMQDriver(Driver):
             self._selector.close()
             self._wake_reader.close()
             self._wake_writer.close()
-
-
-def _refusal(queue: str) -> NotPermitted:
-    return NotPermitted(f"the queue {queue!r} is full")
-
-
-def _report(queue: str, callbacks: Sequence[OnSent], outcome: list[bool] | Exception) -> None:
-    for index, callback in enumerate(callbacks):
-        if isinstance(outcome, Exception):
-            callback(outcome)
-        else:
-            callback(None if outcome[index] else _refusal(queue))
