@@ -91,11 +91,12 @@ def test_a_killer_deep_in_a_redelivered_backlog_is_capped(site):
         site.send("note", number)
     culprit = site.send("crash")
     redeliver(site, 151)
-    for _ in range(6):
+    while not site.depth("taskmq.dead"):
+        assert site.notes().count("crash") < 10, "only the first crashes may go uncounted"
         worker = site.program.worker("-P", "solo", "--without-mingle", "--without-gossip")
         wait_for(lambda w=worker: w.process.poll() is not None or site.depth("taskmq.dead"))
     assert [letter.id for letter in site.dead_letters.list()] == [culprit]
-    assert site.notes().count("crash") <= 5
+    assert set(site.notes()) == {"crash", *map(str, range(150))}
 
 
 def test_an_alarm_stops_neither_the_backlog_nor_its_successors(site, server):

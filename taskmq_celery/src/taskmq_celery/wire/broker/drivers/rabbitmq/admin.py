@@ -116,7 +116,7 @@ class AdminConnection:
             channel.queue_delete(queue)
 
     def publish(self, queue: str, messages: Sequence[BrokerMessage]) -> list[bool]:
-        """Returns for each message whether the queue has taken it."""
+        """Returns for each message whether the queue has taken it. Raises ``NotFound``."""
         if time.monotonic() < self._blocked_until:
             raise NotPermitted(ALARM)
         unanswered: set[int] = set()
@@ -132,7 +132,7 @@ class AdminConnection:
             channel.events["basic_ack"].add(answer)
             channel.events["basic_nack"].add(lambda *nack: refused.update(answer(*nack)))
             channel.events["basic_return"].add(lambda *_: returned.append(queue))
-            channel.confirm_select()
+            channel.confirm_select(nowait=True)
             # An alarm holds up a publish, which then succeeds after we have given up on it.
             # So the first message is one that goes nowhere.
             unanswered.add(1)
@@ -144,7 +144,9 @@ class AdminConnection:
                 channel.basic_publish(prepared(channel, message), "", queue, mandatory=True)
             while unanswered:
                 self._drain(TIMEOUT)
-        return [not returned and tag not in refused for tag in range(2, len(messages) + 2)]
+        if returned:
+            raise NotFound(f"no queue {queue!r}")
+        return [tag not in refused for tag in range(2, len(messages) + 2)]
 
     @contextmanager
     def browse(self, queue: str, timeout: float = TIMEOUT) -> Iterator[list[Fetched]]:
@@ -152,9 +154,6 @@ class AdminConnection:
 
         A reader is a consumer for as long as it holds messages, so the only one has them all.
         """
-        if self.depth(queue) is None:
-            yield []
-            return
         deadline = time.monotonic() + timeout
         while time.monotonic() < deadline:
             with self.channel() as channel:
@@ -168,7 +167,10 @@ class AdminConnection:
 
     def _read_alone(self, channel: Any, queue: str) -> list[Any] | None:
         raw: list[Any] = []
-        _, expected, readers = channel.queue_declare(queue, passive=True)
+        try:
+            _, expected, readers = channel.queue_declare(queue, passive=True)
+        except NotFound:
+            return raw
         if readers or not expected:
             return None if readers else raw
         # Of two readers that arrive together, each takes one message, sees the other, and leaves.
@@ -179,14 +181,15 @@ class AdminConnection:
                 while not raw:
                     self._drain(0.1)
             return None
-        channel.basic_qos(0, MAX_PREFETCH if expected <= MAX_PREFETCH else 0, False)
-        channel.basic_consume(queue, callback=raw.append)
+        if expected > 1:
+            channel.basic_qos(0, MAX_PREFETCH if expected <= MAX_PREFETCH else 0, False)
+            channel.basic_consume(queue, callback=raw.append)
         try:
             while len(raw) < expected:
                 self._drain(2.0)
         except TimeoutError:  # messages have expired meanwhile, or the broker is slow
             _, ready, readers = channel.queue_declare(queue, passive=True)
-            return None if ready or readers > 2 else raw
+            return None if ready or readers > min(expected, 2) else raw
         return raw
 
     def _disconnect(self) -> None:

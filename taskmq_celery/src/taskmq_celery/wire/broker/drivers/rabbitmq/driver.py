@@ -288,8 +288,7 @@ class RabbitMQDriver(Driver):
 
     def keep_alive(self, held: Sequence[Fetched]) -> list[Fetched]:
         self.connection.heartbeat_check(self.app.conf.broker_heartbeat_checkrate)
-        if not self._background.pending:
-            self._starts.prune()
+        self._starts.prune_if_idle()
         expiring = []
         for name in {fetched.queue for fetched in held}:
             before = time.monotonic() - self._timeout.of(name) * RENEW_AFTER
@@ -306,15 +305,22 @@ class RabbitMQDriver(Driver):
         overdue = [fetched for fetched in due if self._is_overdue(fetched)]
         if self._background.pending or self._publisher.waiting:
             return overdue
-        waiting = [fetched for fetched in due if not fetched.is_running]
-        has_room = self._demand.room and name in self._consumers
-        is_direct = bool(waiting and has_room and not self._backlog(name))
-        # From a holding queue, a message would be minutes late if its own queue is full by then.
-        is_bounded = "reject-publish" in str(self._arguments(name).get("x-overflow"))
-        held = [one for one in due if one.is_running] + ([] if is_direct or is_bounded else waiting)
-        if held and self._version() >= (3, 10) and RESTRICTED not in self.learned:
-            self._holding.renew(name, held)
-        return overdue + waiting[:BATCH] if is_direct else overdue
+        # From a holding queue, a message returns minutes late if its own queue is full by then.
+        to_hold = [one for one in due if one.is_running or one in self._holding.held]
+        waiting = [one for one in due if not (one.is_running or one in self._holding.held)]
+        if not waiting or self._is_bounded(name):
+            direct = []
+        elif self._demand.room and name in self._consumers and not self._backlog(name):
+            direct = waiting[:BATCH]
+        else:
+            direct, to_hold = [], to_hold + waiting
+        if to_hold and self._version() >= (3, 10) and RESTRICTED not in self.learned:
+            self._holding.renew(name, to_hold)
+        return overdue + direct
+
+    def _is_bounded(self, name: str) -> bool:
+        is_declared = "reject-publish" in str(self._arguments(name).get("x-overflow"))
+        return is_declared or name in self._publisher.were_full
 
     def _is_overdue(self, fetched: Fetched) -> bool:
         age = time.monotonic() - fetched.renewed_at

@@ -7,6 +7,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
+from amqp.exceptions import NotFound
+
 from taskmq_celery.wire.broker.drivers.base import (
     BEAT_QUEUE,
     DEAD_QUEUE,
@@ -39,18 +41,27 @@ class Publisher:
     ) -> None:
         self.waiting: dict[str, list[tuple[BrokerMessage, OnSent]]] = defaultdict(list)
         """By queue, the messages for `send_batch`."""
+        self.were_full: set[str] = set()
         self._writer, self._background, self._queue_named = writer, background, queue_named
 
     def publish(self, queue: str, messages: Sequence[BrokerMessage]) -> Sequence[Exception | None]:
         """Returns the error of each message, if it has one."""
-        if self._writer.depth(queue) is None:
-            if queue in OWN_QUEUES:
-                self._writer.declare(queue, OWN_QUEUES[queue])
-            else:
-                with self._writer.channel() as channel:
-                    self._queue_named(queue).bind(channel).declare()
+        try:
+            taken = self._writer.publish(queue, messages)
+        except NotFound:
+            self._declare(queue)
+            taken = self._writer.publish(queue, messages)
+        if not all(taken):
+            self.were_full.add(queue)
         refusal = NotPermitted(f"the queue {queue!r} is full")
-        return [None if is_taken else refusal for is_taken in self._writer.publish(queue, messages)]
+        return [None if is_taken else refusal for is_taken in taken]
+
+    def _declare(self, queue: str) -> None:
+        if queue in OWN_QUEUES:
+            self._writer.declare(queue, OWN_QUEUES[queue])
+        else:
+            with self._writer.channel() as channel:
+                self._queue_named(queue).bind(channel).declare()
 
     def send_batch(self) -> None:
         """Begin the next batch, unless the background is busy."""

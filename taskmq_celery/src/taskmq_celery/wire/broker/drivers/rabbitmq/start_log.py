@@ -26,7 +26,7 @@ __all__ = ["StartLog"]
 
 T = TypeVar("T")
 
-BUDGET = 24
+BUDGET = 12
 """Reads and writes that a worker may do in a row."""
 REFILL = 0.5
 """Further ones for each second."""
@@ -89,6 +89,11 @@ class StartLog:
         self._ended.add(key)
         del self._counts[key]
         return True
+
+    def prune_if_idle(self) -> None:
+        """While redelivered tasks keep coming, `load` does it at no further cost."""
+        if not self._background.pending and time.monotonic() > self._read_at + 2 / REFILL:
+            self.prune()
 
     def prune(self, then: Callable[[], None] = lambda: None) -> None:
         """Delete the entries of ended tasks. What is left after an error expires."""
