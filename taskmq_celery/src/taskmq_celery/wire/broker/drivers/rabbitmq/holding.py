@@ -101,6 +101,10 @@ class HoldingQueues:
         if self._awaited:
             self._awaited.pop(_key(fetched), None)
 
+    def round_trip(self) -> None:
+        """Wait until RabbitMQ has read the commands on `channel`."""
+        self.channel.basic_qos(0, MAX_PREFETCH, False)
+
     def dead_letter(self, tag: int) -> None:
         """Leave it to RabbitMQ to move a copy to the original queue."""
         self.channel.basic_reject(tag, requeue=False)
