@@ -17,6 +17,9 @@ SHORT = (
     "redis/wiped",
     "redis/sigterm-reset",
     "redis/twenty-clients",
+    "rabbitmq/memory-alarm",
+    "rabbitmq/crash",
+    "sqs-fifo/healthy",
 )
 """The setups and conditions that CI runs."""
 
