@@ -47,6 +47,9 @@ class BrokerLink:
     def prefetch_multiplier(self) -> int | None:
         return self._multiplier
 
+    def has_own_strategies(self) -> bool:
+        return bool(self._controller.strategies.wanted)
+
     def prefetch_limit(self, default: int) -> int:
         qos = self._consumer.qos
         return qos.limit(default) if isinstance(qos, QoS) else default

@@ -43,6 +43,9 @@ class WorkerLink(Protocol):
     def prefetch_multiplier(self) -> int | None:
         """``None`` or 0 lets the consumer adapt."""
 
+    def has_own_strategies(self) -> bool:
+        """Whether any task takes its messages through a strategy of its own."""
+
     def prefetch_limit(self, default: int) -> int:
         """``default``, unless a bootstep has changed the limit."""
 
@@ -235,6 +238,7 @@ class QueueConsumer:
             arrived = driver.fetch(demand)
             scheduled = len(dispatcher.jobs.scheduled)
             for fetched in arrived:
+                self._prefetch.count_size(len(fetched.message.body))
                 dispatcher.receive(driver, fetched, slots)
             self._prefetch.finished += len(dispatcher.jobs.scheduled) - scheduled
             if is_tick:
@@ -273,11 +277,6 @@ class QueueConsumer:
         if expiring:
             self.dispatcher.release_expiring(set(expiring))
 
-    def _has_rate_limits(self) -> bool:
-        """Whether a job that the worker has taken may be waiting for its task's rate limit."""
-        names = {job.sealed.envelope.task for job in self.dispatcher.jobs.running.values()}
-        return any(task.rate_limit for task in map(self._app._tasks.get, names) if task)
-
     def _demand(self, now: float) -> Demand:
         jobs, slots = self.dispatcher.jobs, self.link.slots()
         running = len(jobs.running)
@@ -287,14 +286,12 @@ class QueueConsumer:
             # A task's own strategy may collect more messages than there are slots. Rate-limited
             # jobs must neither block the queue at once nor pull in its whole backlog.
             waiting = max(0, running + 1 - slots) if self._unmet else 0
-            is_collecting = waiting and not (self._prefetch.finished or self._has_rate_limits())
+            is_collecting = not self._prefetch.finished and self.link.has_own_strategies()
             collected = waiting if is_collecting else 0
+            waiting = min(waiting, self._prefetch.fitting)
             limited = min(len(jobs.deferred) + waiting, (CELERY_MULTIPLIER - 1) * slots)
             needed = max(collected, limited)
-            ahead = self._prefetch.ahead(now, needed)
-            if ahead > needed and jobs.is_ready_large():
-                self._prefetch, ahead = AdaptivePrefetch(), needed
-            window, minimum = slots + ahead, slots + needed
+            window, minimum = slots + self._prefetch.ahead(now, needed, slots), slots + needed
         window = self.link.prefetch_limit(window)
         scheduled, limit = len(jobs.scheduled), self._app.conf.worker_eta_task_limit
         uncounted = min(scheduled, max(0, limit - window)) if limit else scheduled

@@ -12,9 +12,8 @@ import msgspec
 
 from taskmq import JobState
 from taskmq.envelope import Sealed
-from taskmq.hooks import MOST_HELD
 from taskmq.records import JobFilter, JobRecord
-from taskmq.transport import MAX_BATCH_BYTES, Delivery, LeaseStatus
+from taskmq.transport import Delivery, LeaseStatus
 from taskmq_celery.control.revocation import REVOKED_HEADER
 from taskmq_celery.execution.received_job import ANNOUNCED_HEADER
 
@@ -155,11 +154,6 @@ class HeldJobs:
         self.scheduled.discard(job)
         self.deferred.discard(job)
         job.token, job.due_at, job.fetched.is_running = 0, 0.0, False
-
-    def is_ready_large(self) -> bool:
-        """Whether the jobs that wait for a slot take too much memory to fetch more."""
-        first = itertools.islice(self.ready, MOST_HELD)
-        return sum([len(job.sealed.data) for job in first]) >= MAX_BATCH_BYTES
 
     def next_due_at(self) -> float | None:
         timers = self._timers

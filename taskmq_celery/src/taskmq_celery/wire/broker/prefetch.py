@@ -8,6 +8,7 @@ PERIOD = 1.0
 SHARE = 8
 """A worker prefetches about an eighth of what it finishes in a period."""
 MAX_AHEAD = 256
+MAX_AHEAD_BYTES = 8 << 20
 
 
 class AdaptivePrefetch:
@@ -18,16 +19,26 @@ class AdaptivePrefetch:
         """Tasks finished or scheduled in this period. The caller raises it."""
         self._period_end = 0.0
         self._previous = self._current = 0
+        self._largest = self._largest_before = 1
 
-    def ahead(self, now: float, needed: int) -> int:
+    def count_size(self, size: int) -> None:
+        self._largest = max(self._largest, size)
+
+    @property
+    def fitting(self) -> int:
+        """How many of the largest recent messages may wait in the worker."""
+        return MAX_AHEAD_BYTES // max(self._largest, self._largest_before)
+
+    def ahead(self, now: float, needed: int, slots: int) -> int:
         """Messages to hold beyond one for each slot: at least ``needed``.
 
         The answer is a power of two and falls once a period at most, because each change costs a
-        round trip to the broker.
+        round trip to the broker. Only a large message lowers it at once.
         """
         if now >= self._period_end:
             self._previous, self._current, self.finished = self._current, 0, 0
+            self._largest_before, self._largest = self._largest, 1
             self._period_end = now + PERIOD
         self._current = max(self._current, needed, min(self.finished // SHARE, MAX_AHEAD))
-        wanted = max(self._previous, self._current)
+        wanted = min(max(self._previous, self._current), max(self.fitting, needed, slots))
         return 1 << (wanted - 1).bit_length() if wanted else 0
