@@ -12,6 +12,7 @@ from kombu.exceptions import OperationalError
 from tests import services
 from tests.waiting import wait_for
 
+from taskmq_celery.wire.broker.drivers.rabbitmq.admin import AdminConnection
 from taskmq_celery.wire.broker.drivers.rabbitmq.start_log import BUDGET
 
 QUORUM = "task_default_queue_type='quorum'"
@@ -268,6 +269,19 @@ def test_a_worker_that_cannot_read_revocations_says_so_and_keeps_trying(rabbit):
         assert rabbit.notes(1) == ["wanted"]
         worker.wait_for("Cannot read the stored revocations")
     worker.wait_for(rf"Discarding revoked task: note\[{revoked}")
+
+
+def test_a_reader_that_goes_silent_loses_the_revocations_that_it_holds(rabbit, proxy):
+    revoked = rabbit.send("note", "revoked", countdown=3600)
+    rabbit.app.control.revoke(revoked)
+    reader = AdminConnection(Connection(proxy.through(rabbit.url)))
+    with suppress(OSError), reader.browse("taskmq.revoked") as held:
+        assert len(held) == 1
+        proxy.black_hole()
+        worker = rabbit.worker("-l", "INFO")
+        wait_for(lambda: "Discarding revoked task" in worker.output)
+        proxy.reset()
+    assert f"Discarding revoked task: note[{revoked}]" in worker.output
 
 
 def test_workers_that_start_together_all_read_the_revocations_and_merge_them(rabbit):

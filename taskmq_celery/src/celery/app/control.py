@@ -240,7 +240,7 @@ class Control:
     """``app.control``. Unless ``reply=True`` nobody waits for an answer.
 
     Every method takes the keywords of `broadcast`. Where the broker cannot broadcast, what asks or
-    tells workers raises ``NotImplementedError``; `purge` and the revoking methods work.
+    tells workers logs a warning and gets no reply; `purge` and the revoking methods work.
     """
 
     Mailbox = Mailbox

@@ -104,8 +104,6 @@ class Pidbox:
                     if isinstance(error, self._errors):
                         if self._logs_outages:
                             c.on_connection_error_after_connected(error)
-                        else:  # a reply would first try a connection that is dead too
-                            c.app._forget_pool()
                         continue
                 logger.warning("Remote control: %s; trying again in %.1f s", one_line(error), pause)
                 self._sleep(pause)
@@ -123,6 +121,7 @@ class Pidbox:
                 self._serve(connection)
             except self._errors:
                 connection.collect()  # closing a half-open connection would wait for an answer
+                self.consumer.app._forget_pool()  # or a reply would first try one that is dead too
                 raise
 
     def _sleep(self, seconds: float) -> None:
