@@ -124,7 +124,10 @@ WITH_EXTRAS = (
 """Modules for those who have another package, which they import."""
 WITH_DRIVERS = (
     "taskmq_celery.tracing",
+    "taskmq_celery.wire.broker.drivers.kafka",
+    "taskmq_celery.wire.broker.drivers.pubsub",
     "taskmq_celery.wire.broker.drivers.redis",
+    "taskmq_celery.wire.broker.drivers.servicebus",
     "taskmq_celery.wire.broker.drivers.sql",
     "taskmq_celery.wire.broker.drivers.sqs",
     "taskmq_celery.wire.broker.drivers.sqs_queue",
