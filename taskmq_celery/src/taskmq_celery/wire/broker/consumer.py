@@ -28,6 +28,7 @@ CELERY_MULTIPLIER = 4
 REVOCATIONS_WAIT = 10.0
 """Seconds after connecting for which tasks wait until the stored revocations are read."""
 RETRY_INTERVAL = 0.005
+"""Seconds after which a worker asks again for tasks that await revocations or a crash count."""
 RECONNECT_GRACE = 5.0
 """Seconds for which a stopping worker waits for a connection, to acknowledge finished tasks."""
 
@@ -272,7 +273,11 @@ class QueueConsumer:
             )
 
     def _keep_alive(self, driver: Driver) -> None:
-        held = [job.fetched for job in self.dispatcher.jobs if not (job.is_acked or job.is_orphan)]
+        held = []
+        for job in self.dispatcher.jobs:
+            if not (job.is_acked or job.is_orphan):
+                job.fetched.is_running = bool(job.token)
+                held.append(job.fetched)
         expiring = driver.keep_alive(held)
         if expiring:
             self.dispatcher.release_expiring(set(expiring))

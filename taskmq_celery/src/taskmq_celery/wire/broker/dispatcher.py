@@ -142,7 +142,6 @@ class Dispatcher:
         for running in self.jobs.running.values():
             if running.is_orphan and running.identity == identity and not running.is_revoked:
                 running.fetched, running.is_orphan = job.fetched, False
-                running.fetched.is_running = True
                 return True
         return False
 

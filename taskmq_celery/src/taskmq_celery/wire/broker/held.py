@@ -144,7 +144,7 @@ class HeldJobs:
 
     def start(self, job: HeldJob) -> None:
         del self.ready[job]
-        job.token, job.fetched.is_running = next(_tokens), True
+        job.token = next(_tokens)
         self.running[job.token] = job
 
     def remove(self, job: HeldJob) -> None:
@@ -153,7 +153,7 @@ class HeldJobs:
         self.running.pop(job.token, None)
         self.scheduled.discard(job)
         self.deferred.discard(job)
-        job.token, job.due_at, job.fetched.is_running = 0, 0.0, False
+        job.token, job.due_at = 0, 0.0
 
     def next_due_at(self) -> float | None:
         timers = self._timers

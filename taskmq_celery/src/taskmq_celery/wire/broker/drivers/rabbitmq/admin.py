@@ -105,11 +105,11 @@ class AdminConnection:
             arguments = {"x-queue-type": "classic", **arguments}
             channel.queue_declare(queue, durable=True, auto_delete=False, arguments=arguments)
 
-    def depth(self, queue: str) -> int | None:
-        """``None`` if the queue does not exist."""
+    def depth(self, queue: str) -> int:
+        """0 if the queue does not exist."""
         with suppress(NotFound, ResourceLocked), self.channel() as channel:
             return int(channel.queue_declare(queue, passive=True).message_count)
-        return None
+        return 0
 
     def delete(self, queue: str) -> None:
         with self.channel() as channel:

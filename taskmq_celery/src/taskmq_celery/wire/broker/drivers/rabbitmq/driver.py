@@ -13,15 +13,8 @@ from typing import Any
 from amqp.exceptions import AMQPNotImplementedError, NotFound
 from kombu.exceptions import OperationalError
 
-from taskmq_celery.wire.broker.delayed_delivery import (
-    is_quorum,
-)
-from taskmq_celery.wire.broker.drivers.base import (
-    Demand,
-    Driver,
-    NotPermitted,
-    OnSent,
-)
+from taskmq_celery.wire.broker.delayed_delivery import is_quorum
+from taskmq_celery.wire.broker.drivers.base import Demand, Driver, NotPermitted, OnSent
 from taskmq_celery.wire.broker.fetched import Fetched
 from taskmq_celery.wire.messages import BrokerMessage
 
@@ -192,7 +185,7 @@ class RabbitMQDriver(Driver):
         self.wake()
 
     def can_requeue(self, fetched: Fetched) -> bool:
-        return self._tasks.can_requeue(fetched)
+        return fetched.handle.consumer is not None and self._tasks.can_requeue(fetched)
 
     def requeue(self, messages: Sequence[Fetched]) -> None:
         for fetched in messages:
@@ -285,7 +278,7 @@ class RabbitMQDriver(Driver):
         fetched.handle.ack()
 
     def depth(self, queue: str) -> int:
-        return self._reader.depth(queue) or 0
+        return self._reader.depth(queue)
 
     def purge(self, queue: str) -> int:
         with suppress(NotFound), self.app.connection_for_write() as connection:

@@ -27,10 +27,7 @@ from taskmq_celery.wire.broker.delayed_delivery import (
     original_route,
     uses_quorum_queues,
 )
-from taskmq_celery.wire.broker.drivers.base import (
-    Demand,
-    logger,
-)
+from taskmq_celery.wire.broker.drivers.base import Demand, logger
 from taskmq_celery.wire.broker.fetched import Fetched
 
 from .admin import MAX_PREFETCH
@@ -216,8 +213,7 @@ class TaskChannel:
 
     def can_requeue(self, fetched: Fetched) -> bool:
         is_limited = "x-delivery-limit" in self.arguments(fetched.queue)
-        is_counted = is_limited or fetched.message.headers.get("x-delivery-count")
-        return not is_counted and fetched.handle.consumer is not None
+        return not (is_limited or fetched.message.headers.get("x-delivery-count"))
 
     def ack(self, messages: Sequence[Fetched]) -> None:
         """One command acknowledges those that no other unsettled message precedes."""
