@@ -138,6 +138,11 @@ def rabbit(rabbitmq_url, deploy):
     return deploy(rabbitmq_url, confirm_publish=True)
 
 
+@pytest.fixture
+def proxy(start_service, rabbitmq_server):
+    return start_service(services.Proxy, rabbitmq_server)
+
+
 @pytest.fixture(scope="session")
 def moto():
     with services.Moto() as server:

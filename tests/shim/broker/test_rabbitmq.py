@@ -24,11 +24,6 @@ def impatient(require_server):
         yield server
 
 
-@pytest.fixture
-def proxy(start_service, rabbitmq_server):
-    return start_service(services.Proxy, rabbitmq_server)
-
-
 @pytest.mark.parametrize("settings", ["", QUORUM], ids=["classic", "quorum"])
 def test_eta_tasks_do_not_use_up_the_prefetch_limit(rabbit, settings):
     rabbit.configure(f"worker_prefetch_multiplier=1, {settings}")

@@ -36,11 +36,6 @@ def site(server, deploy, request):
     return deploy(server.create_vhost(request.node.name.replace("[", "").replace("]", "")))
 
 
-@pytest.fixture
-def proxy(start_service, rabbitmq_server):
-    return start_service(services.Proxy, rabbitmq_server)
-
-
 @contextmanager
 def alarm(server):
     name = "{resource_limit, disk, node()}"

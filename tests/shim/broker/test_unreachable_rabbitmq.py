@@ -5,7 +5,6 @@ import threading
 
 import pytest
 from kombu.exceptions import OperationalError
-from tests import services
 
 NO_SHUTDOWN_DELAY = """
 from taskmq_celery.execution import shutdown_deadline
@@ -13,12 +12,6 @@ shutdown_deadline.LIMIT = 0.0
 """
 # Longer than the 0.6 s for which the default task_publish_retry_policy retries.
 OUTAGE_SECONDS = 1.5
-
-
-@pytest.fixture
-def proxy(rabbitmq_server):
-    with services.Proxy(rabbitmq_server) as proxy:
-        yield proxy
 
 
 @pytest.fixture
