@@ -14,6 +14,7 @@ from tests.waiting import wait_for
 
 from taskmq_celery.wire.broker.drivers.rabbitmq.admin import AdminConnection
 from taskmq_celery.wire.broker.drivers.rabbitmq.start_log import BUDGET
+from taskmq_celery.wire.broker.revocations import MAX_SPARE_ENTRIES
 
 QUORUM = "task_default_queue_type='quorum'"
 BOUNDED = (
@@ -93,6 +94,30 @@ def test_a_killer_deep_in_a_redelivered_backlog_is_capped(site):
         wait_for(lambda w=worker: w.process.poll() is not None or site.depth("taskmq.dead"))
     assert [letter.id for letter in site.dead_letters.list()] == [culprit]
     assert set(site.notes()) == {"crash", *map(str, range(150))}
+
+
+def test_redelivered_tasks_run_while_their_starts_cannot_be_read(rabbit):
+    rabbit.send("note", "redelivered")
+    redeliver(rabbit, 1)
+    with Connection(rabbit.url) as stuck:
+        stuck.default_channel.queue_declare("taskmq.starts", durable=True, auto_delete=False)
+        stuck.default_channel.basic_consume("taskmq.starts", callback=lambda _: None)
+        worker = rabbit.worker()
+        assert rabbit.notes(1) == ["redelivered"]
+        wait_for(lambda: "they run uncounted" in worker.output)
+
+
+def test_revocations_hold_and_are_kept_while_an_alarm_prevents_merging_them(site, server):
+    revoked = site.send("note", "revoked")
+    for task_id in [*map(str, range(MAX_SPARE_ENTRIES + 10)), revoked]:
+        site.app.control.revoke(task_id)
+    site.send("note", "wanted")
+    wait_for(lambda: site.depth() == 2)
+    with alarm(server):
+        worker = site.worker()
+        assert site.notes(1) == ["wanted"]
+        assert "Cannot read the stored revocations" not in worker.output
+        wait_for(lambda: site.depth("taskmq.revoked") == MAX_SPARE_ENTRIES + 11)
 
 
 def test_an_alarm_stops_neither_the_backlog_nor_its_successors(site, server):
