@@ -10,7 +10,7 @@ PARALLEL = -n $$(( $$(getconf _NPROCESSORS_ONLN) + 2 )) --dist worksteal
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env lock upgrade servers demo demo-web check docs test test-web test-full test-all matrix installs soak compat compat-ci swap swap-ci faults faults-ci lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo demo-web check docs test test-web test-full test-all matrix installs soak compat compat-ci swap swap-ci faults faults-ci inventory lint contracts typecheck format coverage bench dist clean
 
 # $(call step,what is done,command,what to say when it fails)
 step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
@@ -89,6 +89,11 @@ faults: env servers ## one Celery program under load and outages: is the shim ev
 
 faults-ci: env servers ## the short form of faults, which CI runs
 	@PYTHONPATH=compat-suite $(BIN)/python -m faults --short $(ARGS)
+
+inventory: env servers ## the effect of each signal, setting and option, on the real Celery and on the shim
+	$(call step,on Celery,INVENTORY_ON=celery $(BIN)/pytest $(PARALLEL) tests/inventory $(ARGS),a test does not hold on Celery)
+	$(call step,on the shim,$(BIN)/pytest $(PARALLEL) tests/inventory $(ARGS),the shim differs from Celery)
+	@$(BIN)/python -m tests.inventory
 
 differential: env servers ## random canvases on the real Celery and on the shim: what differs
 	@$(BIN)/python -m tests.differential --examples 2000 $(ARGS)

@@ -34,6 +34,7 @@ MARKERS_BY_FOLDER = {
     "conformance": "integration",
     "faults": "faults",
     "integration": "integration",
+    "inventory": "integration",
     "migrate": "integration",
     "property": "unit",
     "unit": "unit",
@@ -44,7 +45,7 @@ LONG = ("test_promises.py", "test_simulation.py")
 MISSING_SERVER = "missing server: "
 # Coverage is of the engine, and its own tests have to reach it: tracing would cost those of the
 # shim, of the codemod and of the tools half of their time.
-UNTRACED = ("compat", "differential", "install", "migrate", "shim", "typing")
+UNTRACED = ("compat", "differential", "install", "inventory", "migrate", "shim", "typing")
 # The folders whose processes are traced as well: what they run is seen nowhere else. The simulation
 # is seen in one that a property test starts.
 TRACED_PROCESSES = ("integration", "property", "unit")

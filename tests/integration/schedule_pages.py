@@ -3,13 +3,11 @@
     python -m tests.integration.schedule_pages             # schedules-dst.md
     python -m tests.integration.schedule_pages --celery    # and schedules-celery.md
 
-A real Celery is asked for the second. It is installed beside the environment, once, into .cache:
-in the environment itself, ``celery`` is the shim's.
+The second page needs the real Celery (`tests.real_celery`).
 """
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import subprocess
@@ -20,6 +18,7 @@ from pathlib import Path
 from zoneinfo import ZoneInfo
 
 from tests.property.schedule_oracle import ZONES, Change, around, changes, expression, kinds_of
+from tests.real_celery import celery_folder
 
 from taskmq.schedule import Cron
 
@@ -27,7 +26,6 @@ TOP = Path(__file__).parents[2]
 PAGES = TOP / "docs/explanation"
 HERE = Path(__file__).parent
 ORACLE = HERE.parent / "property/schedule_celery.py"
-CELERY = "5.7.0"
 UTC = timezone.utc
 YEAR = 2026
 NEAR = timedelta(hours=2)
@@ -35,10 +33,6 @@ STEADY = ("UTC", "Asia/Shanghai")
 NONE = "none"
 Case = tuple[Change, str, str]
 """A change, a kind of expression, and one of that kind."""
-
-
-class NoCelery(Exception):
-    """It cannot be installed here."""
 
 
 def cases() -> list[Case]:
@@ -74,23 +68,6 @@ def walked_near(change: Change, text: str) -> list[datetime]:
 
 
 # -- a real Celery ---------------------------------------------------------------------------------
-
-
-def celery_folder() -> Path:
-    """Where it is; installed if need be. Raises `NoCelery`."""
-    version = f"{sys.version_info.major}.{sys.version_info.minor}"
-    folder = TOP / ".cache" / f"celery-{CELERY}-python{version}"
-    folder.parent.mkdir(exist_ok=True)
-    with folder.with_name(f"{folder.name}.lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not (folder / "complete").exists():
-            pip = [sys.executable, "-m", "pip", "install", "--quiet", "--upgrade"]
-            command = [*pip, "--target", str(folder), f"celery=={CELERY}"]
-            done = subprocess.run(command, capture_output=True, text=True, timeout=300)
-            if done.returncode:
-                raise NoCelery(done.stderr.strip().splitlines()[-1:])
-            (folder / "complete").touch()
-    return folder
 
 
 def celery_runs(wanted: Sequence[tuple[str, str, datetime, datetime]]) -> list[list[datetime]]:

@@ -7,9 +7,7 @@ import pytest
 from tests.conftest import under_ci
 from tests.integration.schedule_pages import (
     PAGES,
-    NoCelery,
     cases,
-    celery_folder,
     celery_page,
     celery_runs,
     dst_page,
@@ -17,6 +15,7 @@ from tests.integration.schedule_pages import (
     runs_near,
     walked_near,
 )
+from tests.real_celery import NoCelery, celery_folder
 
 UTC = timezone.utc
 QUIET = {

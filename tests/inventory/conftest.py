@@ -1,0 +1,36 @@
+"""Each deployment has its own folder and its own Redis server."""
+
+import contextlib
+
+import pytest
+from tests import services
+from tests.inventory.deployment import Deployment
+
+
+@contextlib.contextmanager
+def deployments(tmp_path_factory, require_server):
+    require_server("redis-server")
+    with contextlib.ExitStack() as stack:
+
+        def deploy(code="", **settings):
+            server = services.Redis().start()
+            stack.callback(server.close)
+            deployment = Deployment(tmp_path_factory.mktemp("project"), server.url)
+            stack.callback(deployment.close)
+            return deployment.write(code, **settings)
+
+        yield deploy
+
+
+@pytest.fixture
+def deploy(tmp_path_factory, require_server):
+    """``deploy(code, **settings)`` makes a `Deployment` for one test."""
+    with deployments(tmp_path_factory, require_server) as deploy:
+        yield deploy
+
+
+@pytest.fixture(scope="module")
+def deploy_for_module(tmp_path_factory, require_server):
+    """Like `deploy`, for a module-scoped fixture whose worker many tests share."""
+    with deployments(tmp_path_factory, require_server) as deploy:
+        yield deploy
