@@ -108,6 +108,8 @@ class Task(Subscriptable):
         ("soft_time_limit", "task_soft_time_limit"),
         ("track_started", "task_track_started"),
         ("acks_on_failure_or_timeout", "task_acks_on_failure_or_timeout"),
+        ("acks_on_failure", "task_acks_on_failure"),
+        ("acks_on_timeout", "task_acks_on_timeout"),
         ("reject_on_worker_lost", "task_reject_on_worker_lost"),
         ("retry_on_worker_lost", "task_retry_on_worker_lost"),
         ("ignore_result", "task_ignore_result"),
