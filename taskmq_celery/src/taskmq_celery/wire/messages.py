@@ -26,6 +26,7 @@ from taskmq.errors import DecodeError
 from taskmq_celery.codec import JsonCodec, content_types
 from taskmq_celery.configuration.engine_config import is_wanted, result_ttl
 from taskmq_celery.message import BODY, ID, MESSAGE, limits
+from taskmq_celery.wire.policy import runs_at_most_once
 
 __all__ = [
     "EMBEDDED",
@@ -171,7 +172,7 @@ class MessageReader:
             expires_at=timestamp(headers.get("expires")),
             timeout=soft,
             hard_timeout=hard,
-            ack="on_receipt" if getattr(task, "acks_late", None) is False else "on_success",
+            ack="on_receipt" if runs_at_most_once(task) else "on_success",
             store_result=keeps_result,
             result_ttl=self._result_ttl if keeps_result else 0.0,
             headers=stored,

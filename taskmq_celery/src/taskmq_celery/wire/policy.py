@@ -30,14 +30,19 @@ from taskmq_celery.message import BODY, MESSAGE
 from .forwarding import ForwardingTransport, with_fields
 from .mode import is_signed, wire_of
 
-__all__ = ["WorkerPolicy", "acks_failure", "at_most_once_tasks"]
+__all__ = ["WorkerPolicy", "acks_failure", "at_most_once_tasks", "runs_at_most_once"]
 
 logger = logging.getLogger("celery.worker.consumer.consumer")
 
 
+def runs_at_most_once(task: Any) -> bool:
+    """Whether a task has an explicit ``acks_late=False`` and does not ask for crash retries."""
+    return task is not None and task.acks_late is False and not task.retry_on_worker_lost
+
+
 def at_most_once_tasks(app: Any) -> frozenset[str]:
-    """Names of the tasks for which ``acks_late=False`` was written."""
-    return frozenset(name for name, task in list(app._tasks.items()) if task.acks_late is False)
+    """Names of the tasks that run at most once."""
+    return frozenset(name for name, task in list(app._tasks.items()) if runs_at_most_once(task))
 
 
 def acks_failure(task: Any, setting: str) -> bool:
@@ -50,11 +55,9 @@ def acks_failure(task: Any, setting: str) -> bool:
 
 def _lost_run_limit(task: Any) -> int | None:
     """After how many killed child processes the task's own settings fail it, if they say so."""
-    if task.reject_on_worker_lost is False:
-        return 1
-    if task.retry_on_worker_lost and task.max_retries is not None:
-        return int(task.max_retries) + 1
-    return None
+    if task.retry_on_worker_lost:
+        return None if task.max_retries is None else int(task.max_retries) + 1
+    return 1 if task.reject_on_worker_lost is False else None
 
 
 class WorkerPolicy(ForwardingTransport):
