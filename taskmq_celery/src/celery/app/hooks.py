@@ -30,9 +30,9 @@ def has_publish_hooks(app: Any) -> bool:
     amqp = app.amqp
     if is_observed() or signals.task_sent.receivers or _is_replaced(app, "send_task"):
         return True
-    if app.conf.get("taskmq_stepwise") or not (
-        amqp.makes_usual_messages and amqp.sends_usual_messages
-    ):
+    if app.conf.get("taskmq_stepwise") or app.conf.task_inherit_parent_priority:
+        return True
+    if not (amqp.makes_usual_messages and amqp.sends_usual_messages):
         return True
     router = amqp.router
     if type(router) is not Router or any(type(route) is not MapRoute for route in router.routes):
