@@ -139,7 +139,7 @@ def test_settings_without_effect_are_found_however_they_are_loaded() -> None:
 
 def test_what_has_no_effect_is_what_the_shim_says() -> None:
     assert without_effect().keys() <= NOT_USED.keys()
-    assert NOT_USED_ON_REDIS.keys() >= PREFETCH
+    assert NOT_USED_ON_REDIS.keys() & PREFETCH == {"worker_enable_prefetch_count_reduction"}
 
 
 def test_options_of_workers_alone() -> None:

@@ -24,8 +24,8 @@ class Prefetch(PythonRule):
         "jobs that idle workers could run. The usual fix is worker_prefetch_multiplier = 1 "
         "with acks_late, and -O fair. A taskmq worker adapts to job duration: it takes long "
         "jobs one per free slot and short jobs in batches, and releases unstarted jobs when "
-        "a more urgent one arrives. You can remove both. As a worker option, the multiplier "
-        "is still an upper limit.",
+        "a more urgent one arrives. You can remove both. If you keep the multiplier, it is "
+        "an upper limit, which slows down short jobs.",
         risk="None: nothing is changed.",
         examples=(
             Example(

@@ -11,7 +11,7 @@ from celery import concurrency
 from celery.concurrency.base import BasePool
 from celery.exceptions import ImproperlyConfigured
 from celery.utils.log import mlevel
-from celery.utils.nodenames import worker_direct
+from celery.utils.nodenames import node_format, worker_direct
 from taskmq_celery.wire.mode import is_redis
 from taskmq_celery.worker import MOST_HELD, WorkerPlan, lacks_patches
 
@@ -106,13 +106,18 @@ class StartupOptions:
             most, least = map(int, self.autoscale)
             self.max_concurrency, self.min_concurrency = most, max(1, least)
             self.concurrency = self.min_concurrency
-        self.state_db = either("worker_state_db", statedb, state_db)
+        state_file = either("worker_state_db", statedb, state_db)
+        self.state_db = node_format(str(state_file), self.hostname) if state_file else None
         self.time_limit = either("task_time_limit", time_limit, task_time_limit)
         self.soft_time_limit = either("task_soft_time_limit", soft_time_limit, task_soft_time_limit)
         self.scheduler = either("beat_scheduler", scheduler, scheduler_cls)
         self.schedule_filename = schedule_filename
         self.max_tasks_per_child = either("worker_max_tasks_per_child", max_tasks_per_child)
         self.max_memory_per_child = either("worker_max_memory_per_child", max_memory_per_child)
+        if prefetch_multiplier is None and self.app.conf.value_set_for(
+            "worker_prefetch_multiplier"
+        ):
+            prefetch_multiplier = int(self.app.conf.worker_prefetch_multiplier or 0)
         self.prefetch_multiplier = prefetch_multiplier
         self.disable_rate_limits = bool(either("worker_disable_rate_limits", disable_rate_limits))
         self.worker_lost_wait = either("worker_lost_wait", worker_lost_wait)
@@ -153,7 +158,7 @@ class StartupOptions:
 
     def _plan(self) -> WorkerPlan:
         self.consumed = dict(self.app.amqp.queues.consume_from)  # signals may have added some
-        multiplier = self.prefetch_multiplier
+        multiplier = self.tasks_per_slot()
         solo = self.pool_cls.engine_pool == "solo"
         slots = 1 if solo else self.concurrency
         return WorkerPlan(
@@ -175,21 +180,20 @@ class StartupOptions:
             return int(conf.broker_connection_max_retries or 0) or None
         return 0
 
+    def tasks_per_slot(self) -> int | None:
+        """The configured prefetch limit for each slot; ``None`` or 0 if prefetch is adaptive."""
+        return 1 if self.app.conf.worker_disable_prefetch else self.prefetch_multiplier
+
     def most_held(self) -> int:
         """How many tasks it holds at most, running ones included."""
-        return (self.prefetch_multiplier or 0) * self.concurrency or max(
-            MOST_HELD, self.concurrency
-        )
+        return (self.tasks_per_slot() or 0) * self.concurrency or max(MOST_HELD, self.concurrency)
 
     def _most_taken(self, slots: int) -> int:
         """How many messages the strategies of tasks may have at once: as many as Celery's workers
         hold, where somebody has said so."""
-        conf, multiplier = self.app.conf, self.prefetch_multiplier
-        if multiplier is None and conf.value_set_for("worker_prefetch_multiplier"):
-            multiplier = conf.worker_prefetch_multiplier
-        if multiplier is None:
+        if self.prefetch_multiplier is None:
             return MOST_HELD
-        return multiplier * slots or UNLIMITED
+        return self.prefetch_multiplier * slots or UNLIMITED
 
     def _children(self) -> dict[str, Any]:
         """What the engine's processes pool is told."""

@@ -42,7 +42,7 @@ NOT_USED_ON_REDIS: Mapping[str, str] = {
     **NOT_USED,
     **dict.fromkeys(_RABBITMQ, "applies to RabbitMQ only"),
     "task_acks_on_failure": "a failed task is kept as a dead letter",
-    **dict.fromkeys(("worker_disable_prefetch", "worker_prefetch_multiplier"), _PREFETCH),
+    "worker_cancel_long_running_tasks_on_connection_loss": "a running task keeps its lease",
     "broker_channel_error_retry": "a running worker always reconnects",
     "broker_failover_strategy": "workers try the servers in the order in which they are listed",
     "worker_eta_task_limit": "delayed tasks wait in the store, not in the worker",

@@ -29,13 +29,9 @@ class BrokerLink:
     def __init__(self, consumer: Any) -> None:
         self._consumer = consumer
         self._controller = consumer.controller
-        self._conf = conf = consumer.app.conf
+        self._conf = consumer.app.conf
         self._uri: str | None = None
-        self._multiplier: int | None = consumer.prefetch_multiplier
-        if conf.worker_disable_prefetch:
-            self._multiplier = 1
-        elif self._multiplier is None and conf.value_set_for("worker_prefetch_multiplier"):
-            self._multiplier = int(conf.worker_prefetch_multiplier or 0)
+        self._multiplier: int | None = self._controller.tasks_per_slot()
 
     def queues(self) -> Collection[str]:
         return () if self._consumer.closing else tuple(self._controller.consumed)
