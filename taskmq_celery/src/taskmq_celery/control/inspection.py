@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from typing import Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
@@ -35,6 +36,13 @@ class Active:
     pid: int
 
 
+@runtime_checkable
+class PrefetchingTransport(Protocol):
+    """A transport that holds a worker's messages before the worker reserves them."""
+
+    def prefetched(self, worker: str) -> list[Delivery]: ...
+
+
 class Inspection:
     """Looks into one running worker. From any thread."""
 
@@ -52,10 +60,17 @@ class Inspection:
             if (job := self._received(each.delivery)) is not None
         ]
 
+    def interrupted(self) -> list[ReceivedJob]:
+        """The jobs that the shutdown stopped in the middle of their run."""
+        return [job for job in map(self._received, self._worker.interrupted) if job is not None]
+
     def reserved(self) -> list[ReceivedJob]:
         """What it holds and has not started."""
         running = {each.delivery.job_id for each in self._worker.running()}
         waiting = [each for each in self._worker.in_flight() if each.job_id not in running]
+        transport = self._engine.transport
+        if isinstance(transport, PrefetchingTransport):
+            waiting += transport.prefetched(self._worker.name)
         return [job for each in waiting if (job := self._received(each)) is not None]
 
     def scheduled(self) -> list[ReceivedJob]:

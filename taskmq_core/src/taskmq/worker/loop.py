@@ -117,7 +117,7 @@ class Loop:
 
         self.in_pool = 0
         """Submitted to the pool and not finished."""
-        self.interrupted = 0
+        self.interrupted: Sequence[Delivery] = ()
         """Ended by this loop, and given back."""
         self.journal = OutcomeJournal(app.transport)
         self.activity = 0
@@ -420,7 +420,7 @@ class Loop:
         self._defer_surplus(0)
 
     def _interrupt(self, deliveries: list[Delivery]) -> None:
-        self.interrupted = len(deliveries)
+        self.interrupted = deliveries
         self.in_pool -= len(deliveries)
         self._fetcher.unsent += map(interrupted_settlement, deliveries)
         self._report_released(deliveries, CUT_SHORT)

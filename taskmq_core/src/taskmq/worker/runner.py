@@ -71,6 +71,8 @@ class Worker:
             )
         self.started_at = 0.0
         """Epoch seconds; 0 before it ran."""
+        self.interrupted: Sequence[Delivery] = ()
+        """The deliveries that the last shutdown stopped in the middle of their run."""
         self._hook = hook or WorkerHook()
         self._metrics: list[Any] = []  # the metrics server, during a run that has one
         self._inbox = Inbox()
@@ -321,12 +323,13 @@ class Worker:
         finally:
             self._inbox = Inbox()  # a stop was for this run, or comes in time for the next
         self._processed = session.fetcher.tally.processed
+        self.interrupted = session.loop.interrupted
         if not abandoned:
             self._session = None
         report = session.fetcher.tally.report(
             seconds=time.monotonic() - began,
             abandoned=abandoned,
-            interrupted=session.loop.interrupted,
+            interrupted=len(self.interrupted),
         )
         self._report_stop(report)
         return report

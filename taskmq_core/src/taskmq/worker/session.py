@@ -323,7 +323,7 @@ class Session:
             self.loop.journal.save(done)  # the process may end before the store answers
             self._transport.settle(settlements)
             self.loop.journal.save(())
-        return len(running) + self.loop.interrupted
+        return len(running) + len(self.loop.interrupted)
 
     def running(self) -> list[RunningJob]:
         """What runs now."""

@@ -12,7 +12,7 @@ from taskmq.model.documents import Document, DocumentChange
 from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import JobFilter
 from taskmq.states import JobState
-from taskmq.transport import Capabilities, Enqueued, Listener, Transport
+from taskmq.transport import Capabilities, Delivery, Enqueued, Listener, Transport
 from taskmq_celery.control.revocation import UNFINISHED
 from taskmq_celery.results.custom_states import SAVED_GROUP
 from taskmq_celery.wire.merged import MergedTransport
@@ -78,6 +78,9 @@ class BrokerTransport(MergedTransport):
             self._has_warned = True
             sys.stderr.write(FALLBACK.format(store.name))
         return enqueued
+
+    def prefetched(self, worker: str) -> list[Delivery]:
+        return self.queues.prefetched(worker)
 
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()

@@ -94,6 +94,12 @@ class QueueTransport(ForwardingTransport):
         ).start()
         return consumer
 
+    def prefetched(self, worker: str) -> list[Delivery]:
+        """The messages that wait in a worker's consumer for a free slot."""
+        consumer = self._consumers.get(worker)
+        ready = [] if consumer is None else list(consumer.dispatcher.jobs.ready)
+        return [job.delivery(0.0) for job in ready if not job.is_revoked]
+
     def deregister(self, worker_id: str) -> None:
         super().deregister(worker_id)
         with self._lock:
