@@ -9,6 +9,7 @@ Everything is loaded when it is first asked for: importing this package costs ne
 from __future__ import annotations
 
 import importlib
+import os
 import sys
 
 TYPE_CHECKING = False  # typing has it, and is half of what an import of this package would cost
@@ -178,6 +179,8 @@ def _patch_gevent() -> None:
 
 def _patch_eventlet() -> None:
     importlib.import_module("eventlet").monkey_patch()
+    if seconds := float(os.environ.get("EVENTLET_NOBLOCK") or 0):
+        importlib.import_module("eventlet.debug").hub_blocking_detection(True, seconds)
 
 
 def maybe_patch_concurrency(

@@ -575,7 +575,7 @@ def detached(
     pidfile: str | None = None,
     uid: str | int | None = None,
     gid: str | int | None = None,
-    umask: int | str = 0,
+    umask: int | str | None = 0,
     workdir: str | None = None,
     fake: bool = False,
     **opts: Any,
@@ -635,7 +635,9 @@ def set_mp_process_title(
     progname: str, info: str | None = None, hostname: str | None = None
 ) -> str:
     """`set_process_title` with the worker's host and the name of this process among its own:
-    ``[celeryd: host:MainProcess]``."""
+    ``[celeryd: host:MainProcess]``. The variable ``NOSETPS`` turns it off."""
+    if os.environ.get("NOSETPS"):
+        return ""
     name = current_process().name
     program = f"{progname}: {hostname}:{name}" if hostname else f"{progname}:{name}"
     return set_process_title(program, info=info)

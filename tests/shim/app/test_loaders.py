@@ -162,6 +162,7 @@ def test_nothing_may_be_configured(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_the_default_loader_only_warns_of_a_missing_module(monkeypatch) -> None:
     monkeypatch.setenv("CELERY_CONFIG_MODULE", "no_such_module")
+    monkeypatch.setattr("celery.loaders.default.C_WNOCONF", True)
     with pytest.warns(NotConfigured, match="no_such_module"):
         assert Celery(loader="default", set_as_current=False).conf.broker_url is None
     with pytest.raises(ModuleNotFoundError):  # as in Celery, for an app with its own loader

@@ -245,7 +245,7 @@ def _check(what: str, name: str | None, load: Callable[[str], Any]) -> None:
 
 def _add_user_options(app: Any) -> None:
     """Options that an app adds: ``app.user_options["worker"]``, and ``"preload"`` for all."""
-    extra = {name: list(app.user_options.get(name, ())) for name in ("beat", "worker")}
+    extra = {name: list(app.user_options.get(name, ())) for name in ("beat", "events", "worker")}
     preload = list(app.user_options.get("preload", ()))
     for name, command in celery.commands.items():
         wanted = [*preload, *extra.get(name, ())]

@@ -8,12 +8,15 @@ from typing import Any
 
 from celery.exceptions import NotConfigured
 from celery.utils.collections import DictAttribute
+from celery.utils.serialization import strtobool
 
 from .base import BaseLoader
 
 __all__ = ("DEFAULT_CONFIG_MODULE", "Loader")
 
 DEFAULT_CONFIG_MODULE = "celeryconfig"
+C_WNOCONF = strtobool(os.environ.get("C_WNOCONF") or False)
+"""Whether to warn when the configuration module is missing."""
 
 
 class Loader(BaseLoader):
@@ -30,13 +33,14 @@ class Loader(BaseLoader):
         except ImportError:
             if not fail_silently:
                 raise
-            warnings.warn(
-                NotConfigured(
-                    f"no {name} module was found: make sure that it can be "
-                    "imported, or make an app with celery.Celery(...)"
-                ),
-                stacklevel=2,
-            )
+            if C_WNOCONF:
+                warnings.warn(
+                    NotConfigured(
+                        f"no {name} module was found: make sure that it can be "
+                        "imported, or make an app with celery.Celery(...)"
+                    ),
+                    stacklevel=2,
+                )
             return self.setup_settings({})
         self.configured = True
         return source

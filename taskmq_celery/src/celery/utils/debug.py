@@ -71,8 +71,9 @@ def memdump(samples: int = 10, file: TextIO | None = None) -> None:
     if ps() is None:
         out.write("- rss: (psutil not installed).\n")
         return
-    for noted in sample(_mem_sample, samples):
-        out.write(f"- rss (sample): {noted}\n")
+    if _mem_sample:
+        out.write("- rss (sample):\n")
+        out.writelines(f"-    > {noted},\n" for noted in sample(_mem_sample, samples))
     _mem_sample.clear()
     out.write(f"- rss (end): {mem_rss()}.\n")
 
