@@ -605,7 +605,7 @@ def test_that_a_job_started_is_told_before_how_it_ended(bench: MakeBench) -> Non
 
     b.start()
     told: list[list[str]] = []
-    aftermath = b.pool._lost_jobs
+    aftermath = b.pool._hooks
     assert aftermath is not None
     settle = aftermath.settle
 

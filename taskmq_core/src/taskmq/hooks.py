@@ -29,9 +29,9 @@ MOST_HELD = 256
 class WorkerHook:
     """Observes a worker. Override the methods that you need; the defaults do nothing.
 
-    All methods except the child hooks and `lifespan` run in the thread that calls `Worker.run`. A
-    slow hook delays the worker, but not running jobs or lease renewal. A hook's exception is logged
-    and ignored, except in `validate` and `lifespan`.
+    Methods that take the worker run in the thread that calls `Worker.run`. A slow hook delays the
+    worker, but not running jobs or lease renewal. A hook's exception is logged and ignored, except
+    in `validate` and `lifespan`.
 
     >>> class Banner(WorkerHook):
     ...     def on_ready(self, worker: Worker) -> None:
@@ -104,6 +104,21 @@ class WorkerHook:
         ``worker_lost``, ``unknown_task`` or ``malformed``. ``task`` is empty if unknown. Jobs
         revoked before a worker reserved them are not reported.
         """
+
+    def before_fork(self, app: App) -> None:
+        """Called once before each child of the processes pool is created, in the process that the
+        child is copied from. With ``spawn``, which copies nothing, it is called in the worker.
+
+        Close connections that must not be shared, or call ``gc.freeze()``.
+        """
+
+    def on_child_message(self, delivery: Delivery, message: bytes) -> None:
+        """A job in a child has called ``app.send_to_worker(message)``. Called in a background
+        thread of the worker, before the job is settled."""
+
+    def on_soft_timeout(self, delivery: Delivery, seconds: float) -> None:
+        """A job in a child has reached its ``timeout``. Called in the same thread as
+        `on_child_message`."""
 
     def on_child_start(self, app: App) -> None:
         """Called before the first job in each process that runs jobs: in every child of the

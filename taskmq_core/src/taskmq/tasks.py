@@ -109,6 +109,8 @@ class Task(Generic[P, R]):
     store_result: ClassVar[bool | None] = None
     result_ttl: ClassVar[float | None] = None
     codec: ClassVar[str | None] = None
+    shares_context: ClassVar[bool] = False
+    """Whether context variables that a job sets remain for later jobs in the same thread."""
     rate_limit: ClassVar[str | Rate | None] = None
     rate_scope: ClassVar[RateScope] = "fleet"
     rate_key: ClassVar[str | None] = None

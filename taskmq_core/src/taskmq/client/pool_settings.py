@@ -27,6 +27,10 @@ class PoolSettings:
 
     child_index: int | None = None
     """In a child of the processes pool: its slot, counted from 0."""
+    send_to_worker: Callable[[bytes], None] | None = None
+    """In a child: passes a message about the running job to `WorkerHook.on_child_message`."""
+    survives_fork_server = True
+    """Whether the worker replaces a fork server that got SIGKILL. If not, it kills itself too."""
     overlaps_children = True
     """Whether a child's replacement may start, with the same index, before that child exits."""
     hard_limit_grace = 0.0

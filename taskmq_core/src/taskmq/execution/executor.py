@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
+from contextvars import copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
@@ -152,7 +153,8 @@ class Executor:
 
     def execute(self, delivery: Delivery) -> Outcome:
         """Run one delivery to its end. Never raises on account of a task or a message; only a
-        ``KeyboardInterrupt`` passes."""
+        ``KeyboardInterrupt`` passes. Context variables that the job sets end with it, unless its
+        task has `Task.shares_context`."""
         return self._admit(delivery, self._run)
 
     def admit(self, delivery: Delivery) -> Attempt | Outcome:
@@ -202,7 +204,9 @@ class Executor:
             return self._park(delivery, "undecodable_arguments", envelope)
         except TypeError:
             return self._park(delivery, "arguments_do_not_fit", envelope)
-        return then(delivery, envelope, task, args, kwargs)
+        if task.shares_context:
+            return then(delivery, envelope, task, args, kwargs)
+        return copy_context().run(then, delivery, envelope, task, args, kwargs)
 
     def _task_of(self, envelope: Envelope) -> Task[..., Any] | None:
         foreign = self._app.foreign

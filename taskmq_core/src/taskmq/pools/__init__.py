@@ -42,6 +42,8 @@ def make_pool(kind: str, concurrency: int, setting: Setting | None = None) -> Po
         return _plugged(kind, concurrency, setting)
     if kind == PROCESSES and setting is not None:
         return _process_pool(concurrency, setting)
+    if kind == "solo" and setting is not None:
+        return SoloPool(concurrency, setting.is_stopping)
     if kind in LIBRARIES and setting is not None:
         return GreenPool(kind, concurrency, setting)
     if kind == ASYNCIO and setting is not None and setting.executor is not None:

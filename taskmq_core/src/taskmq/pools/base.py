@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from contextvars import copy_context
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
 from taskmq.errors import ConfigError
@@ -50,6 +49,8 @@ class Setting:
     worker: str
     hooks: Sequence[WorkerHook] = ()
     executor: Executor | None = None
+    is_stopping: Callable[[], bool] = field(default=lambda: False)
+    """Whether the worker has been asked to stop. Thread-safe."""
 
 
 class RunningJob(Protocol):
@@ -166,12 +167,9 @@ class InProcess:
 
 
 def run_one(execute: Execute, delivery: Delivery) -> Outcome:
-    """Run in a context of its own: context variables set by a job end with it.
-
-    An error of the machinery around the task gives the job back, counted as a lost worker is.
-    """
+    """Run a delivery. An error outside the task nacks it, which counts as a lost delivery."""
     try:
-        return copy_context().run(execute, delivery)
+        return execute(delivery)
     except Exception as error:
         return internal_error_outcome(delivery, error)
 

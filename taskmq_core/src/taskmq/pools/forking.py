@@ -6,6 +6,7 @@ A process that a task forks inherits the worker's handlers, and would ignore
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import sys
@@ -14,7 +15,7 @@ from typing import Any
 
 from taskmq.context import active_context
 
-__all__ = ["reset_signals_in_forks", "run_after_fork_hooks"]
+__all__ = ["flush_standard_streams", "reset_signals_in_forks", "run_after_fork_hooks"]
 
 NAMES = ("SIGHUP", "SIGINT", "SIGIO", "SIGQUIT", "SIGTERM")
 
@@ -60,6 +61,13 @@ def reset_signals_in_forks(*, tasks_only: bool) -> None:
     numbers = [getattr(signal, name) for name in NAMES if hasattr(signal, name)]
     _forks.handlers = {number: signal.getsignal(number) for number in numbers}
     _forks.tasks_only = tasks_only
+
+
+def flush_standard_streams() -> None:
+    """Call before a fork, or every child writes the buffered output again."""
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(OSError, ValueError):  # closed
+            stream.flush()
 
 
 def run_after_fork_hooks() -> None:

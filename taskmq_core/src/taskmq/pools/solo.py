@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from taskmq.transport import Delivery
 
@@ -21,9 +21,12 @@ class SoloPool(InProcess):
     runs_coroutines = False
     inline = True
 
-    def __init__(self, concurrency: int = 1) -> None:
+    def __init__(
+        self, concurrency: int = 1, is_stopping: Callable[[], bool] = lambda: False
+    ) -> None:
         """``concurrency`` is ignored: there is one thread, hence one slot."""
         self.slots = 1
+        self._is_stopping = is_stopping
         self._pending: deque[Delivery] = deque()
         self._execute: Execute
         self._done: Done
@@ -48,6 +51,8 @@ class SoloPool(InProcess):
         while spent < TURN and (delivery := self._next()) is not None:
             outcome = run_one(self._execute, delivery)
             self._done(outcome)
+            if self._is_stopping():
+                return
             spent += outcome.runtime
 
     def stop(self, timeout: float) -> bool:

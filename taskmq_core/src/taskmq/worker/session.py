@@ -91,7 +91,7 @@ class Session:
         """Raises `ConfigError` and `TransportError`; nothing has been started then."""
         self._dedup = Dedup(app, lease=config.lease)
         self._executor = Executor(app, worker=name, extend=self._extend, dedup=self._dedup)
-        setting = Setting(app, config, name, hooks, self._executor)
+        setting = Setting(app, config, name, hooks, self._executor, lambda: inbox.stop)
         slots = config.concurrency if config.autoscale is None else config.autoscale[0]
         self.pool = pools(config.pool, slots, setting)
         if config.autoscale is not None and not _controls_slots(self.pool):

@@ -28,7 +28,6 @@ from taskmq.errors import ConfigError
 from taskmq.events import Event, JobStarted
 from taskmq.execution.dedup import Dedup
 from taskmq.execution.executor import Executor
-from taskmq.model import progress
 from taskmq.pools.base import run_one
 from taskmq.pools.forking import reset_signals_in_forks
 from taskmq.pools.lifespans import Lifespans
@@ -45,6 +44,7 @@ from .wire import (
     Ended,
     EventBatch,
     Exiting,
+    JobMessage,
     ProgressUpdate,
     Ready,
     Report,
@@ -76,6 +76,7 @@ class Child:
         self._exit_reason = ""
         self._terminated = False
         self._soft_limit = SoftLimit(settings.app.soft_limit_error)
+        self._sending = threading.Lock()
         self._executor: Executor
 
     def run(self) -> NoReturn:
@@ -93,11 +94,14 @@ class Child:
                 self._work()
                 self._flush()  # The last job's outcome must not wait for the shutdown.
             lifespans.stop(self._settings.config.shutdown_timeout)
-            self._call("on_child_stop")
+            self._settings.call_hooks("on_child_stop")
             self._report(Exiting(self._exit_reason or "retired"))
             self._flush()
             logging.shutdown()
             sys.stdout.flush()
+        except SystemExit as error:
+            if self._running is None:  # raised by a hook
+                logger.error("a hook has ended child %d: %s", os.getpid(), error.code)
         except BrokenPipeError:
             pass  # the parent is gone
         finally:
@@ -127,9 +131,9 @@ class Child:
         settings, app = self._settings, self._settings.app
         app.host_loop = None  # The parent's loop does not survive a fork.
         app.emitter.redirect(self if settings.events else None)
+        app.send_to_worker = lambda message: self._send_now(JobMessage(message))
         if not settings.shared:
-            self._sending = threading.Lock()
-            app.save_progress = self._send_progress
+            app.save_progress = lambda report: self._send_now(ProgressUpdate(report))
             app.deny_transport(
                 f"{settings.config.transport} is local to the worker's process: a task "
                 f"in a child of the "
@@ -142,14 +146,7 @@ class Child:
             interrupt=self._soft_limit,
             dedup=Dedup(app, lease=settings.config.lease, closes=False),
         )
-        self._call("on_child_start")
-
-    def _call(self, name: str) -> None:
-        for hook in self._settings.hooks:
-            try:
-                getattr(hook, name)(self._settings.app)
-            except Exception:
-                logger.exception("%s of the worker hook failed", name)
+        settings.call_hooks("on_child_start")
 
     # -- working -----------------------------------------------------------------------------
 
@@ -211,13 +208,13 @@ class Child:
         if any(type(event) is JobStarted for event in events):
             self._flush()  # it would die with a task that is killed
 
-    def _send_progress(self, report: progress.Report) -> None:
+    def _send_now(self, report: Report) -> None:
         """Signals wait until the frame is sent: a soft time limit must not cut it in half."""
         blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
         try:
             signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGALRM, signal.SIGIO})
             with self._sending:
-                self._socket.sendall(encode([ProgressUpdate(report)]))
+                self._socket.sendall(encode([report]))
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, blocked)
 

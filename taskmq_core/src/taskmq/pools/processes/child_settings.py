@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import importlib
 import logging
+import os
 import sys
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Literal
 
 from taskmq import logs
 from taskmq.app import App
@@ -18,6 +20,8 @@ from taskmq.hooks import WorkerHook
 from .wire import Hello
 
 __all__ = ["ChildSettings", "hello_for", "load_settings", "spec_of"]
+
+logger = logging.getLogger("taskmq.pools")
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +36,13 @@ class ChildSettings:
     """Whether anybody in the parent wants events."""
     shared: bool
     """Whether a child may open the store."""
+
+    def call_hooks(self, name: Literal["before_fork", "on_child_start", "on_child_stop"]) -> None:
+        for hook in self.hooks:
+            try:
+                getattr(hook, name)(self.app)
+            except Exception:
+                logger.exception("%s of the worker hook failed", name)
 
 
 def spec_of(app: object, skip: Collection[str] = ()) -> str:
@@ -83,6 +94,7 @@ def hello_for(settings: ChildSettings) -> Hello:
 def load_settings(hello: Hello) -> ChildSettings:
     """Import the app in a new process and rebuild the settings. Import errors propagate."""
     sys.path[:] = hello.path
+    os.environb.update(hello.environment)
     module, _, attribute = hello.spec.partition(":")
     app = getattr(importlib.import_module(module), attribute)
     if hello.factory_argument is not None:

@@ -10,6 +10,7 @@ from taskmq.errors import HardTimeLimit, JobCancelled, MalformedEnvelope, Unsupp
 from taskmq.transport import Delivery
 
 from .channel import Channel
+from .subprocesses import Process
 from .wire import Work
 
 __all__ = ["ChildState", "RemoteJob", "is_given_up_when_lost"]
@@ -79,6 +80,10 @@ class ChildState:
         self.since = 0.0
         self.limits: dict[int, float] = {}  # hard ones, of outstanding deliveries
         self.soft_limits: dict[int, float] = {}
+        self.has_messages = False
+        """Whether the running job has sent messages to the worker's hooks."""
+        self.subprocesses: set[Process] = set()
+        """To be ended when the child has exited."""
         self.was_signalled = False
         self.grace_until: float | None = None
         """Set while a task that was sent a signal has time to clean up."""

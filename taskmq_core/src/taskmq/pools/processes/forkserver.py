@@ -25,7 +25,10 @@ import struct
 import sys
 from collections.abc import Callable
 from enum import IntEnum
+from types import FrameType
 from typing import NamedTuple, NoReturn
+
+from .signal_senders import open_signal_fd, read_signals
 
 __all__ = [
     "ANSWER",
@@ -49,6 +52,15 @@ ANSWER = struct.Struct(
 DESCRIPTORS = 3
 NO_CHILD = -1
 ENTRY = "taskmq.pools.processes.entry"
+RELAYED_SIGNALS = (
+    signal.SIGHUP,
+    signal.SIGINT,
+    signal.SIGQUIT,
+    signal.SIGTERM,
+    signal.SIGUSR1,
+    signal.SIGUSR2,
+)
+"""Passed on to the worker (see `signal_relay`), or from the worker to the children."""
 
 
 class Opcode(IntEnum):
@@ -57,6 +69,7 @@ class Opcode(IntEnum):
     STARTED = 3  # answer: process id
     EXITED = 4  # answer: wait status, NO_CHILD if it never lived
     BROKEN = 5  # answer: children cannot be started; a text of that size follows
+    SIGNALLED = 6  # answer: the number of a signal that the fork server has received
 
 
 class Fds(NamedTuple):
@@ -67,6 +80,7 @@ class Fds(NamedTuple):
     control: int
 
 
+Handler = Callable[[int, FrameType | None], object] | int | None
 SpawnChild = Callable[[Fds, Callable[[], None]], int]
 """Makes one child; gives its process id. The function is for a child that is a fork: it closes what
 is the fork server's."""
@@ -77,6 +91,8 @@ class ForkServer:
         self._sock = sock
         self._spawn = spawn
         self._numbers: dict[int, int] = {}  # by process id
+        self._child_handlers: dict[signal.Signals, Handler] = {}
+        self._signal_fd: int | None = None
         self._wakeup_reader, self._wakeup_writer = os.pipe()
         for descriptor in (self._wakeup_reader, self._wakeup_writer):
             os.set_blocking(descriptor, False)
@@ -84,17 +100,37 @@ class ForkServer:
     def run(self) -> None:
         """Serve until the worker closes its end or is gone."""
         ignore_terminal_and_terminate()
+        self._child_handlers = {
+            number: signal.signal(number, _ignore_signal)
+            for number in RELAYED_SIGNALS
+            if signal.getsignal(number) not in (signal.SIG_IGN, None)
+        }
         signal.signal(signal.SIGCHLD, _ignore_signal)
         signal.set_wakeup_fd(self._wakeup_writer, warn_on_full_buffer=False)
+        self._signal_fd = open_signal_fd(self._child_handlers)
+        sources = (self._sock.fileno(), self._wakeup_reader, self._signal_fd)
         while True:
-            readable, _, _ = select.select([self._sock.fileno(), self._wakeup_reader], [], [])
+            readable, _, _ = select.select([fd for fd in sources if fd is not None], [], [])
+            if self._signal_fd is not None and self._signal_fd in readable:
+                for number, sender in read_signals(self._signal_fd):
+                    self._pass_on(number, sender)
             if self._wakeup_reader in readable:
-                os.read(self._wakeup_reader, 4096)
+                for number in os.read(self._wakeup_reader, 4096):
+                    if number in RELAYED_SIGNALS:
+                        self._pass_on(number, sender=None)
                 self._reap()
             if self._sock.fileno() in readable and not self._serve():
                 break
         for pid in self._numbers:
             os.kill(pid, signal.SIGKILL)
+
+    def _pass_on(self, number: int, sender: int | None) -> None:
+        """The worker sees this process as its child, and a task sees it as its parent."""
+        if sender == os.getppid():
+            for pid in self._numbers:
+                os.kill(pid, number)
+        else:
+            self._answer(Opcode.SIGNALLED, 0, number)
 
     def _serve(self) -> bool:
         try:
@@ -147,6 +183,11 @@ class ForkServer:
     def _close_in_child(self) -> None:
         signal.set_wakeup_fd(-1)
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+        for number, handler in self._child_handlers.items():
+            signal.signal(number, handler)
+        if self._signal_fd is not None:
+            os.close(self._signal_fd)
+            signal.pthread_sigmask(signal.SIG_UNBLOCK, RELAYED_SIGNALS)
         os.close(self._wakeup_reader)
         os.close(self._wakeup_writer)
         self._sock.close()
@@ -172,12 +213,14 @@ def ignore_terminal_and_terminate() -> None:
 
 
 class Fork:
-    """Makes children by forking the fork server. ``live`` is the life of one."""
+    """Makes children by forking the fork server: calls ``prepare`` here, then ``live`` there."""
 
-    def __init__(self, live: Callable[[Fds], NoReturn]) -> None:
+    def __init__(self, prepare: Callable[[], None], live: Callable[[Fds], NoReturn]) -> None:
+        self._prepare = prepare
         self._live = live
 
     def __call__(self, fds: Fds, leave: Callable[[], None]) -> int:
+        self._prepare()
         pid = os.fork()
         if pid:
             return pid
@@ -198,4 +241,4 @@ class Spawn:
             os.set_inheritable(descriptor, True)
         # Not subprocess: that waits for children, which here is the fork server's business.
         command = [sys.executable, "-m", ENTRY, "child", *map(str, (os.getpid(), *fds))]
-        return os.posix_spawn(sys.executable, command, os.environ)
+        return os.posix_spawn(sys.executable, command, os.environ, setsigmask=())

@@ -14,7 +14,10 @@ import time
 from dataclasses import dataclass
 from typing import Literal
 
+from msgspec.structs import replace
+
 from taskmq.errors import ConfigError
+from taskmq.pools.forking import flush_standard_streams
 
 from .child_settings import ChildSettings, hello_for
 from .forks import forking
@@ -47,6 +50,13 @@ class ChildExited:
     """As of ``os.waitpid``; negative for a child that never started."""
 
 
+@dataclass(frozen=True, slots=True)
+class Signalled:
+    """The fork server has received a signal."""
+
+    signum: int
+
+
 def choose_method(wanted: Method | None) -> Method:
     """``fork`` if nobody wants anything else and this process is fit for it.
 
@@ -72,8 +82,10 @@ class ForkServerClient:
     `ConfigError`."""
 
     def __init__(self, settings: ChildSettings, method: Method) -> None:
-        self.hello: Hello | None = hello_for(settings) if method == "spawn" else None
-        """What every child must be told."""
+        self._hello = hello_for(settings) if method == "spawn" else None
+        self._settings = settings
+        self.was_killed = False
+        """After `close`: whether SIGKILL from another process ended the fork server."""
         self.socket, far = socket.socketpair()
         self._buffer = b""
         self._process: subprocess.Popen[bytes] | None = None
@@ -94,8 +106,10 @@ class ForkServerClient:
 
     def _fork(self, settings: ChildSettings, far: socket.socket) -> None:
         parent = os.getpid()
-        for stream in (sys.stdout, sys.stderr):
-            stream.flush()  # or what waits in it now is written once more by every child
+        # Here rather than in the fork server, so that what the hooks do (`gc.freeze`) also holds
+        # for the worker, which shares its memory with the children.
+        settings.call_hooks("before_fork")
+        flush_standard_streams()
         self.pid = os.fork()
         if self.pid:
             return
@@ -103,7 +117,7 @@ class ForkServerClient:
             ignore_terminal_and_terminate()
             die_with_parent(parent)
             self.socket.close()
-            serve(far, forking(settings))
+            serve(far, forking(settings, is_prepared=True))
         finally:
             os._exit(0)
 
@@ -114,6 +128,13 @@ class ForkServerClient:
         self.pid = self._process.pid
 
     # -- requests ----------------------------------------------------------------------------
+
+    def prepare_child(self) -> Hello | None:
+        """With ``spawn``: run the hooks, and return the first message for the next child."""
+        if self._hello is None:
+            return None
+        self._settings.call_hooks("before_fork")
+        return replace(self._hello, environment=dict(os.environb))
 
     def spawn(self, number: int, fds: Fds) -> None:
         """Ask for a child."""
@@ -133,7 +154,7 @@ class ForkServerClient:
 
     # -- answers -----------------------------------------------------------------------------
 
-    def receive(self) -> list[ChildStarted | ChildExited]:
+    def receive(self) -> list[ChildStarted | ChildExited | Signalled]:
         """What has happened. Raises `ForkServerLost`."""
         try:
             data = self.socket.recv(65536)
@@ -144,17 +165,18 @@ class ForkServerClient:
         if not data:
             raise ForkServerLost(f"the fork server (process {self.pid}) has died")
         self._buffer += data
-        messages: list[ChildStarted | ChildExited] = []
+        messages: list[ChildStarted | ChildExited | Signalled] = []
         while len(self._buffer) >= ANSWER.size:
             opcode, number, value = ANSWER.unpack_from(self._buffer)
             self._buffer = self._buffer[ANSWER.size :]
             if opcode == Opcode.BROKEN:
                 raise ConfigError(f"cannot start child processes: {self._text(value)}")
-            messages.append(
-                ChildStarted(number, value)
-                if opcode == Opcode.STARTED
-                else ChildExited(number, value)
-            )
+            if opcode == Opcode.SIGNALLED:
+                messages.append(Signalled(value))
+            elif opcode == Opcode.STARTED:
+                messages.append(ChildStarted(number, value))
+            else:
+                messages.append(ChildExited(number, value))
         return messages
 
     def _text(self, size: int) -> str:
@@ -169,23 +191,27 @@ class ForkServerClient:
         self.socket.close()
         if self._process is not None:
             try:
-                self._process.wait(END_TIMEOUT)
+                self.was_killed = self._process.wait(END_TIMEOUT) == -signal.SIGKILL
             except subprocess.TimeoutExpired:
                 self._process.kill()
                 self._process.wait()
         elif self.pid:
-            _wait_for(self.pid)
+            self.was_killed = _wait_for(self.pid) == -signal.SIGKILL
         self.pid = 0
 
 
-def _wait_for(pid: int) -> None:
-    """It ends as soon as it sees the end of its socket."""
+def _wait_for(pid: int) -> int | None:
+    """Reap the fork server and return its exit code, or kill it if it does not exit in time."""
     until = time.monotonic() + END_TIMEOUT
-    with contextlib.suppress(ChildProcessError):  # somebody in this process waits for every child
-        while not os.waitpid(pid, os.WNOHANG)[0]:
-            if time.monotonic() > until:
-                os.kill(pid, signal.SIGKILL)
+    with contextlib.suppress(ChildProcessError):  # other code in this process has reaped it
+        while time.monotonic() < until:
+            reaped, status = os.waitpid(pid, os.WNOHANG)
+            if reaped:
+                return os.waitstatus_to_exitcode(status)
             time.sleep(0.001)
+        os.kill(pid, signal.SIGKILL)
+        os.waitpid(pid, 0)
+    return None
 
 
 def describe_exit(status: int) -> str:

@@ -13,7 +13,7 @@ from taskmq.transport import Delivery
 from .child_settings import ChildSettings
 from .child_state import RemoteJob
 from .forkserver_client import ForkServerClient, choose_method
-from .lost_jobs import LostJobSettler
+from .hook_thread import HookThread
 from .supervisor import Supervisor
 
 __all__ = ["ProcessPool"]
@@ -41,7 +41,7 @@ class ProcessPool:
         self._slots = slots
         self._setting = setting
         self._supervisor: Supervisor | None = None
-        self._lost_jobs: LostJobSettler | None = None
+        self._hooks: HookThread | None = None
         self.remote: dict[str, RemoteJob] = {}
         """What runs in the children, by job id."""
 
@@ -81,6 +81,8 @@ class ProcessPool:
             save_progress=app.save_progress,
             overlap=app.overlaps_children,
             hard_limit_grace=app.hard_limit_grace,
+            survives_fork_server=app.survives_fork_server,
+            is_stopping=setting.is_stopping,
             new_fork_server=lambda: ForkServerClient(
                 settings, "spawn" if config.start_method == "spawn" else "forkserver"
             ),
@@ -91,10 +93,9 @@ class ProcessPool:
         called: children have an executor of their own."""
         if self._supervisor is None:
             self.prepare()
-        self._lost_jobs = LostJobSettler(
-            Executor(self._setting.app, worker=self._setting.worker), done
-        )
-        self._started.start(done, self._lost_jobs)
+        executor = Executor(self._setting.app, worker=self._setting.worker)
+        self._hooks = HookThread(executor, self._setting.hooks, done)
+        self._started.start(done, self._hooks)
         self._started.wait_until_ready(START_TIMEOUT)
 
     def submit(self, deliveries: Sequence[Delivery]) -> None:
@@ -120,7 +121,7 @@ class ProcessPool:
         if not supervisor.stop(timeout):
             supervisor.abort(KILL_TIMEOUT)  # left to their leases, like all that nobody waits for
             supervisor.stop(KILL_TIMEOUT)
-        return self._lost_jobs is None or self._lost_jobs.stop(KILL_TIMEOUT)
+        return self._hooks is None or self._hooks.stop(KILL_TIMEOUT)
 
     def abort(self) -> list[Delivery]:
         """Kill the children that run something: these deliveries."""

@@ -17,13 +17,14 @@ from taskmq.transport import Ack
 from .child_state import ChildState, RemoteJob
 from .control import Command
 from .dispatcher import Dispatcher
-from .lost_jobs import LostJobSettler
+from .hook_thread import HookThread
 from .respawn_backoff import RespawnBackoff
 from .wire import (
     Broken,
     Ended,
     EventBatch,
     Exiting,
+    JobMessage,
     ProgressUpdate,
     Ready,
     Started,
@@ -54,7 +55,7 @@ class ReplyReader:
         self.events: list[Event] = []
         self.was_ready = False
         """Whether any child has ever become ready."""
-        self.lost_jobs: LostJobSettler
+        self.hooks: HookThread
         self._dispatcher = dispatcher
         self._crash_backoff = crash_backoff
         self._selector = selector
@@ -82,11 +83,18 @@ class ReplyReader:
                 settlement = settlement_of(report.verdict, delivery)
                 was_signalled = child.was_signalled and child.killed_for == report.seq
                 if was_signalled and child.cause is not None and type(settlement) is not Ack:
-                    self.lost_jobs.settle(delivery, child.cause, report.runtime)
+                    self.hooks.settle(delivery, child.cause, report.runtime)
+                elif child.has_messages:
+                    child.has_messages = False
+                    self.hooks.pass_on(Outcome(settlement, report.runtime))
                 else:
                     self.outcomes.append(Outcome(settlement, report.runtime))
             elif isinstance(report, EventBatch):
                 self.events += report.events
+            elif isinstance(report, JobMessage):
+                if child.current:
+                    child.has_messages = True
+                    self.hooks.child_message(child.outstanding[child.current], report.data)
             elif isinstance(report, ProgressUpdate):
                 self._save_progress(report.report)
             else:

@@ -90,7 +90,7 @@ class Respawner:
 
     def _spawn(self, index: int) -> bool:
         try:
-            channel = Channel(self.fork_server.hello)
+            channel = Channel(self.fork_server.prepare_child())
         except OSError as error:  # no file handles are left
             wait = self._resource_backoff.refused()
             logger.error("cannot start a child process: %s; retrying in %.2f s", error, wait)

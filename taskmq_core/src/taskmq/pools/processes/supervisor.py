@@ -31,11 +31,14 @@ from .forkserver_client import (
     ChildStarted,
     ForkServerClient,
     ForkServerLost,
+    Signalled,
     describe_exit,
 )
-from .lost_jobs import LostJobSettler
+from .hook_thread import HookThread
 from .replies import ReplyReader
 from .respawn import Respawner
+from .signal_relay import SignalRelay
+from .subprocesses import SubprocessKiller
 from .termination import ABORTED, Terminator
 
 __all__ = ["Supervisor"]
@@ -63,11 +66,17 @@ class Supervisor:
         new_fork_server: Callable[[], ForkServerClient],
         overlap: bool,
         hard_limit_grace: float,
+        survives_fork_server: bool,
+        is_stopping: Callable[[], bool],
     ) -> None:
         self.failure: Exception | None = None
         self.lock = threading.Lock()
         self.changed = threading.Condition(self.lock)
         self._new_fork_server = new_fork_server
+        self._survives_fork_server = survives_fork_server
+        self._is_stopping = is_stopping
+        self._signals = SignalRelay(is_stopping)
+        self._subprocesses = SubprocessKiller()
         self._emit = emit
         self._children: dict[int, ChildState] = {}
         self._stopping = False
@@ -105,8 +114,9 @@ class Supervisor:
 
     # -- the pool's owner --------------------------------------------------------------------
 
-    def start(self, done: Done, lost_jobs: LostJobSettler) -> None:
-        self._done, self._replies.lost_jobs = done, lost_jobs
+    def start(self, done: Done, hooks: HookThread) -> None:
+        self._done = done
+        self._replies.hooks = self._terminator.hooks = hooks
         self._selector.register(self._wakeup_reader, selectors.EVENT_READ)
         self._selector.register(self._respawner.fork_server.socket, selectors.EVENT_READ)
         self.wake()
@@ -205,7 +215,7 @@ class Supervisor:
             self._close()
 
     def _is_over(self) -> bool:
-        return self._stopping and not self._children
+        return self._stopping and not self._children and self._subprocesses.kill_at() is None
 
     def _round(self) -> float:
         """Handle what has happened; return the seconds for which reports may accumulate."""
@@ -220,9 +230,14 @@ class Supervisor:
                 else:
                     self._serve(key.data, mask)
             self._terminator.enforce_time_limits()
+            self._subprocesses.kill_overdue()
+            self._signals.forward()
             if self._stopping:
                 for child in self._children.values():
                     self._dispatcher.retire(child)
+            elif self._signals.due_at is not None:
+                for child in self._children.values():
+                    self._dispatcher.recall(child)
             else:
                 self._respawner.adjust()
                 self._dispatcher.dispatch(self.slots)
@@ -251,6 +266,7 @@ class Supervisor:
         until = [
             at for c in self._children.values() for at in (c.kill_at(), c.interrupt_at()) if at
         ]
+        until += filter(None, (self._subprocesses.kill_at(), self._signals.due_at))
         if not self._stopping:
             if (
                 self._respawner.next_spawn_at() > now
@@ -272,6 +288,8 @@ class Supervisor:
         for message in messages:
             if isinstance(message, ChildStarted):
                 self._children[message.number].pid = message.pid
+            elif isinstance(message, Signalled):
+                self._signals.receive(message.signum)
             else:
                 self._reap(self._children.pop(message.number), message)
 
@@ -296,7 +314,7 @@ class Supervisor:
             if self._selector.get_key(child.channel.socket).events != wanted:
                 self._selector.modify(child.channel.socket, wanted, child)
 
-    # -- child exits ------ -------------------------------------------------------------------
+    # -- child exits -------------------------------------------------------------------------
 
     def _kill(self, number: int) -> None:
         self._respawner.fork_server.kill(number)
@@ -310,6 +328,7 @@ class Supervisor:
                 self._selector.unregister(child.channel.socket)
                 break  # some process that its task has started holds the other end
         self._dispatcher.recall(child)
+        self._subprocesses.terminate(child.subprocesses)
         if not child.exit_reason and child.killed_for is None:
             self._respawner.record_crash(child, exited, was_ready=self._replies.was_ready)
         self._emit_events()  # that it started comes before how it ended
@@ -328,10 +347,10 @@ class Supervisor:
             self._aborted.append(delivery)
         elif child.killed_for is None:
             how = f"child {child.pid} {describe_exit(exited.status)}"
-            self._replies.lost_jobs.settle(delivery, WorkerLost(how), runtime)
+            self._replies.hooks.settle(delivery, WorkerLost(how), runtime)
         elif child.cause is not None and child.killed_for == number:
             logger.warning("job %s was killed: %s", delivery.job_id, child.cause)
-            self._replies.lost_jobs.settle(delivery, child.cause, runtime)
+            self._replies.hooks.settle(delivery, child.cause, runtime)
         elif is_given_up_when_lost(delivery.envelope):
             self._replies.outcomes.append(
                 Outcome(Nack(delivery, detail="its process was ended"), runtime)
@@ -343,9 +362,13 @@ class Supervisor:
 
     def _restart_fork_server(self, error: ForkServerLost) -> None:
         """Kill all children, whose exits can no longer be observed, and start a new fork server."""
-        logger.error("%s, and its children with it; starting a new one", error)
         self._selector.unregister(self._respawner.fork_server.socket)
         self._respawner.fork_server.close()
+        survives = self._survives_fork_server or self._is_stopping()
+        if self._respawner.fork_server.was_killed and not survives:
+            logger.critical("the parent of the pool's children got SIGKILL; killing the worker too")
+            os.kill(os.getpid(), signal.SIGKILL)
+        logger.error("%s, and its children with it; starting a new one", error)
         self._reap_all()
         if self._stopping:
             return

@@ -12,9 +12,9 @@ from taskmq.errors import HardTimeLimit, JobCancelled
 from .child_state import ChildState
 from .control import Command
 from .dispatcher import Dispatcher
-from .forkserver_client import (
-    ForkServerLost,
-)
+from .forkserver_client import ForkServerLost
+from .hook_thread import HookThread
+from .subprocesses import subprocesses_of
 
 __all__ = ["ABORTED", "Terminator"]
 
@@ -38,6 +38,7 @@ class Terminator:
         self._dispatcher = dispatcher
         self._kill = kill
         self._hard_limit_grace = hard_limit_grace
+        self.hooks: HookThread
 
     def terminate(self, job_id: str, signum: int) -> None:
         """Signal the child that runs this job, and kill it after `GRACE`. The job is revoked."""
@@ -57,7 +58,8 @@ class Terminator:
         for child in self._children.values():
             at = child.interrupt_at()
             if at is not None and now >= at:
-                del child.soft_limits[child.current]
+                limit = child.soft_limits.pop(child.current)
+                self.hooks.soft_timeout(child.outstanding[child.current], limit)
                 child.channel.send_command(Command.SOFT_LIMIT, child.current)
             at = child.kill_at()
             if at is None or now < at:
@@ -76,6 +78,7 @@ class Terminator:
     def _kill_later(
         self, child: ChildState, cause: HardTimeLimit | JobCancelled, grace: float
     ) -> None:
+        child.subprocesses |= subprocesses_of(child.pid)
         child.killed_for, child.cause = child.current, cause
         child.was_signalled, child.grace_until = True, time.monotonic() + grace
         self._dispatcher.retire(child)
@@ -86,5 +89,6 @@ class Terminator:
         if child.killed_for is None:
             child.killed_for, child.cause, child.retiring = number, cause, True
         child.grace_until = None
+        child.subprocesses |= subprocesses_of(child.pid)
         with contextlib.suppress(ForkServerLost):  # the child dies with the fork server
             self._kill(child.number)

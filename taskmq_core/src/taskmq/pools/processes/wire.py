@@ -41,6 +41,7 @@ __all__ = [
     "Exiting",
     "Frames",
     "Hello",
+    "JobMessage",
     "ProgressUpdate",
     "Ready",
     "Report",
@@ -85,6 +86,8 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     """If set, ``spec`` names a function that builds the app from this."""
     imports: list[str] = []
     """Further modules that set the app up."""
+    environment: dict[bytes, bytes] = {}
+    """The worker's variables, which may have changed since the fork server started."""
 
 
 # -- from a child: verdicts ------------------------------------------------------------------------
@@ -240,13 +243,19 @@ class ProgressUpdate(msgspec.Struct, frozen=True, array_like=True, tag="progress
     report: progress.Report
 
 
+class JobMessage(msgspec.Struct, frozen=True, array_like=True, tag="message"):
+    """A message from the running job for the worker's hooks."""
+
+    data: bytes
+
+
 class Exiting(msgspec.Struct, frozen=True, array_like=True, tag="leaving"):
     """It takes nothing more and ends now, in order. ``reason`` is for the log."""
 
     reason: str
 
 
-Report = Ready | Broken | Started | Ended | EventBatch | ProgressUpdate | Exiting
+Report = Ready | Broken | Started | Ended | EventBatch | ProgressUpdate | JobMessage | Exiting
 
 # -- frames ----------------------------------------------------------------------------------------
 

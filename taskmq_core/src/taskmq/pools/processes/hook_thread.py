@@ -1,0 +1,81 @@
+"""Run user code about a child's jobs in the worker: task hooks of lost jobs, and worker hooks.
+
+Hooks may be slow, so they have their own thread and the supervisor never waits for them. They run
+in the order in which they were requested.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable, Sequence
+from functools import partial
+from queue import SimpleQueue
+
+from taskmq.errors import Interrupted, JobCancelled
+from taskmq.execution.executor import Executor, Outcome
+from taskmq.hooks import WorkerHook
+from taskmq.pools.base import Done, internal_error_outcome
+from taskmq.transport import Delivery
+
+__all__ = ["HookThread"]
+
+logger = logging.getLogger("taskmq.pools")
+
+
+class HookThread:
+    """Starts on first use. Outcomes go to ``done``."""
+
+    def __init__(self, executor: Executor, hooks: Sequence[WorkerHook], done: Done) -> None:
+        self._executor = executor
+        self._hooks = hooks
+        self._done = done
+        self._calls: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        self._thread: threading.Thread | None = None
+
+    def settle(self, delivery: Delivery, cause: Interrupted | JobCancelled, runtime: float) -> None:
+        """Compute the outcome of a job that ``cause`` ended after ``runtime`` seconds."""
+        self._put(partial(self._conclude, delivery, cause, runtime))
+
+    def pass_on(self, outcome: Outcome) -> None:
+        """Deliver an outcome after the pending hooks. Its job counts against the worker's prefetch
+        limit until then, which bounds the queue."""
+        self._put(partial(self._done, outcome))
+
+    def child_message(self, delivery: Delivery, message: bytes) -> None:
+        for hook in self._hooks:
+            self._put(partial(hook.on_child_message, delivery, message))
+
+    def soft_timeout(self, delivery: Delivery, seconds: float) -> None:
+        for hook in self._hooks:
+            self._put(partial(hook.on_soft_timeout, delivery, seconds))
+
+    def stop(self, timeout: float) -> bool:
+        """Finish the pending calls; false if that takes longer than ``timeout`` seconds."""
+        if self._thread is None:
+            return True
+        self._calls.put(None)
+        self._thread.join(timeout)
+        return not self._thread.is_alive()
+
+    def _put(self, call: Callable[[], None]) -> None:
+        if self._thread is None:
+            self._thread = threading.Thread(target=self._run, name="taskmq-hooks", daemon=True)
+            self._thread.start()
+        self._calls.put(call)
+
+    def _run(self) -> None:
+        while (call := self._calls.get()) is not None:
+            try:
+                call()
+            except BaseException:  # SystemExit too: the other jobs still need this thread
+                logger.exception("a worker hook failed")
+
+    def _conclude(
+        self, delivery: Delivery, cause: Interrupted | JobCancelled, runtime: float
+    ) -> None:
+        try:
+            outcome = self._executor.conclude(delivery, cause, runtime)
+        except BaseException as error:
+            outcome = internal_error_outcome(delivery, error)
+        self._done(outcome)
