@@ -84,8 +84,8 @@ def test_lines_are_coloured_by_level(level: int, expected: str) -> None:
 
 def test_printed_lines_become_records(stream: io.StringIO) -> None:
     proxy = LoggingProxy(logging.getLogger("taskmq.test.proxy"), "INFO")
-    assert [proxy.write(text) for text in ("hello\n", "\n", "  a b \n", "")] == [5, 0, 6, 0]
-    assert proxy.write(b"bytes\n") == 5
+    assert [proxy.write(text) for text in ("hello\n", "\n", "  a b \n", "")] == [6, 1, 7, 0]
+    assert proxy.write(b"bytes\n") == 6
     proxy.writelines(["x", "100%\n"])
     assert stream.getvalue() == "hello\n  a b \nbytes\nx\n100%\n"
     assert not proxy.isatty()
@@ -181,7 +181,7 @@ def test_the_date_format_of_the_settings() -> None:
     log = Seen(app)
     log.already_setup = False
     log.setup_logging_subsystem()
-    assert log.dated == {"root": "%H", "celery.task": "%M"}
+    assert log.dated == {"root": "%H", "multiprocessing": "%H", "celery.task": "%M"}
     log.already_setup = False
     log.setup_logging_subsystem(datefmt="%S")
     assert log.dated["root"] == "%S"

@@ -16,7 +16,13 @@ from celery import signals
 from celery._state import get_current_task
 from celery.local import class_property
 from celery.platforms import isatty
-from celery.utils.log import ColorFormatter, LoggingProxy, get_logger, mlevel
+from celery.utils.log import (
+    ColorFormatter,
+    LoggingProxy,
+    get_logger,
+    get_multiprocessing_logger,
+    mlevel,
+)
 from celery.utils.nodenames import node_format
 from celery.utils.term import colored
 
@@ -108,14 +114,22 @@ class Logging:
         colorize = self.supports_color(colorize, logfile)
         told = {"loglevel": level, "logfile": logfile, "colorize": colorize}
         handled = signals.setup_logging.send(sender=None, format=format, **told)
+        for _, response in handled:
+            if isinstance(response, Exception):  # a worker must not run without logs
+                _configured(False)
+                raise response
         if handled:
             return handled
 
         root = logging.getLogger()
         if self.app.conf.worker_hijack_root_logger:
-            root.handlers = []
+            for name in (None, "celery", "celery.task", "celery.redirected"):
+                logging.getLogger(name).handlers = []
         datefmt = self.datefmt if datefmt is None else datefmt
         self._configure_logger(root, logfile, level, format, colorize, datefmt=datefmt, **kwargs)
+        processes = get_multiprocessing_logger()
+        threshold = level if os.environ.get("MP_LOG") else logging.ERROR
+        self._configure_logger(processes, logfile, threshold, format, colorize, datefmt=datefmt)
         signals.after_setup_logger.send(sender=None, logger=root, format=format, **told)
         self.setup_task_loggers(level, logfile, colorize=colorize)
         return handled
@@ -178,13 +192,12 @@ class Logging:
         stderr: bool = True,
     ) -> LoggingProxy:
         """Put a `LoggingProxy` in the place of ``sys.stdout`` and ``sys.stderr``."""
-        proxy: Any = LoggingProxy(logger, loglevel)
-        if stdout:
-            sys.stdout = proxy
+        proxy = LoggingProxy(logger, loglevel)
         if stderr:
             sys.stderr = proxy
-        made: LoggingProxy = proxy
-        return made
+        if stdout:
+            sys.stdout = proxy = LoggingProxy(logger, loglevel, replaces=sys.__stdout__)
+        return proxy
 
     def supports_color(self, colorize: bool | None = None, logfile: Any = None) -> bool:
         """Whether lines are coloured: only on a terminal, and never in a file."""

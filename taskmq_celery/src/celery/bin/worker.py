@@ -226,7 +226,7 @@ def worker(
         ctx.exit(detached(kwargs.get("executable"), *files))
     become(kwargs)
     if logfile:
-        logfile = writable(node_format(logfile, name))
+        writable(node_format(logfile, name))  # each child expands %i and %I for itself
     if kwargs.pop("disable_prefetch"):
         kwargs["prefetch_multiplier"] = 1
     try:

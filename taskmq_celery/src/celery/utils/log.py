@@ -1,4 +1,4 @@
-"""Task and worker loggers, formatters, and redirection of standard streams."""
+"""Task and worker loggers, formatters, and the stand-in for standard streams."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ import contextlib
 import logging
 import multiprocessing
 import sys
-import threading
 import time
-import traceback
-from collections.abc import Iterable, Iterator
-from typing import Any
+from collections.abc import Iterator
+from typing import Any, TextIO
 
+from .nodenames import current_process_index as current_process_index
+from .redirected_streams import LoggerStream, signal_state
 from .term import colored
 
 __all__ = (
@@ -48,16 +48,9 @@ task_logger = _quiet("celery.task")
 worker_logger = _quiet("celery.worker")
 
 
-class _Signals(threading.local):
-    handling = False
-
-
-_signals = _Signals()
-
-
 def set_in_sighandler(value: bool) -> None:
     """Say that this thread is inside a signal handler now (or no longer)."""
-    _signals.handling = value
+    signal_state.handling = value
 
 
 @contextlib.contextmanager
@@ -137,12 +130,6 @@ def current_process() -> Any:
     return multiprocessing.current_process()
 
 
-def current_process_index(base: int = 1) -> int | None:
-    """The number of this child process in its pool; ``None`` in the parent."""
-    index = getattr(current_process(), "index", None)
-    return None if index is None else index + base
-
-
 class ColorFormatter(logging.Formatter):
     """Colours whole lines by level. ``use_color=False`` is a plain formatter."""
 
@@ -177,60 +164,15 @@ class ColorFormatter(logging.Formatter):
         return text if paint is None else str(paint(text))
 
 
-class LoggingProxy:
-    """A stand-in for ``sys.stdout`` that logs each line written to it.
+class LoggingProxy(LoggerStream):
+    """A stand-in for ``sys.stdout`` or ``sys.stderr`` that logs what is written to it."""
 
-    What a handler itself prints while it handles such a line goes to the real standard error:
-    otherwise a failing handler would log its own failure for ever.
-    """
-
-    mode = "w"
-    name: str | None = None
-    closed = False
-    loglevel: int = logging.ERROR
-
-    def __init__(self, logger: logging.Logger, loglevel: int | str | None = None) -> None:
-        self.logger = logger
-        self.loglevel = mlevel(loglevel or self.logger.level or self.loglevel)
-        self._thread = threading.local()
-        for handler in self.logger.handlers:
-            setattr(handler, "handleError", _report_to_stderr)  # noqa: B010  # replaces a method
-
-    def write(self, data: str | bytes) -> int:
-        """Log ``data`` unless it is empty; how much of it was logged. A handler of an operating
-        system signal must not log: what it prints goes to the real standard error."""
-        if getattr(self._thread, "recurse_protection", False):
-            return 0
-        text = data.decode(errors="replace") if isinstance(data, bytes) else data
-        line = text.rstrip("\n")
-        if not line or (self.closed and not _signals.handling):
-            return 0
-        self._thread.recurse_protection = True
-        try:
-            if _signals.handling:
-                (sys.__stderr__ or sys.stderr).write(f"{line}\n")
-            else:
-                self.logger.log(self.loglevel, "%s", line)
-        finally:
-            self._thread.recurse_protection = False
-        return len(line)
-
-    def writelines(self, sequence: Iterable[str]) -> None:
-        for part in sequence:
-            self.write(part)
-
-    def flush(self) -> None:
-        """Lines are logged as they come: nothing is held back."""
-
-    def close(self) -> None:
-        self.closed = True
-
-    def isatty(self) -> bool:
-        return False
-
-
-def _report_to_stderr(record: logging.LogRecord) -> None:
-    stream = sys.__stderr__
-    if stream is not None and sys.exc_info()[0] is not None:
-        with contextlib.suppress(OSError):  # a closed terminal cannot be told anything
-            traceback.print_exc(file=stream)
+    def __init__(
+        self,
+        logger: logging.Logger,
+        loglevel: int | str | None = None,
+        *,
+        replaces: TextIO | None = None,
+    ) -> None:
+        level = mlevel(loglevel or logger.level or self.loglevel)
+        super().__init__(logger, level, replaces or sys.__stderr__)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import multiprocessing
 import os
 import re
 import socket
@@ -73,9 +74,15 @@ def host_format(s: str, host: str | None = None, name: str | None = None, **extr
     """
     host = host or gethostname()
     left, _, domain = host.partition(".")
-    return _expand(
-        s, {"h": host, "n": name or left, "d": domain, "i": "0", "I": "", "%": "%", **extra}
-    )
+    index = current_process_index()
+    keys = {"h": host, "n": name or left, "d": domain, "%": "%"}
+    return _expand(s, {**keys, "i": str(index or 0), "I": f"-{index}" if index else "", **extra})
+
+
+def current_process_index(base: int = 1) -> int | None:
+    """The number of this child process in its pool; ``None`` in the parent."""
+    index: int | None = getattr(multiprocessing.current_process(), "index", None)
+    return None if index is None else index + base
 
 
 def _expand(s: str, keys: Mapping[str, str]) -> str:
