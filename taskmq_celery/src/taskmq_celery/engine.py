@@ -25,6 +25,7 @@ from taskmq import JobState, current_task, errors
 from taskmq.codec import Payload
 from taskmq.execution.builtin_tasks import COLLECT, MAP
 from taskmq.model.deliveries import ReleaseInPlace
+from taskmq.pools.forking import flush_standard_streams
 from taskmq.transport import Delivery
 from taskmq_celery.execution.worker_lost import worker_lost_message
 
@@ -63,6 +64,7 @@ class CeleryJob(taskmq.Task[..., Any]):
     """The engine's side of one Celery task: runs whatever is registered under its name."""
 
     rate_scope = "worker"
+    shares_context = True
 
     def __init__(self, app: Any, name: str) -> None:
         self.name = name
@@ -81,16 +83,30 @@ class CeleryJob(taskmq.Task[..., Any]):
         if wait > 0:
             raise ReleaseInPlace("countdown", delay=wait)
         # Looked up at every run: a task may be registered again, and its class be patched.
+        task = self._celery_app._tasks[self.name]
+        exits: list[SystemExit] = []
         try:
-            return run_job(self._celery_app._tasks[self.name], ctx, args, kwargs)
+            return run_job(task, ctx, args, kwargs, exits)
         except SystemExit as error:
-            if ctx.app.child_index is not None:
-                if ctx.cancelled:  # terminated: the worker reports it
-                    raise
-                os.kill(os.getpid(), signal.SIGTERM)  # the child exits after this job
-            lost = lost_error(f"exit code {error.code if isinstance(error.code, int) else 1}", ctx)
-            import_module(TASK_REPORTING).report_lost(*self._subject(ctx), lost)
-            raise lost from None
+            if ctx.app.child_index is not None and ctx.cancelled:
+                raise  # terminated: the worker reports it
+            raise self._exited(task, ctx, error) from None
+        finally:
+            if exits:
+                _act_on_exit(ctx, exits[0])
+
+    def _exited(self, task: Any, ctx: taskmq.TaskContext, error: SystemExit) -> BaseException:
+        """The outcome of a task that raised ``SystemExit`` before it had one."""
+        code = error.code if isinstance(error.code, int) else int(error.code is not None)
+        reruns = task.retry_on_worker_lost or (task.acks_late and task.reject_on_worker_lost)
+        if reruns and ctx.app.child_index is not None:
+            flush_standard_streams()
+            os._exit(code)  # the worker counts it as any other lost child
+        if _act_on_exit(ctx, error) and task.acks_late:
+            return ReleaseInPlace("it has stopped its worker", delay=0.0)
+        lost = lost_error(f"exit code {code}", ctx)
+        import_module(TASK_REPORTING).report_lost(*self._subject(ctx), lost)
+        return lost
 
     def on_failure(self, ctx: taskmq.TaskContext, error: BaseException) -> None:
         # The tracer has reported every other failure, in the process where the task ran.
@@ -114,6 +130,15 @@ class CeleryJob(taskmq.Task[..., Any]):
     def _subject(self, ctx: taskmq.TaskContext) -> tuple[Any, ReceivedJob, str]:
         job = ReceivedJob(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
         return self._celery_app._tasks[self.name], job, ctx.worker
+
+
+def _act_on_exit(ctx: taskmq.TaskContext, error: SystemExit) -> bool:
+    """End a prefork child after this job, or stop the worker. Returns whether the worker stops."""
+    if ctx.app.child_index is None:
+        return bool(import_module(TASK_REPORTING).stop_for_exit(error, ctx.app.config.pool))
+    if not ctx.cancelled:
+        os.kill(os.getpid(), signal.SIGTERM)
+    return False
 
 
 def lost_error(told: object, ctx: taskmq.TaskContext) -> Exception:
@@ -173,6 +198,7 @@ class CeleryEngine(taskmq.App):
     """The engine's side of one Celery app."""
 
     overlaps_children = False
+    survives_fork_server = False
     hard_limit_grace = 0.5
 
     def external_schedules(self) -> Any:

@@ -149,6 +149,15 @@ class WorkerObserver(Protocol):
     def on_stopped(self) -> None:
         """No job is running any more."""
 
+    def before_fork(self) -> None:
+        """See `taskmq.hooks.WorkerHook.before_fork`."""
+
+    def on_child_message(self, job: ReceivedJob, message: bytes) -> None:
+        """See `taskmq.hooks.WorkerHook.on_child_message`."""
+
+    def on_soft_timeout(self, job: ReceivedJob, seconds: float) -> None:
+        """See `taskmq.hooks.WorkerHook.on_soft_timeout`."""
+
     def on_child_start(self, index: int) -> None:
         """In a child process, before its first job."""
 
@@ -208,7 +217,7 @@ class EngineWorker:
         self.has_stopped = False
         self._celery_app = celery_app
         self._taken = TakenJobs(celery_app, self.engine)
-        self._hook = hook = _Hook(celery_app, self.engine, observer, self._taken)
+        self._hook = hook = _Hook(celery_app, self.engine, observer, self._taken, plan.hostname)
         hook.most_taken = plan.most_taken
         self._worker = self._taken.worker = Worker(
             self.engine,
@@ -316,8 +325,14 @@ class _ChildHook(WorkerHook):
 
 class _Hook(_ChildHook):
     def __init__(
-        self, celery_app: Any, engine: App, observer: WorkerObserver, taken: TakenJobs
+        self,
+        celery_app: Any,
+        engine: App,
+        observer: WorkerObserver,
+        taken: TakenJobs,
+        hostname: str,
     ) -> None:
+        self._hostname = hostname
         self._taken = taken
         self._celery_app = celery_app
         self._engine = engine
@@ -325,6 +340,17 @@ class _Hook(_ChildHook):
 
     def on_ready(self, worker: Worker) -> None:
         self._observer.on_ready()
+
+    def before_fork(self, app: App) -> None:
+        self._observer.before_fork()
+
+    def on_child_message(self, delivery: Delivery, message: bytes) -> None:
+        if job := self._received(self._hostname)(delivery):
+            self._observer.on_child_message(job, message)
+
+    def on_soft_timeout(self, delivery: Delivery, seconds: float) -> None:
+        if job := self._received(self._hostname)(delivery):
+            self._observer.on_soft_timeout(job, seconds)
 
     def on_deliveries(self, worker: Worker, deliveries: Sequence[Delivery]) -> list[Delivery]:
         observer = self._observer

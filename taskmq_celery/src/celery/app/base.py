@@ -134,6 +134,8 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         self._discoveries: list[Callable[[], None]] = []
         self._tasks = self._registry(tasks)
         self._engine: Any = None
+        self._on_rejected: Callable[[Any, Exception], None] | None = None
+        """Set by a worker: called with each broker message that is not a valid task."""
         self._eventers: dict[str, Any] = {}  # what tells of the tasks of a worker, by its name
         self._timezone: tzinfo | None = None
         self._pool = None

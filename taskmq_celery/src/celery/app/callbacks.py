@@ -119,7 +119,7 @@ def call_errbacks_of(app: Any, request: dict[str, Any], exc: BaseException) -> N
             backend.store_result(context.id, exc, states.FAILURE, request=context)
         except Exception:
             logger.exception(
-                "Cannot store the outcome of task  in the result backend%s", context.id
+                "Cannot store the outcome of task %s in the result backend", context.id
             )
 
 

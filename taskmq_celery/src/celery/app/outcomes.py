@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from traceback import format_exception, walk_stack
 from types import TracebackType
@@ -15,7 +16,7 @@ from kombu.exceptions import EncodeError
 from celery import signals
 from celery.exceptions import Reject
 from celery.utils.log import get_logger
-from taskmq_celery.execution.request_state import FROM_MESSAGE, GROWTH
+from taskmq_celery.execution.request_state import EXITS, FROM_MESSAGE, GROWTH
 from taskmq_celery.execution.shutdown_deadline import call_bounded
 from taskmq_celery.wire.mode import broker_kind
 
@@ -26,6 +27,7 @@ from .stepwise import capture_step, in_steps, is_step
 
 __all__ = (
     "continue_canvas",
+    "deferring_exit",
     "exception_info",
     "is_from_message",
     "is_reported",
@@ -160,6 +162,19 @@ def exception_info(exc: BaseException) -> Any:
         raise exc
     except Exception:
         return ExceptionInfo()
+
+
+@contextmanager
+def deferring_exit(request: Any) -> Iterator[None]:
+    """Around a hook that runs after the outcome is decided. If it raises ``SystemExit``, the
+    outcome stands, and the worker acts on the exception when the task is over."""
+    try:
+        yield
+    except SystemExit as error:
+        exits = getattr(request, EXITS, None)
+        if not isinstance(exits, list):  # not run by a worker
+            raise
+        exits.append(error)
 
 
 def send_failure(task: Any, request: Any, exc: BaseException, einfo: Any = None) -> None:

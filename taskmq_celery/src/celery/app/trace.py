@@ -57,6 +57,7 @@ from celery.app.log_policies import (
     log_policy_unexpected,
 )
 from celery.app.outcomes import (
+    deferring_exit,
     is_from_message,
     is_reported,
     is_result_ignored,
@@ -147,8 +148,9 @@ class TraceInfo:
         try:
             einfo = ExceptionInfo((kind, self.retval, trace))
             record_retry(task.backend, req, self.retval, einfo.traceback, store=store_errors)
-            task.on_retry(self.retval.exc, req.id, req.args, req.kwargs, einfo)
-            signals.task_retry.send(sender=task, request=req, reason=self.retval, einfo=einfo)
+            with deferring_exit(req):
+                task.on_retry(self.retval.exc, req.id, req.args, req.kwargs, einfo)
+                signals.task_retry.send(sender=task, request=req, reason=self.retval, einfo=einfo)
             name = get_task_name(req, task.name)
             info(LOG_RETRY, {"id": req.id, "name": name, "exc": str(self.retval)})
             return einfo
@@ -165,16 +167,17 @@ class TraceInfo:
                 record_failure(task.backend, req, exc, einfo.traceback, store=store_errors)
             if req.get("_children"):
                 _keep_children(task, req)
-            task.on_failure(exc, req.id, req.args, req.kwargs, einfo)
-            signals.task_failure.send(
-                sender=task,
-                task_id=req.id,
-                exception=exc,
-                args=req.args,
-                kwargs=req.kwargs,
-                traceback=trace,
-                einfo=einfo,
-            )
+            with deferring_exit(req):
+                task.on_failure(exc, req.id, req.args, req.kwargs, einfo)
+                signals.task_failure.send(
+                    sender=task,
+                    task_id=req.id,
+                    exception=exc,
+                    args=req.args,
+                    kwargs=req.kwargs,
+                    traceback=trace,
+                    einfo=einfo,
+                )
             self._log_error(task, req, einfo)
             if call_errbacks:
                 _call_errbacks(task.app, req, exc, einfo.traceback)
@@ -369,7 +372,8 @@ class _Tracer:
         finally:
             try:
                 if signals.task_postrun.receivers:
-                    send_postrun(sender=task, retval=retval, state=state, **told)
+                    with deferring_exit(context):
+                        send_postrun(sender=task, retval=retval, state=state, **told)
             finally:
                 _task_stack.pop()
                 task.pop_request()
@@ -433,7 +437,8 @@ class _Tracer:
         if self.has_on_success:
             self._guard(context, "on_success", retval, uuid, args, kwargs)
         if signals.task_success.receivers:
-            send_success(sender=task, result=retval, runtime=runtime)
+            with deferring_exit(context):
+                send_success(sender=task, result=retval, runtime=runtime)
         return None, retval, runtime, self._log_success(context, retval, runtime)
 
     def _record_success(self, context: Any, uuid: str, retval: Any, encoded: Any) -> None:
@@ -497,7 +502,8 @@ class _Tracer:
         """Call a hook that comes after the outcome is decided: its failure is logged, no more.
         Whoever calls a task eagerly is there to see it."""
         try:
-            getattr(self.task, hook)(*args)
+            with deferring_exit(context):
+                getattr(self.task, hook)(*args)
         except (MemoryError, Reject):
             raise
         except Exception as exc:

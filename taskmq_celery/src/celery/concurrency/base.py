@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from time import monotonic
 from typing import Any, ClassVar
@@ -132,6 +132,8 @@ class BasePool:
     _does_debug = True
     _resize: Callable[[int], Any] | None = None
     """Gives the worker that it belongs to more slots, or less."""
+    _child_pids: Callable[[], Iterable[int]] | None = None
+    """Set by the worker: lists the processes that run its tasks."""
     _waiting: Callable[[], int] | None = None
     """How many tasks wait in the queues of that worker."""
 

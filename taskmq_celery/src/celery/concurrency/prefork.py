@@ -10,20 +10,28 @@ from collections.abc import Callable
 from functools import partial
 from queue import SimpleQueue
 from signal import SIGTERM
-from typing import Any
+from typing import Any, NamedTuple
 
 from billiard.process import current_process
 
 from celery import platforms, signals
 from celery._state import get_current_worker_task
 from celery.exceptions import SoftTimeLimitExceeded
+from celery.local import class_property
 from celery.platforms import EX_OK
+from celery.utils.log import get_logger
 
 from .base import BasePool
 from .calls import CallProcesses
 from .thread import ApplyResult
 
 __all__ = ("TaskPool", "process_destructor", "process_initializer")
+
+logger = get_logger(__name__)
+
+POOL_UNUSED = "%s names a billiard pool class, which is not used: taskmq starts the children."
+    "%s names a billiard pool class, which is not used: taskmq starts the child processes."
+)
 
 _process_hostname: str | None = None
 """In a child: the name of its worker, the sender of the signals of its life."""
@@ -40,6 +48,19 @@ class TaskPool(BasePool):
     engine_pool = "processes"
     _calls: CallProcesses | None = None
     _stopped = False
+    Pool = BlockingPool = class_property(lambda cls: _billiard_pool())
+    """Applications subclass these, mostly to let tasks start processes, which they can here."""
+
+    def start(self) -> None:
+        self._pool = ChildList(self)
+        if any({"Pool", "BlockingPool"} & vars(kind).keys() for kind in _subclasses(type(self))):
+            logger.warning(POOL_UNUSED, type(self).__name__)
+        super().start()
+
+    def child_pids(self) -> list[int]:
+        """The children that run tasks."""
+        pids = () if self._child_pids is None else self._child_pids()
+        return [pid for pid in pids if pid != os.getpid()]
 
     def on_apply(self, *args: Any, **kwargs: Any) -> ApplyResult:
         """Do a call, given as to `BasePool.apply_async`, in one of the processes. Raises
@@ -67,6 +88,7 @@ class TaskPool(BasePool):
     def _get_info(self) -> dict[str, Any]:
         return {
             **super()._get_info(),
+            "processes": self.child_pids(),
             "max-tasks-per-child": self.options.get("maxtasksperchild") or "N/A",
             "put-guarded-by-semaphore": self.putlocks,
             "timeouts": [self.options.get("soft_timeout") or 0, self.options.get("timeout") or 0],
@@ -104,6 +126,40 @@ class TaskPool(BasePool):
             self._calls.terminate()
 
 
+class ChildProcess(NamedTuple):
+    pid: int
+
+    def is_alive(self) -> bool:
+        return True  # only live children are listed
+
+
+class ChildList:
+    """What applications read from billiard's pool, as ``worker.pool._pool``."""
+
+    def __init__(self, pool: TaskPool) -> None:
+        self._task_pool = pool
+
+    @property
+    def _pool(self) -> list[ChildProcess]:
+        return [ChildProcess(pid) for pid in self._task_pool.child_pids()]
+
+    @property
+    def _processes(self) -> int | None:
+        return self._task_pool.limit
+
+
+def _subclasses(kind: type) -> tuple[type, ...]:
+    """The application's classes between ``kind`` and `TaskPool`."""
+    return kind.__mro__[: kind.__mro__.index(TaskPool)]
+
+
+def _billiard_pool() -> type:
+    from billiard.pool import Pool  # slow to import, and rarely needed
+
+    kind: type = Pool
+    return kind
+
+
 def name_process(start_method: str, index: int) -> None:
     """Give this child its name and ``index``, in multiprocessing and in billiard."""
     processes: tuple[Any, ...] = multiprocessing.current_process(), current_process()
@@ -127,7 +183,23 @@ def process_initializer(app: Any, hostname: str) -> None:
     app.set_current()
     app.on_after_fork.send(sender=app)
     app.loader.init_worker_process()
+    _set_up_logging(app, hostname)
     signals.worker_process_init.send(sender=hostname)
+
+
+def _set_up_logging(app: Any, hostname: str) -> None:
+    """From the variables that the worker has set. A fork already has the worker's handlers, and
+    needs new ones only if the log file's name has its index."""
+    logfile = os.environ.get("CELERY_LOG_FILE") or None
+    if logfile and "%i" in logfile.lower():
+        app.log.already_setup = False
+    app.log.setup(
+        int(os.environ.get("CELERY_LOG_LEVEL") or 0),
+        logfile,
+        bool(os.environ.get("CELERY_LOG_REDIRECT")),
+        os.environ.get("CELERY_LOG_REDIRECT_LEVEL") or "WARNING",
+        hostname=hostname,
+    )
 
 
 def process_destructor(pid: int, exitcode: int) -> None:

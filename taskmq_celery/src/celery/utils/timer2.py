@@ -18,6 +18,8 @@ from typing import Any
 from kombu.asynchronous.timer import Entry, logger, to_timestamp
 from kombu.asynchronous.timer import Timer as Schedule
 
+from celery.utils.shutdown_requests import shutdown_on_exit
+
 __all__ = ("Entry", "Schedule", "Timer", "to_timestamp")
 
 
@@ -60,7 +62,8 @@ class Timer(threading.Thread):
                 if delay is None:
                     self.not_empty.wait(1.0)
                 return delay
-        self.schedule.apply_entry(entry)
+        with shutdown_on_exit():
+            self.schedule.apply_entry(entry)
         return None
 
     def run(self) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import importlib
 import json
+import os
 import pickle
 import shutil
 import sys
@@ -29,7 +30,7 @@ from .events import WorkerEvents
 
 __all__ = ("Children", "load_in_child")
 
-INHERITED = ("hostname", "loglevel", "logfile", "task_events", "pool_cls")
+INHERITED = ("hostname", "task_events", "pool_cls")
 
 
 class Children:
@@ -78,6 +79,7 @@ class Children:
             options,
             self.folder,
         )
+        os.environ["FORKED_BY_MULTIPROCESSING"] = "1"  # libraries detect a spawned child by it
         return f"{__name__}:load_in_child", pickle.dumps(state)
 
     def on_child_start(self, index: int) -> None:
@@ -104,8 +106,6 @@ def load_in_child(state: bytes) -> Any:
         importlib.import_module(module)
     worker = SimpleNamespace(app=app, pool_restarts=False, pool_start_method="spawn", **options)
     trace.setup_worker_optimizations(app, worker.hostname)
-    redirect = app.conf.worker_redirect_stdouts, app.conf.worker_redirect_stdouts_level
-    app.log.setup(worker.loglevel, worker.logfile, *redirect, hostname=worker.hostname)
     app._confirm_publishes()
     for fixup in app._fixups:
         if hasattr(fixup, "on_worker_init"):  # Django's connection handling

@@ -7,6 +7,7 @@ import threading
 from kombu.asynchronous import Hub
 
 from celery.utils.log import get_logger
+from celery.utils.shutdown_requests import shutdown_on_exit
 
 __all__ = ("EventLoop",)
 
@@ -41,7 +42,8 @@ class EventLoop(Hub):
     def _run(self) -> None:
         while not self._ended:
             try:
-                self.run_forever()  # type: ignore[no-untyped-call]  # kombu's
+                with shutdown_on_exit():
+                    self.run_forever()  # type: ignore[no-untyped-call]  # kombu's
             except Exception:
                 logger.exception("A callback of the event loop failed")
         self.close()  # type: ignore[no-untyped-call]  # kombu's

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from celery.signals import heartbeat_sent
+from celery.utils.shutdown_requests import shutdown_on_exit
 from celery.utils.sysinfo import load_average
 
 from .state import SOFTWARE_INFO, active_requests, all_total_count
@@ -35,7 +36,8 @@ class Heart:
 
     def _send(self, event: str, retry: bool = True) -> Any:
         if self._send_sent_signal is not None:
-            self._send_sent_signal(sender=self)
+            with shutdown_on_exit():
+                self._send_sent_signal(sender=self)
         active, processed = self.counts()
         return self.eventer.send(
             event,

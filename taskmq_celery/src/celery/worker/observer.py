@@ -6,11 +6,14 @@ from collections.abc import Collection, Sequence
 from threading import Thread
 from typing import TYPE_CHECKING
 
+from celery import signals
+from celery.app.trace import trace_task_ret
+from celery.utils.shutdown_requests import shutdown_on_exit
 from taskmq_celery.execution.custom_strategies import TakenJob
 from taskmq_celery.execution.received_job import ReceivedJob
 
 from . import state, strategy
-from .task_reporting import announce_dropped
+from .task_reporting import announce_dropped, receive_report, report_soft_limit
 
 if TYPE_CHECKING:
     from .worker import WorkController
@@ -25,13 +28,26 @@ class Observer:
         self._controller = controller
 
     def on_ready(self) -> None:
-        self._controller.begin()
+        with shutdown_on_exit():
+            self._controller.begin()
 
     @property
     def wants_received(self) -> bool:
         controller = self._controller
         asked = controller.consumer is not None and bool(controller.consumer.on_task_message)
+        asked = asked or self._signals_eventlet()
         return asked or strategy.is_heard() or controller.events.sends_task_events
+
+    def before_fork(self) -> None:
+        signals.worker_before_create_process.send(sender=self._controller.pool)
+
+    def on_child_message(self, job: ReceivedJob, message: bytes) -> None:
+        with shutdown_on_exit():
+            receive_report(self._controller.app, job, self._controller.hostname, message)
+
+    def on_soft_timeout(self, job: ReceivedJob, seconds: float) -> None:
+        if (task := self._controller.app._tasks.get(job.name)) is not None:
+            report_soft_limit(task, job, self._controller.hostname, seconds)
 
     def on_child_start(self, index: int) -> None:
         self._controller.children.on_child_start(index)
@@ -46,7 +62,16 @@ class Observer:
         theirs = self._controller.strategies.names
         if theirs:
             jobs = [job for job in jobs if job.name not in theirs]
-        strategy.announce(self._controller.consumer, jobs)
+        with shutdown_on_exit():
+            strategy.announce(self._controller.consumer, jobs)
+        if self._signals_eventlet():
+            for job in jobs:
+                call = {"target": trace_task_ret, "args": (job.name, job.id), "kwargs": {}}
+                signals.eventlet_pool_apply.send(sender=self._controller.pool, **call)
+
+    def _signals_eventlet(self) -> bool:
+        is_heard = bool(signals.eventlet_pool_apply.receivers)
+        return is_heard and self._controller.pool_cls.engine_pool == "eventlet"
 
     @property
     def takes(self) -> Collection[str]:

@@ -6,15 +6,13 @@ import threading
 import time
 from typing import Any
 
-from celery.exceptions import WorkerShutdown, WorkerTerminate
-from celery.platforms import EX_OK
 from celery.utils.collections import AttributeDict
 from celery.utils.log import get_logger
+from celery.utils.shutdown_requests import shutdown_on_exit
 from taskmq_celery.wire.kombu_channels import own_channel
 from taskmq_celery.wire.kombu_sockets import SubscriptionCheck, is_py_amqp, socket_options
 from taskmq_celery.wire.mode import broker_kind, is_redis
 
-from . import state
 from .control import Panel
 from .reconnecting import Tries, one_line
 
@@ -194,16 +192,10 @@ class Pidbox:
         """Obey a command, unless it is stopped."""
         if self._is_over:
             return
-        controller = self.consumer.controller
         try:
             self.node.state.is_directed = bool(body.get("destination") or body.get("pattern"))
-            self.node.handle_message(body, message)
-            state.maybe_shutdown()
-        except WorkerTerminate as error:
-            controller.exitcode = _code(error)
-            controller.terminate()
-        except WorkerShutdown as error:
-            controller.stop(exitcode=_code(error))
+            with shutdown_on_exit():
+                self.node.handle_message(body, message)
         except Exception as error:
             # The command was carried out, but its answer did not get away.
             logger.exception("Remote control: cannot reply to %r", body.get("method"))
@@ -221,7 +213,3 @@ gPidbox = Pidbox  # noqa: N816  # Celery's name
 
 class _StoppedError(Exception):
     """It is to end, and does not wait for the broker any more."""
-
-
-def _code(error: SystemExit) -> int:
-    return error.code if isinstance(error.code, int) else EX_OK

@@ -71,6 +71,8 @@ class Request(PooledRequest):
     worker_pid: int | None = None
     time_limits: tuple[float | None, float | None] = (None, None)
     _already_revoked = _is_reported = False
+    _is_engine_job = False
+    """The engine counts and lists such a job by itself."""
     _eta_timer_entry: Any = None
     """What has it run once it is due, if a timer does."""
 
@@ -345,7 +347,8 @@ class Request(PooledRequest):
         """The process ``pid`` has begun with it, at ``time_accepted`` of the monotonic clock."""
         self.worker_pid = pid
         self.time_start = time() - (monotonic() - time_accepted)
-        state.task_accepted(self)
+        if not self._is_engine_job:
+            state.task_accepted(self)
         if not self.task.acks_late:
             self.acknowledge()
         self.send_event("task-started")
@@ -482,7 +485,7 @@ class Request(PooledRequest):
             else:
                 call_errbacks(self.app, context, exc, "")
         except Exception:
-            logger.exception("Cannot store the outcome of task  in the result backend%s", self.id)
+            logger.exception("Cannot store the outcome of task %s in the result backend", self.id)
 
     # -- its message -------------------------------------------------------------------------
 

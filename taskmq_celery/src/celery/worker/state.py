@@ -6,9 +6,11 @@ import os
 import pickle
 import platform
 import shelve
+import sys
 import zlib
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, MutableSet
+from types import ModuleType
 from typing import Any, TypeVar
 
 from kombu.serialization import pickle_protocol
@@ -19,6 +21,7 @@ from celery.app import duplicates
 from celery.app.duplicates import successful_requests
 from celery.exceptions import ImproperlyConfigured, WorkerShutdown, WorkerTerminate
 from celery.utils.collections import LimitedSet
+from celery.utils.shutdown_requests import request_shutdown
 from taskmq_celery.message import stamp_values
 
 __all__ = (
@@ -157,6 +160,29 @@ def maybe_shutdown() -> None:
         raise WorkerTerminate(should_terminate)
     if should_stop is not None and should_stop is not False:
         raise WorkerShutdown(should_stop)
+
+
+class _Module(ModuleType):
+    """Acts on `should_stop` and `should_terminate` when they are assigned, so nothing polls."""
+
+    def __setattr__(self, name: str, value: object) -> None:
+        super().__setattr__(name, value)
+        if name in ("should_stop", "should_terminate"):
+            try:
+                maybe_shutdown()
+            except SystemExit as error:
+                request_shutdown(error)
+
+
+sys.modules[__name__].__class__ = _Module
+
+
+def record_shutdown(exitcode: int | None) -> None:
+    """Show a warm shutdown in `should_stop`, for tasks that poll it; ``None`` clears the flags."""
+    global should_stop, should_terminate
+    should_stop = exitcode
+    if exitcode is None:
+        should_terminate = None
 
 
 def merge_revoked(ids: Any) -> None:

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from kombu.asynchronous.timer import to_timestamp
+from kombu.message import Message as KombuMessage
 from kombu.utils.functional import LRUCache
 from kombu.utils.imports import symbol_by_name
 
@@ -16,9 +17,11 @@ from celery.app import trace
 from celery.exceptions import InvalidTaskError
 from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
+from celery.utils.shutdown_requests import shutdown_on_exit
 from celery.utils.time import timezone
 from taskmq_celery.control.revocation import REVOKED_HEADER
 from taskmq_celery.execution.request_state import as_given
+from taskmq_celery.wire.messages import BrokerMessage
 
 from . import state
 from .request import Request, create_request_cls
@@ -31,6 +34,9 @@ consumer_logger = get_logger("celery.worker.consumer.consumer")
 
 refused: Any = LRUCache(1000)
 """The requests of revoked jobs, until the store has dropped them: it may keep no record."""
+
+received_requests: Any = LRUCache(256)
+"""Custom requests that ``task_received`` was sent for, by job id, until their jobs start."""
 
 UNKNOWN_TASK = """Received unregistered task of type %r.
 It stays in its queue for a worker that knows it: job %s.
@@ -103,6 +109,8 @@ def announce(consumer: Any, jobs: Sequence[Any]) -> None:
             continue
         if signals.task_received.receivers or consumer.on_task_message:
             request = _request(consumer, job, task)
+            if type(request) is not Request:
+                received_requests[job.delivery.job_id] = request
             signals.task_received.send(sender=consumer, request=request)
             for told in list(consumer.on_task_message):
                 told(request)
@@ -111,6 +119,13 @@ def announce(consumer: Any, jobs: Sequence[Any]) -> None:
         if logger.isEnabledFor(logging.INFO):
             fields = {"id": job.id, "name": job.name, "eta": job.eta, **_texts(job)}
             logger.info(trace.LOG_RECEIVED, fields, extra={"data": fields})
+
+
+def announce_rejected(consumer: Any, message: BrokerMessage, error: Exception) -> None:
+    """Send ``task_rejected`` for a broker message that is not a valid task."""
+    fields = {name: value for name, value in message._asdict().items() if name != "is_plain"}
+    with shutdown_on_exit():
+        signals.task_rejected.send(sender=consumer, message=KombuMessage(**fields), exc=error)
 
 
 def remembers_revoked() -> bool:
@@ -158,7 +173,9 @@ def request_of(app: Any, hostname: str, job: Any, task: Any) -> Any:
     """The job as the request of a task, which is ``None`` if nobody knows it."""
     kind = Request if task is None else _request_class(task)
     task = app.Task() if task is None else task
-    return kind(Message(job), app=app, hostname=hostname, task=task)
+    request = kind(Message(job), app=app, hostname=hostname, task=task)
+    request._is_engine_job = True
+    return request
 
 
 def active_request(app: Any, hostname: str, running: Any) -> Any:

@@ -1,11 +1,10 @@
-"""Report the end of a task outside the tracer: to a custom ``Task.Request``, after a hard time
-limit, and for a message that was revoked or lost."""
+"""Report the end of a task outside the tracer: after a time limit or ``SystemExit``, and for a
+message that was revoked or lost."""
 
 from __future__ import annotations
 
 import logging
-import os
-import time
+import pickle
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -16,47 +15,56 @@ from celery.app.callbacks import call_errbacks
 from celery.app.context import Context
 from celery.app.outages import requeue_on_outage
 from celery.app.outcomes import exception_info, is_from_message, is_reported, send_failure
-from celery.exceptions import TaskRevokedError, Terminated, TimeLimitExceeded, WorkerLostError
+from celery.exceptions import (
+    TaskRevokedError,
+    Terminated,
+    TimeLimitExceeded,
+    WorkerLostError,
+    WorkerShutdown,
+    WorkerTerminate,
+)
+from celery.platforms import EX_FAILURE
+from celery.utils.shutdown_requests import request_shutdown
 from taskmq_celery.control.revocation import claim_unannounced
 from taskmq_celery.execution.dropped_tasks import job_of
 from taskmq_celery.results.records import records_of
 
-from .request import Request
-from .strategy import refused, request_of
+from .custom_requests import call_hook, running_request, take_request
+from .strategy import refused
 
 __all__ = (
     "announce_dropped",
     "announce_unheld",
-    "own_request",
+    "receive_report",
     "report_hard_limit",
     "report_lost",
-    "report_outcome",
     "report_revoked",
     "report_soft_limit",
     "report_unfinished",
+    "stop_for_exit",
 )
 
 logger = logging.getLogger("celery.worker.request")
 
-DEFAULT = (Request, "celery.worker.request:Request", "celery.worker.request.Request")
+LOST = "lost"
+"""The message of a child whose task raised ``SystemExit``. Other messages name a request hook."""
 
 
-def own_request(task: Any, job: Any, hostname: str) -> Any:
-    """The request of a job whose task has a class of its own; ``None`` if it has not."""
-    if task.Request in DEFAULT:
-        return None
-    request = request_of(task.app, hostname, job, task)
-    _guarded(request, lambda: request.on_accepted(os.getpid(), time.monotonic()))
-    return request
-
-
-def report_outcome(request: Any, answer: Any) -> None:
-    """Tell it what the tracer gave. It may do what it likes, but the job ends as it has."""
-    if answer.info is None and answer.runtime is not None:
-        end = 0, answer.retstr, answer.runtime
+def receive_report(app: Any, job: Any, hostname: str, message: bytes) -> None:
+    """In the worker: act on a message from the child that runs this job."""
+    task = app._tasks[job.name]
+    kind, args = pickle.loads(message)  # noqa: S301  # from our own child
+    if kind == LOST:
+        report_lost(task, job, hostname, *args)
     else:
-        end = 1, answer.retval, answer.runtime
-    _guarded(request, lambda: request.on_success(end))
+        call_hook(task, job, hostname, kind, *args)
+
+
+def stop_for_exit(error: SystemExit, pool: str) -> bool:
+    """Stop the worker if a task's ``SystemExit`` does that in this pool; return whether it does."""
+    if isinstance(error, (WorkerShutdown, WorkerTerminate)):
+        return pool in ("solo", "eventlet", "gevent") and request_shutdown(error)
+    return pool == "solo" and request_shutdown(SystemExit(EX_FAILURE))
 
 
 def report_hard_limit(task: Any, job: Any, hostname: str, seconds: float) -> None:
@@ -69,7 +77,7 @@ def report_hard_limit(task: Any, job: Any, hostname: str, seconds: float) -> Non
 
 def report_soft_limit(task: Any, job: Any, hostname: str, seconds: float) -> None:
     """Report a task that was interrupted at its soft time limit."""
-    request = request_of(task.app, hostname, job, task)
+    request = running_request(task, job, hostname)
     limit = int(seconds) if seconds == int(seconds) else seconds
     _guarded(request, lambda: request.on_timeout(True, limit))
 
@@ -82,6 +90,9 @@ def _call_on_failure(request: Any, error: Exception) -> None:
 
 def report_lost(task: Any, job: Any, hostname: str, error: Exception) -> None:
     """Report a task whose process died, and that will not run again."""
+    if job.send_to_worker is not None:
+        job.send_to_worker(pickle.dumps((LOST, (error,))))
+        return
     request = _reporting_request(task, job, hostname)
     _guarded(request, lambda: request.on_failure(exception_info(error)))
 
@@ -92,7 +103,7 @@ def report_revoked(task: Any, job: Any, hostname: str, signum: int | None) -> No
     report_unfinished(task.app, job.full_request, states.REVOKED, error)
     _announce_revoked(task.app, hostname, job.full_request, signum=signum, expired=not signum)
     if signum:
-        _call_on_failure(request_of(task.app, hostname, job, task), Terminated(-signum))
+        _call_on_failure(take_request(task, job, hostname), Terminated(-signum))
 
 
 def announce_dropped(app: Any, hostname: str, job_id: str, name: str, reason: str) -> None:
@@ -140,7 +151,7 @@ def _send_event(app: Any, hostname: str, task: Any, type: str, **fields: Any) ->
 
 def _reporting_request(task: Any, job: Any, hostname: str) -> Any:
     """A request whose ``on_timeout`` and ``on_failure`` report a job that the engine settles."""
-    request = request_of(task.app, hostname, job, task)
+    request = take_request(task, job, hostname)
     request.eventer = getattr(task.app._eventers.get(hostname), "dispatcher", None)
     request.acknowledged = True
     request._report_to_backend = partial(

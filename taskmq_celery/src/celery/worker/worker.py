@@ -7,6 +7,7 @@ import os
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, ClassVar
 
 from celery import bootsteps, signals
@@ -14,6 +15,7 @@ from celery.exceptions import TaskRevokedError, WorkerShutdown, WorkerTerminate
 from celery.platforms import EX_FAILURE, EX_OK, Pidfile, create_pidlock
 from celery.utils.log import get_logger
 from celery.utils.nodenames import default_nodename, node_format
+from celery.utils.shutdown_requests import listening
 from celery.utils.text import str_to_list
 from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.control.inspection import Inspection
@@ -30,7 +32,7 @@ from .observer import Observer
 from .reconnecting import NO_RETRY, Tries
 from .startup_options import StartupOptions
 from .strategies import Strategies
-from .strategy import active_request, request_of
+from .strategy import active_request, announce_rejected, request_of
 from .task_reporting import announce_unheld
 
 __all__ = ("WorkController",)
@@ -215,12 +217,12 @@ class WorkController(StartupOptions):
         if self.pidfile:
             self.pidlock = create_pidlock(node_format(self.pidfile, self.hostname))
         try:
-            self._run()
-        except WorkerTerminate as error:
-            self.exitcode = _code(error)
-        except WorkerShutdown as error:
+            with listening(self._stop_for):
+                self._run()
+        except SystemExit as error:
             self.exitcode = _code(error)
         finally:
+            state.record_shutdown(None)
             self.state_name = "terminating"
             if self.pidlock is not None:
                 self.pidlock.release()
@@ -228,6 +230,13 @@ class WorkController(StartupOptions):
         signals.worker_shutdown.send(sender=self)
         if self.exitcode is None:
             self.exitcode = EX_OK
+
+    def _stop_for(self, error: SystemExit) -> None:
+        if isinstance(error, WorkerTerminate):
+            self.exitcode = _code(error)
+            self.terminate()
+        else:
+            self.stop(exitcode=_code(error))
 
     def _check_broker(self) -> None:
         """Raises `WorkerShutdown` if the broker cannot be reached and is not to be tried again
@@ -265,6 +274,7 @@ class WorkController(StartupOptions):
             self._check_broker()
         self._engine = EngineWorker(self.app, self._plan(), Observer(self))
         self._engine.engine.child_factory = self.children.factory
+        self.app._on_rejected = partial(announce_rejected, self.consumer)
         self.app._is_green_worker = self.pool_cls.is_green
         self.on_start()
         self.state_name = "running"
@@ -285,6 +295,7 @@ class WorkController(StartupOptions):
                     sender=None, pid=os.getpid(), exitcode=self.exitcode or EX_OK
                 )
             state.active_requests.engine_view = state.reserved_requests.engine_view = list
+            self.app._on_rejected = None
             self.children.close()
             self.on_end()
 
@@ -429,6 +440,7 @@ class WorkController(StartupOptions):
         self.state_name = "closing"
         if not self._stopping:
             self._stopping = True
+            state.record_shutdown(self.exitcode or EX_OK)
             self.signal_consumer_close()
             self.on_close()
 
@@ -496,4 +508,5 @@ class WorkController(StartupOptions):
 
 
 def _code(error: SystemExit) -> int:
-    return error.code if isinstance(error.code, int) else EX_OK
+    """The exit status that Python would give the process for this exception."""
+    return int(error.code if isinstance(error.code, int) else error.code is not None)

@@ -50,7 +50,7 @@ def report_dropped(app: Any, task_ids: Sequence[str]) -> None:
                 _report_outcome(app, record)
             except Exception:
                 logger.exception(
-                    "Cannot store the outcome of task  in the result backend%s", record.id
+                    "Cannot store the outcome of task %s in the result backend", record.id
                 )
 
 
@@ -120,4 +120,4 @@ def report_unknown_revoked(app: Any, task_ids: Sequence[str]) -> None:
             if backend.get_state(task_id) == PENDING:
                 backend.mark_as_revoked(task_id, "revoked")
         except Exception:
-            logger.exception("Cannot store the outcome of task  in the result backend%s", task_id)
+            logger.exception("Cannot store the outcome of task %s in the result backend", task_id)

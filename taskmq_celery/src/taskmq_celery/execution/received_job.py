@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from taskmq.envelope import Envelope
@@ -49,6 +50,12 @@ class ReceivedJob:
     def name(self) -> str:
         """The task's name."""
         return self._envelope.task
+
+    @property
+    def send_to_worker(self) -> Callable[[bytes], None] | None:
+        """In a prefork child that runs this job: sends a message to the main process."""
+        send: Callable[[bytes], None] | None = self._app.send_to_worker
+        return send
 
     @property
     def queue(self) -> str:

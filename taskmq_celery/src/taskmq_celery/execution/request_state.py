@@ -24,6 +24,8 @@ SUCCESSORS = "_successors"
 """The key of a `successors.Successors`, while the body of a native job runs."""
 RESULT_SLOT = "_result_slot"
 """The key of a `ResultSlot`, if the worker can store results with its settlements."""
+EXITS = "_exits"
+"""The key of a list for each ``SystemExit`` that a hook raises after the outcome is decided."""
 RUN_STATE_KEYS = frozenset(
     {
         PENDING_RETRY,
@@ -36,6 +38,7 @@ RUN_STATE_KEYS = frozenset(
         FROM_MESSAGE,
         RESULT_SLOT,
         SUCCESSORS,
+        EXITS,
     }
 )
 

@@ -52,6 +52,7 @@ from .received_job import ReceivedJob
 from .request_fields import request_dict
 from .request_state import (
     CHECK_RESULT,
+    EXITS,
     GROWTH,
     PENDING_RETRY,
     PREVIOUS_RESULT,
@@ -80,6 +81,7 @@ TRACE, CALLBACKS, REPLACING = (
     "celery.app.replacing",
 )
 EXCEPTIONS, TASK_REPORTING = "celery.exceptions", "celery.worker.task_reporting"
+CUSTOM_REQUESTS = "celery.worker.custom_requests"
 REQUEST = "celery.worker.request:Request"
 """What ``Task.Request`` is unless a program has a class of its own."""
 
@@ -88,8 +90,17 @@ RESULTS = "taskmq_celery.results.meta"
 package is a layer below ``celery``."""
 
 
-def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dict[str, Any]) -> Any:
-    """Run ``celery_task`` for one delivery; gives its value or raises what the engine acts upon."""
+def run_job(
+    celery_task: Any,
+    ctx: TaskContext,
+    args: Iterable[Any],
+    kwargs: dict[str, Any],
+    exits: list[SystemExit],
+) -> Any:
+    """Run ``celery_task`` for one delivery; return its value or raise what the engine acts upon.
+
+    A ``SystemExit`` that comes after the outcome is decided is added to ``exits``.
+    """
     trace = celery_task.__trace__ or _tracer(celery_task, ctx.worker)
     request = request_dict(celery_task.app.conf, ctx.envelope, ctx.delivery, ctx.worker)
     if BODY in ctx.envelope.headers:
@@ -97,6 +108,7 @@ def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dic
     if NEXT in ctx.envelope.headers or LINKS in ctx.envelope.headers:
         request[SUCCESSORS] = Successors(celery_task.app, ctx)
         del request["chain"], request["callbacks"]  # loaded on first use
+    request[EXITS] = exits
     done: list[Any] = []
     if request["delivery_info"]["redelivered"]:
         request[PREVIOUS_RESULT] = done
@@ -110,8 +122,8 @@ def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dic
     told = eventer is not None and eventer.sends_events_for(celery_task)
     own = None
     if celery_task.Request != REQUEST:
-        job = ReceivedJob(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
-        own = import_module(TASK_REPORTING).own_request(celery_task, job, ctx.worker)
+        own = celery_task, ReceivedJob(ctx.app, ctx.delivery, ctx.envelope, ctx.worker), ctx.worker
+        import_module(CUSTOM_REQUESTS).report_accepted(*own)
     slot = request[RESULT_SLOT] = _result_slot(ctx, is_observed=own is not None)
     if told:
         eventer.tell("task-started", uuid=request["id"])
@@ -130,7 +142,7 @@ def run_job(celery_task: Any, ctx: TaskContext, args: Iterable[Any], kwargs: dic
             eventer.hold_for(celery_task.backend, record.key)
         eventer.ended(request["id"], answer, acked=celery_task.acks_late is False)
     if own is not None:
-        import_module(TASK_REPORTING).report_outcome(own, answer)
+        import_module(CUSTOM_REQUESTS).report_outcome(*own, answer)
     growth.is_over = True
     outcome = answer.info
     if outcome is not None and outcome.state == "RETRY":
@@ -163,7 +175,8 @@ def _result_slot(ctx: TaskContext, *, is_observed: bool) -> ResultSlot | None:
 
 
 def _reached_soft_limit(ctx: TaskContext, answer: Any) -> bool:
-    if ctx.app.config.pool in ("solo", "threads"):
+    """Only for green pools: the processes pool reports it at the time, and the rest has none."""
+    if ctx.app.config.pool not in ("eventlet", "gevent"):
         return False
     error = getattr(answer.info, "retval", None)
     return isinstance(error, SoftTimeLimitExceeded) or (ctx.remaining() or 0.0) <= TIMER_SLACK

@@ -118,6 +118,21 @@ class MessageReader:
         except Exception as error:  # serializers and other producers' fields can raise anything
             raise MalformedMessage(f"{type(error).__name__}: {error}") from error
 
+    def admit(
+        self,
+        message: BrokerMessage,
+        queue: str,
+        job_id: str | None = None,
+        enqueued_at: float | None = None,
+    ) -> Sealed:
+        """Like `read`, for a worker that has taken the message: a refusal is reported to it."""
+        try:
+            return self.read(message, queue, job_id, enqueued_at)
+        except MalformedMessage as error:
+            if self._app._on_rejected is not None:
+                self._app._on_rejected(message, error)
+            raise
+
     def _load_settings(self) -> None:
         conf = self._app.conf
         if self._revision != conf.revision:

@@ -20,6 +20,7 @@ from celery.platforms import EX_FAILURE
 from celery.utils.functional import noop
 from celery.utils.log import get_logger
 from celery.utils.nodenames import gethostname
+from celery.utils.shutdown_requests import shutdown_on_exit
 from celery.utils.time import rate
 from celery.worker.reconnecting import Tries
 from celery.worker.state import (
@@ -307,7 +308,8 @@ class Consumer(MessageHandling):
                     self._begin_consumers_anew()
                     lost = False
                 self._beat_heart()
-                self.connection.drain_events(timeout=DRAIN)
+                with shutdown_on_exit():
+                    self.connection.drain_events(timeout=DRAIN)
             except TimeoutError:
                 continue
             except Exception as error:

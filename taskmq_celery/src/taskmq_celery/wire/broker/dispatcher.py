@@ -125,7 +125,7 @@ class Dispatcher:
         try:
             if fetched.error is not None:
                 raise MalformedMessage(fetched.error)
-            sealed = self._reader.read(fetched.message, fetched.queue)
+            sealed = self._reader.admit(fetched.message, fetched.queue)
         except MalformedMessage as error:
             logger.critical("Can't decode message body: %s [queue:%r]", error, fetched.queue)
             keep_dead_letter(driver, fetched, "malformed", describe(error))

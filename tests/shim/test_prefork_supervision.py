@@ -1,0 +1,106 @@
+"""What a prefork worker does beyond Celery's: subprocesses, group signals and failing hooks."""
+
+import os
+import signal
+
+import psutil
+import pytest
+from tests.inventory.conftest import deployments
+from tests.waiting import wait_for
+
+SUBPROCESSES = """
+import subprocess
+
+@app.task(name="convert")
+def convert():
+    stubborn = "trap '' TERM; sleep 600 & echo $!; wait"
+    shell = subprocess.Popen(stubborn, shell=True, stdout=subprocess.PIPE)
+    cleaning = "trap 'touch cleaned; exit' TERM; echo; sleep 600 & wait"
+    polite = subprocess.Popen(cleaning, shell=True, stdout=subprocess.PIPE)
+    polite.stdout.readline()
+    detached = subprocess.Popen(["sleep", "600"], start_new_session=True)
+    note("started", [[shell.pid, int(shell.stdout.readline()), polite.pid], detached.pid])
+    shell.wait()
+"""
+
+
+@pytest.fixture
+def deploy(tmp_path_factory, require_server):
+    with deployments(tmp_path_factory, require_server) as deploy:
+        yield deploy
+
+
+def is_running(process):
+    try:
+        return process.status() != psutil.STATUS_ZOMBIE
+    except psutil.NoSuchProcess:
+        return False
+
+
+@pytest.mark.parametrize("ending", ["time_limit", "TERM", "KILL", "cold_shutdown"])
+def test_subprocesses_end_with_their_task_unless_they_detached(deploy, ending):
+    site = deploy(SUBPROCESSES)
+    worker = site.worker()
+    site.client(f"result = convert.apply_async(time_limit={5 if ending == 'time_limit' else 600})")
+    [(pids, detached_pid)] = site.notes("started", 1)
+    attached, detached = list(map(psutil.Process, pids)), psutil.Process(detached_pid)
+    try:
+        if ending == "cold_shutdown":
+            worker.stop(signal.SIGQUIT)
+        elif ending != "time_limit":
+            site.client(f"result.revoke(terminate=True, signal={ending!r})")
+        wait_for(lambda: not any(map(is_running, attached)), "the end of the subprocesses")
+        assert (site.folder / "cleaned").exists()
+        assert is_running(detached)
+    finally:
+        detached.kill()
+
+
+def test_ctrl_c_reaches_the_worker_once(deploy):
+    site = deploy("""
+        @signals.worker_shutting_down.connect
+        def stopping(how, **_):
+            note("stopping", how)
+
+        @app.task(name="slow")
+        def slow():
+            note("started")
+            wait_at("gate")
+            time.sleep(1)  # a relayed signal would come meanwhile
+            return "finished"
+    """)
+    worker = site.worker()
+    site.client("result = slow.delay()")
+    site.notes("started", 1)
+    os.killpg(worker.pid, signal.SIGINT)
+    site.notes("stopping", 1)
+    site.open_gate()
+    assert worker.exit_code() == 1
+    assert site.client("result.get()") == "finished"
+    assert site.notes("stopping") == ["Warm"]
+
+
+def test_a_failing_pre_fork_hook_or_request_hook_stops_nothing(deploy):
+    site = deploy("""
+        from celery.worker.request import Request
+        signals.worker_before_create_process.connect(lambda **_: 1 / 0, weak=False)
+
+        class Broken(Request):
+            def on_accepted(self, *_):
+                raise RuntimeError("a broken hook")
+
+        @app.task(name="one", Request=Broken)
+        def one():
+            return 1
+    """)
+    worker = site.worker("--max-tasks-per-child", "1")
+    assert site.client("[one.delay().get() for _ in range(3)]") == [1, 1, 1]
+    assert worker.wait_for("ZeroDivisionError")
+    assert worker.wait_for("a broken hook")
+
+
+def test_an_exit_in_worker_process_init_is_reported_with_its_reason(deploy):
+    site = deploy("signals.worker_process_init.connect(lambda **_: sys.exit('no db'), weak=False)")
+    worker = site.start("-A", "proj", "worker", "-c", "1")
+    assert worker.exit_code() != 0
+    assert "no db" in worker.output
