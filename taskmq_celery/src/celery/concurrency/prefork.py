@@ -30,8 +30,6 @@ __all__ = ("TaskPool", "process_destructor", "process_initializer")
 logger = get_logger(__name__)
 
 POOL_UNUSED = "%s names a billiard pool class, which is not used: taskmq starts the children."
-    "%s names a billiard pool class, which is not used: taskmq starts the child processes."
-)
 
 _process_hostname: str | None = None
 """In a child: the name of its worker, the sender of the signals of its life."""
