@@ -12,7 +12,10 @@ from typing import Any
 
 import pytest
 
+from celery.app.task import Context
+from celery.backends import elasticsearch, gcs
 from celery.backends.azureblockblob import AzureBlockBlobBackend
+from celery.backends.base import KeyValueStoreBackend
 from celery.backends.cosmosdbsql import CosmosDBSQLBackend
 from celery.backends.dynamodb import DynamoDBBackend
 from celery.backends.elasticsearch import _Client
@@ -96,3 +99,48 @@ def test_elasticsearch_9_is_called_in_its_own_way() -> None:
         {**place, "doc": {"result": 1}, **version},
     )
     assert client.info() == ("info", {})
+
+
+@pytest.mark.parametrize("value", [False, 0, "", []])
+def test_elasticsearch_reads_the_false_values_that_celery_stores_unencoded(
+    make_app, monkeypatch, value
+):
+    monkeypatch.setattr(elasticsearch, "elasticsearch", Recorder())
+    app = make_app()
+    app.conf.elasticsearch_save_meta_as_text = False
+    backend = elasticsearch.ElasticsearchBackend(app=app)
+    assert backend.decode({"result": value}) == {"result": value}
+    assert backend.decode(backend.encode({"result": value})) == {"result": value}
+
+
+class GCSInMemory(gcs.GCSBackend):
+    def __init__(self, app):
+        KeyValueStoreBackend.__init__(self, app=app)
+        self.blobs, self.count = {}, 0
+        self.get, self.set = self.blobs.get, self.blobs.__setitem__
+        self.delete = lambda key: self.blobs.pop(key, None)
+        self._threadpool_maxsize = 1
+
+    def incr(self, key):
+        self.count += 1
+        return self.count
+
+    def expire(self, key, value):
+        pass
+
+
+def test_gcs_completes_a_chord_whose_body_does_not_carry_its_size(make_app):
+    app, joined = make_app(), []
+    app.conf.update(task_always_eager=True, task_store_eager_result=True)
+    backend = GCSInMemory(app)
+
+    @app.task
+    def body(values):
+        joined.append(values)
+
+    parts = [app.AsyncResult(name, backend=backend) for name in "ab"]
+    backend.save_group("header", app.GroupResult("header", parts))
+    app.backend = backend
+    for name in "ab":
+        backend.mark_as_done(name, name, Context(id=name, group="header", chord=body.s()))
+    assert joined == [["a", "b"]]

@@ -134,12 +134,12 @@ class CassandraBackend(BaseBackend):
                 self._session = session  # it is a good one, whatever became of the table
 
     def _connect(self) -> Any:
-        options = {"port": self.port, "auth_provider": self.auth_provider, **self.cassandra_options}
+        options = {"auth_provider": self.auth_provider, **self.cassandra_options}
         make = cassandra.cluster.Cluster
         if self.bundle_path:
             cluster = make(cloud={"secure_connect_bundle": self.bundle_path}, **options)
         else:
-            cluster = make(self.servers, **options)
+            cluster = make(self.servers, **{"port": self.port, **options})
         try:
             session = cluster.connect(self.keyspace)
         except Exception:

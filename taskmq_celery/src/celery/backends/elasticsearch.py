@@ -223,6 +223,6 @@ class ElasticsearchBackend(KeyValueStoreBackend):
         if not isinstance(payload, dict):
             return super().decode(payload)
         for name in ENCODED:
-            if payload.get(name) is not None:
+            if payload.get(name):  # Celery stores false values, such as False, unencoded
                 payload[name] = super().decode(payload[name])
         return payload

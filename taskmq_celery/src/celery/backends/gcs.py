@@ -224,14 +224,15 @@ class GCSBackend(KeyValueStoreBackend):
 
     def on_chord_part_return(self, request: Any, state: Any, result: Any, **kwargs: Any) -> None:
         """Count a part; the saved results are looked for when it was the last."""
-        if can_requeue():
-            super().on_chord_part_return(request, state, result, **kwargs)
-            return
         if not request.group:
             return
+        size = request.chord.get("chord_size")
+        if size is None or can_requeue():
+            super().on_chord_part_return(request, state, result, **kwargs)
+            return
         key = self.get_key_for_chord(request.group)
-        count, size = self.incr(key), request.chord.get("chord_size")
-        if size is None or count < size:
+        count = self.incr(key)
+        if count < size:
             return
         if count > size:
             logger.warning("Chord %s has %s parts, and %s ended", request.group, size, count)
