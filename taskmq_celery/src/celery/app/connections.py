@@ -7,7 +7,10 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
+from kombu.exceptions import LimitExceeded
 from kombu.utils.imports import symbol_by_name
+
+from taskmq_celery.wire.pool_timeout import pool_timeout_error
 
 from .kombu_without_lua import tolerate_denied_scripts
 
@@ -191,7 +194,7 @@ class Connected:
 
     @contextmanager
     def _acquired(self) -> Iterator[Any]:
-        with self.pool.acquire(block=True) as connection:
+        with self._acquire_from(self.pool) as connection:
             yield connection
 
     @contextmanager
@@ -201,8 +204,14 @@ class Connected:
 
     @contextmanager
     def _acquired_producer(self) -> Iterator[Any]:
-        with self.producer_pool.acquire(block=True) as producer:
+        with self._acquire_from(self.producer_pool) as producer:
             yield producer
+
+    def _acquire_from(self, pool: Any) -> Any:
+        try:
+            return pool.acquire(block=True, timeout=self.conf.broker_pool_acquire_timeout)
+        except LimitExceeded as error:
+            raise pool_timeout_error(self.conf) from error
 
     def _forget_pool(self) -> None:
         """Open new connections from now on. Closing the old ones would hang if they are dead."""

@@ -173,7 +173,8 @@ class RPCBackend(NativeBackend):
         is_plain = self.app._confirms_publishes and not (self.persistent or options["declare"])
         sender = reply_sender(self.app) if is_plain else None
         for unsent in [publish] if sender is None else sender.send(publish):
-            with self.app.producer_or_acquire() as producer:
+            # A reply has no caller to fail, so broker_pool_acquire_timeout does not apply.
+            with self.app.producer_pool.acquire(block=True) as producer:
                 unsent(producer, retry_policy=self.retry_policy, retry=True)
 
     # -- in the caller -----------------------------------------------------------------------

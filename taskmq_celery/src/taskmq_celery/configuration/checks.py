@@ -44,7 +44,6 @@ NOT_USED_ON_REDIS: Mapping[str, str] = {
     "task_acks_on_failure": "a failed task is kept as a dead letter",
     "worker_cancel_long_running_tasks_on_connection_loss": "a running task keeps its lease",
     "broker_channel_error_retry": "a running worker always reconnects",
-    "broker_failover_strategy": "workers try the servers in the order in which they are listed",
     "worker_eta_task_limit": "delayed tasks wait in the store, not in the worker",
 }
 _MESSAGING = (

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from celery import bootsteps
+from celery.worker.reconnecting import stop_if_out_of_retries
 from taskmq_celery.engine import engine_for
 from taskmq_celery.wire.mode import broker_kind, is_plain_broker
 
@@ -30,10 +32,13 @@ class Tasks(bootsteps.StartStopStep):
     def start(self, c: Any) -> None:
         """Returns when the queues are declared and consumed, or the worker stops."""
         c.update_strategies()
-        uses_kombu = broker_kind(c.app.conf) == "kombu"
-        if not (uses_kombu and getattr(c.controller, "runs", False) is True):
+        kind = broker_kind(c.app.conf)
+        if kind == "store" or getattr(c.controller, "runs", False) is not True:
             return
         transport: Any = engine_for(c.app).transport
+        if kind == "redis":
+            transport.intake.on_outage = partial(stop_if_out_of_retries, c)
+            return
         consumer = transport.queues.consume(c.hostname, BrokerLink(c))
         # A job store delivers without the broker, so its worker does not wait for long.
         consumer.started.wait(STORE_START_TIMEOUT if transport.chosen else None)

@@ -35,7 +35,7 @@ from taskmq_celery.wire.forwarding import ForwardingTransport, with_fields
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
 
 from .failure_budget import budgeted_failures, dead_letter_bytes
-from .list_consumer import ListConsumer
+from .list_consumer import ListConsumer, OnOutage
 from .payloads import parse_payload
 from .revocations import is_revoked
 
@@ -76,16 +76,22 @@ class Intake(ForwardingTransport):
         self._queues: list[str] = []
         self._unsent: list[Settlement] = []
         self._consumers: set[ListConsumer] = set()
+        self.on_outage: OnOutage | None = None
+        """Set by a worker, which may be listening already."""
 
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
     ) -> Listener:
         if jobs or kinds or not queues:  # not a worker
             return self._store.listen(queues, jobs, kinds)
-        consumer = ListConsumer(self._app, self._store, queues)
+        consumer = ListConsumer(self._app, self._store, queues, self._report_outage)
         consumer.listener.on_close.append(lambda: self._consumers.discard(consumer))
         self._consumers.add(consumer)
         return consumer.listener
+
+    def _report_outage(self, error: Exception, seconds: float) -> None:
+        if self.on_outage is not None:
+            self.on_outage(error, seconds)
 
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
         report = self._store.maintain(limit)

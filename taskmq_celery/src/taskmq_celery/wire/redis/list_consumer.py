@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import time
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from typing import Any
+
+import redis.exceptions
 
 from taskmq.errors import TransportError
 from taskmq.transports.redis.errors import FAILURES
@@ -17,7 +20,10 @@ from .kombu_queues import KombuQueues, log_reconnect
 from .pipelines import Options, Pipelines
 from .settings import connection_options
 
-__all__ = ["ListConsumer"]
+__all__ = ["ListConsumer", "OnOutage"]
+
+OnOutage = Callable[[Exception, float], None]
+"""Gets each connection error, and the seconds since the connection was lost."""
 
 
 class ListConsumer:
@@ -26,8 +32,11 @@ class ListConsumer:
     Raises `TransportError` if it cannot connect.
     """
 
-    def __init__(self, app: Any, store: InboundStore, queues: Sequence[str]) -> None:
-        self._app, self._store = app, store
+    def __init__(
+        self, app: Any, store: InboundStore, queues: Sequence[str], on_outage: OnOutage
+    ) -> None:
+        self._app, self._store, self._on_outage = app, store, on_outage
+        self._lost_at: float | None = None
         self._queues = KombuQueues(app, store.lists.prefix, queues)
         fanout = FanoutReader(app, store.lists, queues, store.push_temporary)
         try:
@@ -39,8 +48,17 @@ class ListConsumer:
             raise
         self.listener.on_close.append(fanout.close)
         self.listener.on_reconnect = self._on_reconnect
+        self.listener.on_failure = self._on_failure
+
+    def _on_failure(self, error: Exception) -> None:
+        """A late reply is no lost connection: Celery's worker waits for a server that pauses."""
+        is_lost = isinstance(error, (ConnectionError, redis.exceptions.ConnectionError))
+        if is_lost or self._lost_at is not None:
+            self._lost_at = self._lost_at or time.monotonic()
+            self._on_outage(error, time.monotonic() - self._lost_at)
 
     def _on_reconnect(self) -> None:
+        self._lost_at = None
         log_reconnect(self._app)
         self._queues.declare()  # a server that has restarted may have lost the bindings
 

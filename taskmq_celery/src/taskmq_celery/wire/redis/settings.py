@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 from dataclasses import replace
+from itertools import islice
 from typing import Any
 from urllib.parse import parse_qsl
 
@@ -23,6 +24,8 @@ __all__ = ["connection_options", "list_layout", "store_options"]
 SEPARATOR = "\x06\x16"
 DRIVER_OPTIONS = ("client_name", "socket_keepalive", "socket_keepalive_options")
 """Transport options that redis-py takes under the same name."""
+STRATEGY_SAMPLE = 100
+"""How many choices of a failover strategy are read. A strategy never ends."""
 PLACEHOLDER_TAG = "taskmq-workflow-step"
 PLACEHOLDER_TEXT = "A taskmq workflow step waits. Set TASKMQ_WIRE=celery beside Celery workers."
 PLACEHOLDER = json.dumps(
@@ -69,7 +72,7 @@ def store_options(app: Any) -> Options:
     try:
         connection = app.connection_for_read()
         first = _server(app.conf, connection)
-        others = [_server(app.conf, app.connection_for_read(url)) for url in connection.alt[1:]]
+        others = [_server(app.conf, app.connection_for_read(url)) for url in _others(connection)]
     except ValueError as error:
         raise ConfigError(f"broker_url is not a valid Redis URL: {error}") from None
     if connection.transport_cls != "sentinel":
@@ -87,6 +90,16 @@ def store_options(app: Any) -> Options:
         sentinel_driver=dict(options.get("sentinel_kwargs") or {}),
         min_other_sentinels=options.get("min_other_sentinels", 0),
     )
+
+
+def _others(connection: Any) -> list[str]:
+    """The URLs to try after the first, in the order of ``broker_failover_strategy``."""
+    urls = list(connection.alt)
+    if len(urls) < 2 or connection.transport_cls == "sentinel":
+        return urls[1:]
+    # kombu also skips the strategy's first choice.
+    choices = islice(connection.failover_strategy(list(urls)), 1, STRATEGY_SAMPLE)
+    return [url for url in dict.fromkeys(choices) if url != urls[0]]
 
 
 def connection_options(app: Any, connection: Any) -> Options:

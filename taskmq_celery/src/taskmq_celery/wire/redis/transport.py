@@ -70,11 +70,12 @@ class RedisWire(ForwardingTransport):
     def __init__(self, app: Any, options: Options) -> None:
         self.store = InboundStore(options, SystemClock(), list_layout(app))
         reader = MessageReader(app)
-        jobs = with_unprefixed_store(Intake(app, self.store, reader), self.store, options)
+        self.intake = Intake(app, self.store, reader)
+        jobs = with_unprefixed_store(self.intake, self.store, options)
         self.result_writer = ResultWriter(jobs, self.store, options, recent_successes(app.conf))
         super().__init__(self.result_writer)
         self.backlog = Backlog(app, self.store, self.inner, reader)
-        self._limit = ConnectionLimit(app.conf.broker_pool_limit, options)
+        self._limit = ConnectionLimit(app.conf, options)
         self._conf, self._may_push = app.conf, True
 
     def pusher(self, queue: str, priority: Any) -> Callable[[Mapping[str, Any], bytes], bool]:
@@ -86,8 +87,8 @@ class RedisWire(ForwardingTransport):
         key = lists.of(queue)[priority_step(lists.steps, priority)]
 
         def send(payload: bytes, receipt: Receipt) -> None:
-            with self._limit:
-                self.store.command(*push_command(lists.prefix, key, payload, receipt))
+            command = push_command(lists.prefix, key, payload, receipt)
+            self._limit.publish(lambda: self.store.command(*command))
 
         def push(message: Mapping[str, Any], payload: bytes) -> bool:
             if not self._may_push:
@@ -103,8 +104,7 @@ class RedisWire(ForwardingTransport):
         return push
 
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
-        with self._limit:
-            return self.inner.enqueue(sealed)
+        return self._limit.publish(lambda: self.inner.enqueue(sealed))
 
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
         with self._limit:

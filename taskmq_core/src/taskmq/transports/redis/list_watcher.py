@@ -69,6 +69,8 @@ class ListWatcher:
         self.signals = 0
         """Counts the messages on the channels, and the reconnections, which may hide some."""
         self.on_reconnect: Callable[[], None] | None = None
+        self.on_failure: Callable[[Exception], None] | None = None
+        """Called when the connection fails, and after each failed attempt to replace it."""
         self.on_close: list[Callable[[], None]] = []
         self._server, self._watch = server, watch
         self._armed, self._closed = threading.Event(), threading.Event()
@@ -146,6 +148,8 @@ class ListWatcher:
                 if connection is not None:
                     connection.disconnect()
                 connection = None
+                if self.on_failure is not None and not self._closed.is_set():
+                    self.on_failure(error)
                 self._signal()  # a server that refuses only this connection is polled this way
                 self._closed.wait(RECONNECT_DELAY)
         if connection is not None:
