@@ -136,3 +136,13 @@ def test_a_task_can_poll_for_a_warm_shutdown(deploy):
     site.client("poll.delay()")
     site.notes("polling", 1)
     assert worker.stop() == 0
+
+
+@pytest.mark.parametrize(("where", "runs"), [("postrun", 1), ("received", 0)])
+def test_rabbitmq_keeps_what_an_exiting_worker_has_not_run(deploy, rabbitmq_url, where, runs):
+    site = deploy(CODE, broker_url=rabbitmq_url, worker_prefetch_multiplier=1)
+    send_three(site)
+    assert site.worker("-P", "solo", WHERE=where, WHAT=SHUTDOWN).exit_code() == 3
+    assert len(site.notes("run")) == runs
+    site.worker("-P", "solo")
+    assert sorted(site.notes("run", 3)) == [0, 1, 2]

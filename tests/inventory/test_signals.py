@@ -125,3 +125,15 @@ def test_signals_of_an_eventlet_worker(deploy):
     }
     for name, arguments in expected.items():
         assert site.notes(name) == [{"pid": worker.pid, "arguments": arguments}], name
+
+
+def test_task_rejected_on_rabbitmq_has_the_message(deploy, rabbitmq_url):
+    code = """
+        @signals.task_rejected.connect
+        def rejected(message, **_):
+            note("rejected", message.headers["id"])
+    """
+    site = deploy(code, broker_url=rabbitmq_url)
+    site.worker()
+    site.client(MALFORMED)
+    assert site.notes("rejected", 1) == ["malformed"]

@@ -286,7 +286,10 @@ class Loop:
             self._due_at = max(self._due_at, self._app.clock.now() + PAST_DUE)
         if deliveries:
             deliveries = self._passed(deliveries)
-        if deliveries:
+        if deliveries and self._inbox.stop:  # asked during the exchange, or by a hook
+            self.in_pool += len(deliveries)
+            self._release(list(deliveries), "the worker stops")
+        elif deliveries:
             self._submit(deliveries)
         waiting = answer.waiting_priority
         if waiting is not None and self._lowest < waiting and self._pool.unstarted():

@@ -171,7 +171,7 @@ class Intake(ForwardingTransport):
             return delivery
         try:
             message = parse_payload(payload)
-            sealed = self._reader.read(
+            sealed = self._reader.admit(
                 message, delivery.queue, delivery.job_id, taken_at(delivery.envelope)
             )
         except MalformedMessage as error:
