@@ -67,6 +67,14 @@ def git(call: Call) -> Callable[..., bytes]:
     return run
 
 
+@pytest.mark.parametrize(("target", "says"), [("shim", True), ("native", False)])
+def test_apply_names_the_setting_for_celerys_delivery(call: Call, target: str, says: bool) -> None:
+    call.write("tasks.py", OLD)
+    call("apply", "--to", target)
+    assert ("can now run again" in call.errors) is says
+    assert ("task_acks_late = False" in call.errors) is says
+
+
 def test_check_says_what_would_change_and_writes_nothing(call: Call) -> None:
     path = call.write("tasks.py", OLD)
     assert call("check", "--to", "shim") == 1

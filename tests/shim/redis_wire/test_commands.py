@@ -50,6 +50,18 @@ def test_doctor_names_both_accepted_differences(site):
     assert "deleting the Redis list does not" in report
 
 
+@pytest.mark.parametrize("namespace", [None, "CELERY"])
+def test_the_setting_that_doctor_names_gives_celerys_delivery(site, namespace):
+    name = "CELERY_TASK_ACKS_LATE" if namespace else "task_acks_late"
+    site.tasks(f"app.config_from_object('settings', namespace={namespace!r})")
+    site.program.write("", "settings.py")
+    assert f"set {name} = False" in site.program.celery("-A", "proj", "doctor").stdout
+    site.program.write(f"{name} = False", "settings.py")
+    report = site.program.celery("-A", "proj", "doctor").stdout
+    assert "run again" not in report
+    assert "run at most once" in report
+
+
 def test_doctor_fails_without_showing_the_password(site, start_service):
     url = start_service(services.Redis, password="right").url.replace("right", "mistyped")  # noqa: S106
     done = site.program.celery("-A", "proj", "doctor", "--json", CELERY_BROKER_URL=url)

@@ -15,10 +15,11 @@ from typing import Any
 import click
 from rich.console import Console
 
+from taskmq_migrate.configuration import load
 from taskmq_migrate.diffing import diff as make_diff
 from taskmq_migrate.engine import Outcome
 from taskmq_migrate.environment.conversion import Conversion, lacks_source, prepare_environment
-from taskmq_migrate.model import Status
+from taskmq_migrate.model import Status, Target
 from taskmq_migrate.problems import Refused
 from taskmq_migrate.project import Change, Result, run
 from taskmq_migrate.reports.machine import as_json as make_json
@@ -38,6 +39,11 @@ from .verify import verify
 
 __all__ = ["Exit", "main"]
 
+RUNS_AGAIN = (
+    "A task can now run again after its worker dies or loses its broker connection. For Celery's "
+    "behaviour, in which it is lost instead, set task_acks_late = False "
+    "(CELERY_TASK_ACKS_LATE = False in Django's settings)."
+)
 NO_SOURCE = (
     "taskmq is not on PyPI. To make the new pins installable, run apply again with "
     "--allow-dirty --source WHEEL_FOLDER_OR_GIT_URL."
@@ -175,6 +181,8 @@ def apply(
     else:
         result = Stepwise(plan, command, _run, partial(click.echo, err=True)).apply()
     _report(result, options, done=True, title="taskmq-migrate apply")
+    if (options["to"] or load(plan.root).to) == Target.SHIM.value and not clean_markers:
+        click.echo(RUNS_AGAIN, err=True)
     if lacks_source(plan, result):
         click.echo(NO_SOURCE, err=True)
     return _code(result, strict=strict, needed=False)

@@ -385,6 +385,11 @@ class Settings(MutableMapping[str, Any]):
 
     # -- looking things up -------------------------------------------------------------------
 
+    def spelling_of(self, name: str) -> str:
+        """The name under which this app's settings module would set a setting."""
+        self.load()
+        return name if self._source is None else self._source.spellings(name)[0]
+
     def value_set_for(self, key: str) -> bool:
         """Whether somebody wrote this setting: it is not just the default."""
         name = self._name(key)

@@ -79,9 +79,13 @@ def _tasks(app: Any) -> Iterator[Finding]:
     tasks = {name: task for name, task in app.tasks.items() if not name.startswith("celery.")}
     yield Finding("ok", "tasks", f"{len(tasks)} registered")
     if repeated := [name for name, task in tasks.items() if task.acks_late is None]:
-        text = "can run again if their worker dies or loses its broker connection"
-        text += "; acks_late=False opts out"
-        yield Finding("differs", "delivery", f"these tasks {text}: {_some(repeated)}")
+        setting = app.conf.spelling_of("task_acks_late")
+        text = (
+            "a task can now run again after its worker dies or loses its broker connection; "
+            f"set {setting} = False for Celery's behaviour, in which it is lost instead. "
+            f"This applies to {_some(repeated)}"
+        )
+        yield Finding("differs", "delivery", text)
     if once := list(at_most_once_tasks(app) & tasks.keys()):
         text = "run at most once (acks_late=False), so their workers do not prefetch"
         yield Finding("differs", "delivery", f"these tasks {text}: {_some(once)}")
