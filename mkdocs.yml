@@ -130,3 +130,4 @@ nav:
       - adr/0024-publish-receipts.md
       - adr/0025-shutdown-in-an-outage.md
       - adr/0026-bookkeeping-on-rabbitmq-fails-first.md
+      - adr/0027-the-fork-server-stands-in-for-the-worker.md
