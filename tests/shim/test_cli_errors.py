@@ -181,6 +181,12 @@ def test_files_that_cannot_be_written(
     refused(done, os.EX_CANTCREAT, message)
 
 
+def test_umask_that_is_not_a_number(program: Any) -> None:
+    done = program.celery("-A", "proj", "worker", "--umask", "rwx")
+    assert done.returncode == 2
+    assert "The umask must be a number such as 022, got 'rwx'." in done.stderr
+
+
 def test_a_user_that_does_not_exist(program: Any) -> None:
     done = program.celery("-A", "proj", "worker", "--uid", "nosuchuser")
     refused(done, 1, "cannot change the user: User does not exist: nosuchuser")

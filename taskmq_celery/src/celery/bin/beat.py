@@ -9,7 +9,7 @@ import click
 from kombu.utils.imports import symbol_by_name
 
 from celery.bin.base import LOG_LEVEL, CeleryDaemonCommand, handle_preload_options, option
-from celery.bin.daemons import apply_extra_settings, become, detached, writable
+from celery.bin.daemons import apply_extra_settings, become, daemonize, writable
 from celery.exceptions import CeleryCommandException
 from celery.platforms import EX_FAILURE
 from celery.utils.imports import load_extension_class_names
@@ -62,11 +62,12 @@ def beat(
     app, obj = ctx.obj.app, ctx.obj
     apply_extra_settings(app, ctx)
     daemon = {name: kwargs.pop(name, None) for name in ("uid", "gid", "umask", "executable")}
-    if detach:
-        ctx.exit(detached(daemon["executable"], logfile, pidfile))
     become(daemon)
-    if logfile:
-        logfile = writable(host_format(logfile))
+    logfile = logfile and host_format(logfile)
+    if detach:
+        daemonize(daemon, logfile, pidfile)
+    elif logfile:
+        writable(logfile)
     app.loader.init_worker()  # sets up Django, whose models a scheduler may import
     _look_up(kwargs.get("scheduler") or app.conf.beat_scheduler)
     make = partial(app.Beat, logfile=logfile, pidfile=pidfile, no_color=obj.no_color)

@@ -1,9 +1,8 @@
-"""Daemon options and detaching, for ``celery worker`` and ``celery beat``."""
+"""Daemon options and detaching, for ``celery worker``, ``beat`` and ``events``."""
 
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -19,7 +18,7 @@ from celery.platforms import EX_CANTCREAT, EX_FAILURE, maybe_drop_privileges
 from celery.utils.log import get_logger
 from celery.utils.nodenames import default_nodename, node_format
 
-__all__ = ["apply_extra_settings", "become", "detach", "detached", "writable"]
+__all__ = ["apply_extra_settings", "become", "daemonize", "detach", "restart_detached", "writable"]
 
 logger = get_logger("celery.bin.worker")
 
@@ -40,15 +39,35 @@ def apply_extra_settings(app: Any, ctx: click.Context) -> None:
 
 
 def become(options: dict[str, Any]) -> None:
-    """Be the user that ``uid``, ``gid`` and ``umask`` say."""
-    umask = options.get("umask")
-    if umask:
-        os.umask(umask if isinstance(umask, int) else int(str(umask), 8))
+    """Apply the options ``uid``, ``gid`` and ``umask`` to this process."""
+    umask = _umask(options)
+    # Celery ignores the umask in the foreground, so a decimal that was meant as octal did no harm.
+    if umask is not None and (isinstance(options["umask"], int) or options["umask"][0] == "0"):
+        os.umask(umask)
+    uid, gid = options.get("uid"), options.get("gid")
     try:
-        maybe_drop_privileges(uid=options.get("uid"), gid=options.get("gid"))
+        if not _already_runs_as(uid, gid):
+            maybe_drop_privileges(uid=uid, gid=gid)
     except (KeyError, PermissionError) as error:
         reason = error.args[0] if isinstance(error, KeyError) else error
         raise CeleryCommandException(f"cannot change the user: {reason}", EX_FAILURE) from None
+
+
+def _umask(options: dict[str, Any]) -> int | None:
+    umask = options.get("umask")
+    try:
+        return None if umask in (None, "") else platforms.DaemonContext(umask=umask).umask
+    except ValueError:
+        raise UsageError(f"The umask must be a number such as 022, got {umask!r}.") from None
+
+
+def _already_runs_as(uid: int | str | None, gid: int | str | None) -> bool:
+    """A detached worker reads its options again, when it may no longer set its groups."""
+    return (
+        uid is not None
+        and platforms.parse_uid(uid) == os.getuid() == os.geteuid() != 0
+        and (gid is None or platforms.parse_gid(gid) == os.getgid())
+    )
 
 
 def writable(path: str) -> str:
@@ -62,18 +81,34 @@ def writable(path: str) -> str:
         ) from None
 
 
-def detached(executable: str | None, logfile: str | None, pidfile: str | None) -> int:
-    """Start the same command again, in a session of its own, and leave it alone."""
+def daemonize(options: dict[str, Any], logfile: str | None, pidfile: str | None) -> None:
+    """Continue in the background. Call `become` first, so that the files belong to that user."""
+    _prepare_files(options, logfile, pidfile)
+    platforms.detached(logfile, pidfile, umask=None).open()
+
+
+def restart_detached(
+    app: Any, options: dict[str, Any], logfile: str | None, pidfile: str | None
+) -> int:
+    """Like `daemonize`, but run the same command again in a new interpreter."""
+    _prepare_files(options, logfile, pidfile)
+    os.environ.pop("CELERY_WORKER_DETACH", None)
+    arguments = [one for one in sys.argv[1:] if one not in ("-D", "--detach")]
+    program = options.get("executable") or sys.executable
+    argv = ["-m", "celery", *arguments]
+    return detach(program, argv, logfile, pidfile, app=app)
+
+
+def _prepare_files(options: dict[str, Any], logfile: str | None, pidfile: str | None) -> None:
+    """Set the umask and check the files, while the caller can still see the exit code."""
+    if (umask := _umask(options)) is not None:
+        os.umask(umask)
     if logfile:
         writable(logfile)
     if pidfile and not Path(pidfile).resolve().parent.is_dir():
         raise CeleryCommandException(
             f"cannot create the pid file {pidfile}: its directory does not exist", EX_CANTCREAT
         )
-    command = [executable or sys.executable, "-m", "celery", *_without_detach(sys.argv[1:])]
-    nowhere = subprocess.DEVNULL
-    subprocess.Popen(command, stdin=nowhere, stdout=nowhere, stderr=nowhere, start_new_session=True)
-    return 0
 
 
 def detach(
@@ -96,7 +131,7 @@ def detach(
     does the variable C_FAKEFORK."""
     program = executable or path
     fake = bool(C_FAKEFORK) or fake
-    with platforms.detached(logfile, pidfile, uid, gid, umask or 0, workdir, fake):
+    with platforms.detached(logfile, pidfile, uid, gid, umask, workdir, fake):
         try:
             os.execv(program, [program, *argv])  # noqa: S606  # what was asked for
         except OSError as error:
@@ -105,7 +140,3 @@ def detach(
             log.setup_logging_subsystem("ERROR", shown, hostname=hostname)
             logger.critical("Can't exec %r: %s", " ".join([program, *argv]), error)
     return EX_FAILURE
-
-
-def _without_detach(arguments: Sequence[str]) -> list[str]:
-    return [one for one in arguments if one not in ("-D", "--detach")]

@@ -17,7 +17,7 @@ from celery.bin.base import (
     handle_remote_command_error,
     option,
 )
-from celery.bin.daemons import become, detached, writable
+from celery.bin.daemons import become, daemonize, writable
 from celery.utils.imports import symbol_by_name
 from celery.utils.nodenames import host_format
 
@@ -69,10 +69,12 @@ def events(
     if not camera:
         _heard(_run_evtop, app)
         return
-    if detach:
-        ctx.exit(detached(daemon.get("executable"), logfile, pidfile))
     become(daemon)
-    where = writable(host_format(logfile)) if logfile else None
+    logfile = logfile and host_format(logfile)
+    if detach:
+        daemonize(daemon, logfile, pidfile)
+    elif logfile:
+        writable(logfile)
     _heard(
         _run_evcam,
         camera,
@@ -80,7 +82,7 @@ def events(
         freq=frequency,
         maxrate=maxrate,
         loglevel=loglevel,
-        logfile=where,
+        logfile=logfile,
         pidfile=pidfile,
     )
 

@@ -16,7 +16,7 @@ from celery.bin.base import (
     option,
 )
 from celery.bin.daemons import C_FAKEFORK as C_FAKEFORK
-from celery.bin.daemons import apply_extra_settings, become, detached, writable
+from celery.bin.daemons import apply_extra_settings, become, restart_detached, writable
 from celery.bin.daemons import detach as detach
 from celery.bin.daemons import logger as logger
 from celery.bin.types import AUTOSCALE, CONCURRENCY, Choice, ParamType
@@ -221,10 +221,10 @@ def worker(
     app, obj = ctx.obj.app, ctx.obj
     apply_extra_settings(app, ctx)
     name = hostname or host_format(default_nodename(None))
+    become(kwargs)
     if kwargs.pop("detach"):
         files = [path and node_format(path, name) for path in (logfile, pidfile)]
-        ctx.exit(detached(kwargs.get("executable"), *files))
-    become(kwargs)
+        ctx.exit(restart_detached(app, kwargs, *files))
     if logfile:
         writable(node_format(logfile, name))  # each child expands %i and %I for itself
     if kwargs.pop("disable_prefetch"):
