@@ -8,7 +8,7 @@ from typing import Any
 
 from celery import beat, platforms
 
-__all__ = ("EmbeddedService",)
+__all__ = ("EmbeddedService", "WorkerBeat")
 
 
 class _Threaded(Thread):
@@ -27,6 +27,14 @@ class _Threaded(Thread):
     def stop(self) -> None:
         """Stop, and wait for it."""
         self.service.stop(wait=True)
+
+
+class WorkerBeat(_Threaded):
+    """The beat of ``worker -B``. Its thread stands in for Celery's process."""
+
+    def run(self) -> None:
+        self.app.set_current()
+        self.service.start(embedded_process=True)
 
 
 class _Process(multiprocessing.get_context("fork").Process):  # type: ignore[misc]  # one of several

@@ -66,7 +66,8 @@ class Service:
         signals.beat_init.send(sender=self)
         if embedded_process:
             signals.beat_embedded_init.send(sender=self)
-            platforms.set_process_title("celery beat")
+            if threading.current_thread() is threading.main_thread():
+                platforms.set_process_title("celery beat")
         if self.remote_control:
             self._pidbox = beat.BeatPidbox(self)
             self._pidbox.start()

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from celery import bootsteps
-from celery.beat import EmbeddedService
+from celery.beat.embedded import WorkerBeat
 from celery.utils.log import get_logger
 
 from .eventloop import EventLoop
@@ -163,12 +163,7 @@ class Beat(_BegunWhenReady):
         w.beat = None
 
     def create(self, w: Any) -> Any:
-        w.beat = EmbeddedService(
-            w.app,
-            thread=True,
-            schedule_filename=w.schedule_filename,
-            scheduler_cls=w.scheduler,
-        )
+        w.beat = WorkerBeat(w.app, schedule_filename=w.schedule_filename, scheduler_cls=w.scheduler)
         return w.beat
 
 
