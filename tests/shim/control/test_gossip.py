@@ -55,10 +55,28 @@ def test_workers_know_each_other_and_choose_one(redis_server: services.Redis) ->
     app.close()
 
 
-def test_nobody_listens_who_need_not(app: Any, ask: Any) -> None:
-    reply = app.control.broadcast(
-        "election", {"id": "e", "topic": "t"}, reply=True, destination=[NAME], timeout=PATIENCE
-    )
-    assert reply == [
-        {NAME: {"error": "this worker cannot hold elections: no bootstep requires Gossip"}}
-    ]
+def test_first_election_starts_gossip_and_has_one_winner(redis_url: str) -> None:
+    app = make_app(redis_url)
+    winners: list[str] = []
+    options = {"without_heartbeat": False}
+    with worker_of(app, **options) as first, worker_of(app, hostname="w2@box", **options) as second:
+        steps = [first.consumer.gossip, second.consumer.gossip]
+        for step in steps:
+            assert step.receiver is None
+            step.election_handlers["count"] = winners.append
+        for election in ("e1", "e2"):
+            app.control.election(election, "count", election)
+            wait_for(lambda name=election: name in winners, "the election")
+            wait_for(lambda: not any(step._replies for step in steps), "both decisions")
+    assert winners == ["e1", "e2"]
+    app.close()
+
+
+def test_worker_without_gossip_refuses_an_election(redis_url: str) -> None:
+    app = make_app(redis_url)
+    with worker_of(app, without_gossip=True):
+        (reply,) = app.control.broadcast(
+            "election", {"id": "e", "topic": "t"}, reply=True, destination=[NAME], timeout=PATIENCE
+        )
+    assert "cannot hold elections" in reply[NAME]["error"]
+    app.close()

@@ -64,7 +64,6 @@ def test_queues_are_taken_up_and_left_while_it_runs(app: Any, order: Any, ask: A
         ("autoscale", {"max": 3, "min": 1}, "--autoscale"),
         ("pool_restart", {}, "worker_pool_restarts"),
         ("pool_grow", {"n": 1}, "fixed number of slots"),
-        ("election", {"id": "1", "topic": "task"}, "cannot hold elections"),
     ],
 )
 def test_what_it_cannot_do_it_says(

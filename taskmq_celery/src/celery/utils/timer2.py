@@ -93,10 +93,11 @@ class Timer(threading.Thread):
 
     def ensure_started(self) -> None:
         """Start the thread unless it runs."""
-        if not self.running and not self.is_alive():
-            if self.on_start is not None:
-                self.on_start(self)
-            self.start()
+        with self.mutex:
+            if not self.running and not self.is_alive():
+                if self.on_start is not None:
+                    self.on_start(self)
+                self.start()
 
     def _do_enter(self, meth: str, *args: Any, **kwargs: Any) -> Any:
         self.ensure_started()

@@ -13,6 +13,7 @@ raises, is the answer.
 from __future__ import annotations
 
 import datetime
+import tempfile
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from io import StringIO
@@ -322,9 +323,18 @@ def memdump(state: Any, samples: int = 10, **_: Any) -> str:
     signature="[object_type=Request] [num=200 [max_depth=10]]",
     args=[("type", str), ("num", int), ("max_depth", int)],
 )
-def objgraph(state: Any, **_: Any) -> dict[str, Any]:
-    """A picture of objects in memory."""
-    return nok("this worker does not support object graphs")
+def objgraph(
+    state: Any, num: int = 200, max_depth: int = 10, type: str = "Request", **_: Any
+) -> dict[str, Any]:
+    """Draw what refers to objects of a type, into a temporary file. Needs the objgraph package."""
+    import objgraph as library  # optional
+
+    sample = library.by_type(type)[:num]
+    with tempfile.NamedTemporaryFile(suffix=".png", delete=False) as picture:
+        library.show_backrefs(
+            sample, filename=picture.name, max_depth=max_depth, highlight=sample.__contains__
+        )
+    return {"filename": picture.name}
 
 
 # -- orders about tasks --------------------------------------------------------------------------
@@ -449,8 +459,8 @@ def time_limit(
 def election(state: Any, id: str, topic: str, action: Any = None, **_: Any) -> dict[str, Any]:
     """Let one worker be chosen to do something."""
     gossip = getattr(state.consumer, "gossip", None)
-    if gossip is None or not gossip.enabled:
-        return nok("this worker cannot hold elections: no bootstep requires Gossip")
+    if gossip is None or not gossip.can_elect:
+        return nok("this worker cannot hold elections: it runs without gossip")
     gossip.election(id, topic, action)
     return ok("the workers choose one")
 

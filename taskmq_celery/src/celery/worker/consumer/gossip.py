@@ -6,9 +6,12 @@ from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
 from heapq import heappush
+from threading import Thread
+from time import monotonic
 from typing import Any, ClassVar
 
 from kombu.messaging import Consumer
+from kombu.mixins import ConsumerMixin
 
 from celery import bootsteps
 from celery.utils.log import get_logger
@@ -43,8 +46,8 @@ class Gossip(bootsteps.ConsumerStep):
     ...     def on_change(self, worker):
     ...         print(len(list(self.c.gossip.state.alive_workers())))
 
-    It listens to what the other workers tell of themselves if a step of the program requires it;
-    nothing of the worker's own does. It needs a broker that can broadcast, and ends with
+    It listens to the other workers from the start if a step of the program requires it, and
+    otherwise from the first election on. It needs a broker that can broadcast, and ends with
     ``--without-gossip``.
     """
 
@@ -57,14 +60,17 @@ class Gossip(bootsteps.ConsumerStep):
         c: Any,
         without_gossip: bool = False,
         interval: float = 5.0,
-        heartbeat_interval: float = 2.0,
+        heartbeat_interval: float | None = None,
         **kwargs: Any,
     ) -> None:
         super().__init__(c, **kwargs)
         self.app, self.hostname = c.app, c.hostname
         self.full_hostname = f"{c.hostname}.{c.pid}"
-        self.interval, self.heartbeat_interval = interval, heartbeat_interval
+        self.interval, self.heartbeat_interval = interval, heartbeat_interval or 2.0
         self.enabled = not without_gossip and self.compatible_transport(c.app)
+        self.can_elect = self.enabled
+        self._consumer = c
+        self._knows_cluster_at: float | None = None
         c.gossip = self
         self.on: Any = Bunch(node_join=set(), node_leave=set(), node_lost=set())
         """Functions that are given the worker (`celery.events.state.Worker`) that has come, has
@@ -190,6 +196,19 @@ class Gossip(bootsteps.ConsumerStep):
     def election(self, id: str, topic: str, action: Any = None) -> None:
         """Ask all workers which of them does something: the one whose request is the first by the
         logical clock gives ``action`` to its function for the ``topic``."""
+        if self.enabled:
+            self._request_election(id, topic, action)
+            return
+        if self._knows_cluster_at is None:
+            # By then every worker that got the command listens, and has sent a heartbeat.
+            self._knows_cluster_at = monotonic() + 2 * self.heartbeat_interval
+            self.dispatcher = self._consumer.event_dispatcher
+            listener = _Listener(self, self._consumer)
+            Thread(target=listener.run, name="celery-gossip", daemon=True).start()
+        delay = max(0.0, self._knows_cluster_at - monotonic())
+        self.timer.call_after(delay, self._request_election, (id, topic, action))
+
+    def _request_election(self, id: str, topic: str, action: Any) -> None:
         self._replies[id] = set()
         self.dispatcher.send("worker-elect", id=id, topic=topic, action=action, cver=1)
 
@@ -233,6 +252,20 @@ class Gossip(bootsteps.ConsumerStep):
             self.app.signature(task).apply_async()
         except Exception as error:
             logger.exception("Could not call task: %r", error)
+
+
+class _Listener(ConsumerMixin):
+    """Feeds a `Gossip` step that was not started. It has its own connection, and reconnects."""
+
+    def __init__(self, gossip: Gossip, consumer: Any) -> None:
+        self._gossip, self._consumer = gossip, consumer
+        self.connection = consumer.connection_for_read(heartbeat=consumer.amqheartbeat)
+
+    def get_consumers(self, _: Any, channel: Any) -> list[Any]:
+        return self._gossip.get_consumers(channel)
+
+    def on_iteration(self) -> None:
+        self.should_stop = self._consumer.closing
 
 
 def _is_required(app: Any) -> bool:
