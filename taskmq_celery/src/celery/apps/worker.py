@@ -117,6 +117,7 @@ class Worker(WorkController):
         if self.winding_down:
             safe_say("worker: Cold shutdown (MainProcess)", sys.__stdout__)
         if report.interrupted:
+            self.events.cancelled(self.inspection.interrupted())
             _say(f"Restoring {report.interrupted} unacknowledged message(s)")
 
     def wind_down(self, seconds: float, exitcode: int | None = None) -> None:
@@ -260,7 +261,7 @@ def _print(text: str, stream: Any) -> None:
 
 def install_signal_handlers(worker: Worker) -> None:
     """TERM: warm shutdown. INT: warm, then cold. QUIT: cold. HUP: start anew. USR1: say where
-    every thread is."""
+    every thread is. USR2, with ``CELERY_RDBSIG``: open the remote debugger."""
     term = _shutdown_handler(worker, "SIGTERM", warm=True, exitcode=EX_OK)
     quit_ = _shutdown_handler(worker, "SIGQUIT", warm=False, exitcode=EX_FAILURE)
     os_signals["TERM"] = quit_ if os.environ.get("REMAP_SIGTERM") == "SIGQUIT" else term
@@ -269,6 +270,10 @@ def install_signal_handlers(worker: Worker) -> None:
     os_signals["HUP"] = _restart_handler(worker)
     # Not faulthandler.register: it reads the stacks of running threads without the GIL.
     os_signals["USR1"] = lambda *_: faulthandler.dump_traceback(sys.__stderr__ or sys.stderr)
+    if os.environ.get("CELERY_RDBSIG"):
+        from celery.contrib import rdb  # loads pdb
+
+        os_signals["USR2"] = lambda _, frame: rdb.set_trace(frame)
 
 
 Handler = Callable[[int, Any], None]

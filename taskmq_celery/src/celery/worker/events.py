@@ -280,6 +280,12 @@ class WorkerEvents:
             if not acked:
                 self.tell("task-rejected", uuid=uuid, requeue=bool(outcome.retval.requeue))
 
+    def cancelled(self, jobs: Iterable[Any]) -> None:
+        """Report the running tasks that a cold shutdown stopped."""
+        for job in jobs:
+            if self.sends_events_for(self._controller.app.tasks.get(job.name)):
+                self.tell("task-cancelled", uuid=job.id)
+
     def failed(self, uuid: str, exception: Any, einfo: Any = None) -> None:
         """Tell of a failure; ``einfo`` has the traceback as text, if there is one."""
         traceback = getattr(einfo, "traceback", None)
