@@ -81,6 +81,7 @@ class ProcessPool:
             save_progress=app.save_progress,
             overlap=app.overlaps_children,
             hard_limit_grace=app.hard_limit_grace,
+            start_timeout=app.child_start_timeout,
             survives_fork_server=app.survives_fork_server,
             is_stopping=setting.is_stopping,
             new_fork_server=lambda: ForkServerClient(

@@ -38,6 +38,7 @@ from .hook_thread import HookThread
 from .replies import ReplyReader
 from .respawn import Respawner
 from .signal_relay import SignalRelay
+from .start_timeout import StartTimeout
 from .subprocesses import SubprocessKiller
 from .termination import ABORTED, Terminator
 
@@ -66,6 +67,7 @@ class Supervisor:
         new_fork_server: Callable[[], ForkServerClient],
         overlap: bool,
         hard_limit_grace: float,
+        start_timeout: float | None,
         survives_fork_server: bool,
         is_stopping: Callable[[], bool],
     ) -> None:
@@ -79,6 +81,7 @@ class Supervisor:
         self._subprocesses = SubprocessKiller()
         self._emit = emit
         self._children: dict[int, ChildState] = {}
+        self._initial_slots = slots
         self._stopping = False
         self._aborted: list[Delivery] = []
         self._done: Done
@@ -95,6 +98,7 @@ class Supervisor:
         self._terminator = Terminator(
             self._children, self._dispatcher, self._kill, hard_limit_grace
         )
+        self._start_timeout = StartTimeout(self._terminator, start_timeout)
         self._replies = ReplyReader(
             self._dispatcher,
             self._respawner.crash_backoff,
@@ -230,6 +234,7 @@ class Supervisor:
                 else:
                     self._serve(key.data, mask)
             self._terminator.enforce_time_limits()
+            self._start_timeout.kill_overdue()
             self._subprocesses.kill_overdue()
             self._signals.forward()
             if self._stopping:
@@ -266,7 +271,8 @@ class Supervisor:
         until = [
             at for c in self._children.values() for at in (c.kill_at(), c.interrupt_at()) if at
         ]
-        until += filter(None, (self._subprocesses.kill_at(), self._signals.due_at))
+        kills = self._subprocesses.kill_at(), self._start_timeout.kill_at()
+        until += filter(None, (*kills, self._signals.due_at))
         if not self._stopping:
             if (
                 self._respawner.next_spawn_at() > now
@@ -287,7 +293,10 @@ class Supervisor:
             return
         for message in messages:
             if isinstance(message, ChildStarted):
-                self._children[message.number].pid = message.pid
+                child = self._children[message.number]
+                child.pid = message.pid
+                if child.number > self._initial_slots:
+                    self._start_timeout.watch(child)
             elif isinstance(message, Signalled):
                 self._signals.receive(message.signum)
             else:
@@ -328,6 +337,7 @@ class Supervisor:
                 self._selector.unregister(child.channel.socket)
                 break  # some process that its task has started holds the other end
         self._dispatcher.recall(child)
+        self._start_timeout.forget(child)
         self._subprocesses.terminate(child.subprocesses)
         if not child.exit_reason and child.killed_for is None:
             self._respawner.record_crash(child, exited, was_ready=self._replies.was_ready)
