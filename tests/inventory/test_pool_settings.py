@@ -160,3 +160,44 @@ def test_autoscaler_follows_the_load(deploy):
     site.open_gate()
     wait_for(lambda: sum(map(psutil.pid_exists, children)) == 1)
     assert set(site.notes("keepalive")) == {0.2}
+
+
+@shows("variable:CELERY_CUSTOM_WORKER_POOL")
+@pytest.mark.parametrize("base", ["solo", "thread"])
+def test_custom_pool_is_started_and_gets_the_tasks(deploy, base):
+    site = deploy(f"""
+        from celery.concurrency.{base} import TaskPool
+
+        class Pool(TaskPool):
+            def on_start(self):
+                note("started")
+                super().on_start()
+
+            def apply_async(self, *args, **kwargs):
+                note("applied", kwargs["correlation_id"])
+                return super().apply_async(*args, **kwargs)
+    """)
+    site.worker("-P", "custom", CELERY_CUSTOM_WORKER_POOL="proj:Pool")
+    assert site.client("echo.apply_async((1,), task_id='one').get(60)") == 1
+    assert (site.notes("started"), site.notes("applied")) == ([None], ["one"])
+
+
+@shows("setting:worker_proc_alive_timeout")
+def test_replacement_child_that_hangs_at_its_start_is_replaced(deploy):
+    code = """
+        @signals.worker_process_init.connect
+        def start(**_):
+            if (HERE / "hang").exists():
+                (HERE / "hang").unlink()
+                note("hung", os.getpid())
+                wait_at("never")
+    """
+    site = deploy(code, worker_max_tasks_per_child=1, worker_proc_alive_timeout=1)
+    site.worker()
+    site.client("block.delay()")
+    site.notes("gate", 1)
+    site.open_gate("hang")
+    site.open_gate()
+    (hung,) = site.notes("hung", 1)
+    assert site.client("echo.delay(1).get(60)") == 1
+    wait_for(lambda: not psutil.pid_exists(hung))

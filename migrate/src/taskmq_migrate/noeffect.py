@@ -29,7 +29,7 @@ REASONS = {
     "worker_max_tasks_per_child": CHILD,
     "worker_pool_putlocks": POOL,
     "worker_pool_start_method": CHILD,
-    "worker_proc_alive_timeout": POOL,
+    "worker_proc_alive_timeout": CHILD,
 }
 
 

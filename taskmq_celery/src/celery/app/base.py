@@ -137,6 +137,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         self._on_rejected: Callable[[Any, Exception], None] | None = None
         """Set by a worker: called with each broker message that is not a valid task."""
         self._eventers: dict[str, Any] = {}  # what tells of the tasks of a worker, by its name
+        self._pool_callers: dict[str, Any] = {}  # each worker's `pool_caller`, by its name
         self._timezone: tzinfo | None = None
         self._pool = None
         self._backend: Any = None

@@ -149,7 +149,12 @@ UNUSED = "Accepted for compatibility; has no effect."
     type=int,
     help="Replace a child process after this many tasks.",
 )
-@option("--pool-start-method", group=POOL, type=click.Choice(("fork", "spawn")), help=UNUSED)
+@option(
+    "--pool-start-method",
+    group=POOL,
+    type=click.Choice(("fork", "spawn")),
+    help="How the prefork pool starts its child processes.",
+)
 @option(
     "--max-memory-per-child",
     group=POOL,
@@ -228,7 +233,7 @@ def worker(
     if logfile:
         writable(node_format(logfile, name))  # each child expands %i and %I for itself
     if kwargs.pop("disable_prefetch"):
-        kwargs["prefetch_multiplier"] = 1
+        app.conf.worker_disable_prefetch = True
     try:
         made = app.Worker(
             hostname=name,

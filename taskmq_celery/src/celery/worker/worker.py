@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any, ClassVar
 
 from celery import bootsteps, signals
+from celery.concurrency.custom import pool_caller
 from celery.exceptions import TaskRevokedError, WorkerShutdown, WorkerTerminate
 from celery.platforms import EX_FAILURE, EX_OK, Pidfile, create_pidlock
 from celery.utils.log import get_logger
@@ -274,8 +275,12 @@ class WorkController(StartupOptions):
             self._check_broker()
         self._engine = EngineWorker(self.app, self._plan(), Observer(self))
         self._engine.engine.child_factory = self.children.factory
+        self._engine.engine.child_start_timeout = float(
+            self.app.conf.worker_proc_alive_timeout or 0
+        )
         self.app._on_rejected = partial(announce_rejected, self.consumer)
         self.app._is_green_worker = self.pool_cls.is_green
+        self.app._pool_callers[self.hostname] = pool_caller(self.pool)
         self.on_start()
         self.state_name = "running"
         self.events.prepare()

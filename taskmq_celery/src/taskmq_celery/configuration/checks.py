@@ -28,7 +28,7 @@ NOT_USED: Mapping[str, str] = {
     "worker_max_tasks_per_child": _CHILD,
     "worker_pool_putlocks": _POOL,
     "worker_pool_start_method": _CHILD,
-    "worker_proc_alive_timeout": _POOL,
+    "worker_proc_alive_timeout": _CHILD,
 }
 """Settings without effect on any broker, each with the reason."""
 PREFORK_ONLY = frozenset(name for name, reason in NOT_USED.items() if reason == _CHILD)

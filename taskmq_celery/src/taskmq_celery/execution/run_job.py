@@ -20,6 +20,7 @@ from __future__ import annotations
 import datetime
 import logging
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from importlib import import_module
 from typing import Any
 
@@ -102,6 +103,8 @@ def run_job(
     A ``SystemExit`` that comes after the outcome is decided is added to ``exits``.
     """
     trace = celery_task.__trace__ or _tracer(celery_task, ctx.worker)
+    if (call_in_pool := celery_task.app._pool_callers.get(ctx.worker)) is not None:
+        trace = partial(call_in_pool, trace)
     request = request_dict(celery_task.app.conf, ctx.envelope, ctx.delivery, ctx.worker)
     if BODY in ctx.envelope.headers:
         args, kwargs = request["args"], request["kwargs"]
