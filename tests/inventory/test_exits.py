@@ -1,7 +1,14 @@
 """Application code ends the worker by an exception or a flag."""
 
+import os
+import pty
+import signal
+import subprocess
+import sys
+
 import pytest
 import redis
+from tests.waiting import PATIENCE
 
 shows = pytest.mark.shows
 CODE = """
@@ -146,3 +153,34 @@ def test_rabbitmq_keeps_what_an_exiting_worker_has_not_run(deploy, rabbitmq_url,
     assert len(site.notes("run")) == runs
     site.worker("-P", "solo")
     assert sorted(site.notes("run", 3)) == [0, 1, 2]
+
+
+def test_an_application_can_replace_the_sigterm_handler(deploy):
+    site = deploy("""
+        import functools
+        from celery.apps import worker
+
+        worker.install_worker_term_handler = functools.partial(
+            worker._shutdown_handler, sig="SIGTERM", how="Cold", callback=lambda _: note("own")
+        )
+    """)
+    worker = site.worker()
+    site.client("block.delay()")
+    site.notes("gate", 1)
+    assert worker.stop() == 0
+    assert len(site.notes("own")) == 1
+
+
+def test_a_worker_ends_when_its_terminal_closes(deploy):
+    site = deploy()
+    near, far = pty.openpty()
+    command = [sys.executable, "-m", "celery", "-A", "proj", "-q", "worker", "-P", "solo"]
+    with subprocess.Popen(command, cwd=site.folder, env=site.environment, stdout=far) as worker:
+        try:
+            site.notes("ready", 1)
+            worker.send_signal(signal.SIGHUP)
+            assert worker.wait(PATIENCE) == -signal.SIGHUP
+        finally:
+            worker.kill()
+            os.close(near)
+            os.close(far)

@@ -8,6 +8,7 @@ import logging
 import os
 import sys
 from collections.abc import Callable
+from functools import partial
 from importlib import import_module
 from typing import Any
 
@@ -18,6 +19,7 @@ from celery.platforms import (
     EX_OK,
     IS_macOS,
     check_privileges,
+    isatty,
     set_mp_process_title,
 )
 from celery.platforms import signals as os_signals
@@ -167,10 +169,16 @@ class Worker(WorkController):
         _say(text)
 
     def install_platform_tweaks(self, worker: Worker) -> None:
-        """Called before it starts: what the signals of the operating system do."""
+        """Install the signal handlers. Applications replace the ``install_*`` functions."""
         if IS_macOS:
             self.macOS_proxy_detection_workaround()
-        install_signal_handlers(worker)
+        if not isatty(sys.__stdout__):  # closing a terminal must not restart the worker
+            install_worker_restart_handler(worker)
+        install_worker_term_handler(worker)
+        install_worker_term_hard_handler(worker)
+        install_worker_int_handler(worker)
+        install_cry_handler()
+        install_rdb_handler()
 
     def macOS_proxy_detection_workaround(self) -> None:  # noqa: N802  # Celery's name
         """Have a variable whose name ends as those of proxies do. Without any, macOS is asked for
@@ -259,23 +267,6 @@ def _print(text: str, stream: Any) -> None:
             os.write(stream.fileno(), data)
 
 
-def install_signal_handlers(worker: Worker) -> None:
-    """TERM: warm shutdown. INT: warm, then cold. QUIT: cold. HUP: start anew. USR1: say where
-    every thread is. USR2, with ``CELERY_RDBSIG``: open the remote debugger."""
-    term = _shutdown_handler(worker, "SIGTERM", warm=True, exitcode=EX_OK)
-    quit_ = _shutdown_handler(worker, "SIGQUIT", warm=False, exitcode=EX_FAILURE)
-    os_signals["TERM"] = quit_ if os.environ.get("REMAP_SIGTERM") == "SIGQUIT" else term
-    os_signals["QUIT"] = quit_
-    os_signals["INT"] = _interrupt_handler(worker)
-    os_signals["HUP"] = _restart_handler(worker)
-    # Not faulthandler.register: it reads the stacks of running threads without the GIL.
-    os_signals["USR1"] = lambda *_: faulthandler.dump_traceback(sys.__stderr__ or sys.stderr)
-    if os.environ.get("CELERY_RDBSIG"):
-        from celery.contrib import rdb  # loads pdb
-
-        os_signals["USR2"] = lambda _, frame: rdb.set_trace(frame)
-
-
 Handler = Callable[[int, Any], None]
 
 
@@ -288,66 +279,100 @@ def _off_hub(worker: Worker, handler: Handler) -> Handler:
     return spawn if worker.pool_cls.engine_pool in ("eventlet", "gevent") else handler
 
 
-def _shutdown_handler(worker: Worker, sig: str, *, warm: bool, exitcode: int) -> Handler:
-    how = "Warm" if warm else "Cold"
+def _shutdown_handler(
+    worker: Worker,
+    sig: str = "SIGTERM",
+    how: str = "Warm",
+    callback: Callable[[Worker], object] | None = None,
+    exitcode: int = EX_OK,
+    verbose: bool = True,
+) -> None:
+    """Make ``sig`` call ``callback`` and then start a "Warm" or "Cold" shutdown."""
+
+    def say(text: str) -> None:
+        if verbose:
+            safe_say(text, sys.__stdout__)
 
     def tell() -> None:
         signals.worker_shutting_down.send(
             sender=worker.hostname, sig=sig, how=how, exitcode=exitcode
         )
 
-    def handle_warm(number: int, frame: Any) -> None:
-        safe_say("worker: Warm shutdown (MainProcess)", sys.__stdout__)
+    def stop_warm() -> None:
+        say("worker: Warm shutdown (MainProcess)")
         tell()
         worker.stop(in_sighandler=True, exitcode=exitcode)
 
-    def handle_cold(number: int, frame: Any) -> None:
+    def stop_cold() -> None:
         grace = worker.grace
         if grace:
             tell()
             worker.wind_down(grace, exitcode=exitcode)
             return
         if worker.winding_down:
-            safe_say("Waiting gracefully for cold shutdown to complete...", sys.__stdout__)
-        safe_say("worker: Cold shutdown (MainProcess)", sys.__stdout__)
+            say("Waiting gracefully for cold shutdown to complete...")
+        say("worker: Cold shutdown (MainProcess)")
         tell()
         worker.exitcode = exitcode
         worker.terminate(in_sighandler=True)
 
-    return _off_hub(worker, handle_warm if warm else handle_cold)
+    def handle(number: int, frame: Any) -> None:
+        if callback is not None:
+            callback(worker)
+        (stop_warm if how == "Warm" else stop_cold)()
+
+    os_signals[sig] = _off_hub(worker, handle)
 
 
-def _interrupt_handler(worker: Worker) -> Handler:
-    """The first waits for what runs, the second does not, the third leaves at once: a task in the
-    worker's own thread (the solo pool) cannot be left in any other way. Nothing is lost by it."""
-    warm = _shutdown_handler(worker, "SIGINT", warm=True, exitcode=EX_FAILURE)
-    cold = _shutdown_handler(worker, "SIGINT", warm=False, exitcode=EX_FAILURE)
-
-    def third(number: int, frame: Any) -> None:
-        os._exit(EX_FAILURE)
-
-    def second(number: int, frame: Any) -> None:
-        if not worker.grace:
-            os_signals["INT"] = third
-        safe_say("worker: Hitting Ctrl+C again will terminate all running tasks!", sys.__stdout__)
-        cold(number, frame)
-
-    def first(number: int, frame: Any) -> None:
-        os_signals["INT"] = second
-        safe_say(
-            "worker: Hitting Ctrl+C again will initiate cold shutdown, "
-            "terminating all running tasks!",
-            sys.__stdout__,
-        )
-        warm(number, frame)
-
-    return first
+def _on_first_interrupt(worker: Worker) -> None:
+    install_worker_term_hard_handler(worker, sig="SIGINT", callback=_on_second_interrupt)
+    safe_say(
+        "worker: Hitting Ctrl+C again will initiate cold shutdown, terminating all running tasks!",
+        sys.__stdout__,
+    )
 
 
-def _restart_handler(worker: Worker) -> Handler:
+def _on_second_interrupt(worker: Worker) -> None:
+    """A third one exits at once, which is the only way to leave a task in the solo pool."""
+    if not worker.grace:
+        os_signals["INT"] = lambda *_: os._exit(EX_FAILURE)
+    safe_say("worker: Hitting Ctrl+C again will terminate all running tasks!", sys.__stdout__)
+
+
+install_worker_term_hard_handler = partial(
+    _shutdown_handler, sig="SIGQUIT", how="Cold", exitcode=EX_FAILURE
+)
+install_worker_int_handler = partial(
+    _shutdown_handler, sig="SIGINT", callback=_on_first_interrupt, exitcode=EX_FAILURE
+)
+
+
+def install_worker_term_handler(worker: Worker, sig: str = "SIGTERM", **options: Any) -> None:
+    """A warm shutdown, or a cold one with ``REMAP_SIGTERM=SIGQUIT``."""
+    is_cold = os.environ.get("REMAP_SIGTERM") == "SIGQUIT"
+    (install_worker_term_hard_handler if is_cold else _shutdown_handler)(worker, sig=sig, **options)
+
+
+def install_worker_restart_handler(worker: Worker, sig: str = "SIGHUP") -> None:
+    """A warm shutdown, after which the worker starts again in the same process."""
+
     def handle(number: int, frame: Any) -> None:
         safe_say(f"Restarting celery worker ({' '.join(sys.argv)})", sys.__stdout__)
         worker.restart_wanted = True
         worker.stop(in_sighandler=True, exitcode=EX_OK)
 
-    return _off_hub(worker, handle)
+    os_signals[sig] = _off_hub(worker, handle)
+
+
+def install_cry_handler(sig: str = "SIGUSR1") -> None:
+    """Print every thread's stack."""
+    # Not faulthandler.register: it reads the stacks of running threads without the GIL.
+    os_signals[sig] = lambda *_: faulthandler.dump_traceback(sys.__stderr__ or sys.stderr)
+
+
+def install_rdb_handler(envvar: str = "CELERY_RDBSIG", sig: str = "SIGUSR2") -> None:
+    """Open the remote debugger, if that variable is set."""
+    if os.environ.get(envvar):
+        from celery.contrib import rdb  # loads pdb
+
+        os_signals[sig] = lambda _, frame: rdb.set_trace(frame)
