@@ -196,11 +196,11 @@ CEILINGS = {
         "run_workflow": Cost(33, 0.025, 3.6),
     },
     "redis": {
-        "submit": Cost(69, 1, 9.5),
-        "run": Cost(31, 0.025, 1.3),
+        "submit": Cost(75, 1, 11),  # two of the commands are for the receipt
+        "run": Cost(31, 0.025, 2.3),  # one is HSTRLEN, which bounds a batch in bytes
         "submit_many": Cost(1.4, 0.001, 0.02),
         "submit_workflow": Cost(28, 0.002, 0.03),
-        "run_workflow": Cost(34, 0.025, 2.5),
+        "run_workflow": Cost(34, 0.025, 3.4),
     },
     "postgres": {
         "submit": Cost(88, 1, 1),
