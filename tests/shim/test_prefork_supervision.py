@@ -104,3 +104,18 @@ def test_an_exit_in_worker_process_init_is_reported_with_its_reason(deploy):
     worker = site.start("-A", "proj", "worker", "-c", "1")
     assert worker.exit_code() != 0
     assert "no db" in worker.output
+
+
+def test_a_task_that_lost_its_lease_is_cancelled_on_request(deploy):
+    site = deploy(worker_cancel_long_running_tasks_on_connection_loss=True)
+    first = site.worker(TASKMQ_LEASE="2")
+    site.client("result = block.delay()")
+    child = psutil.Process(site.notes("gate", 1)[0])
+    site.worker("-n", "second@test")
+    first.popen.send_signal(signal.SIGSTOP)  # as in an outage, it renews nothing
+    site.notes("gate", 2)
+    first.popen.send_signal(signal.SIGCONT)
+    wait_for(lambda: not is_running(child), "the end of the first run")
+    site.open_gate()
+    assert site.client("result.get(), result.state") == [None, "SUCCESS"]
+    assert len(site.notes("gate")) == 2

@@ -275,6 +275,9 @@ class WorkController(StartupOptions):
             self._check_broker()
         self._engine = EngineWorker(self.app, self._plan(), Observer(self))
         self._engine.engine.child_factory = self.children.factory
+        self._engine.engine.kills_jobs_without_lease = bool(
+            self.app.conf.worker_cancel_long_running_tasks_on_connection_loss
+        )
         self._engine.engine.child_start_timeout = float(
             self.app.conf.worker_proc_alive_timeout or 0
         )

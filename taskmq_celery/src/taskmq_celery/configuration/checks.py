@@ -29,6 +29,7 @@ NOT_USED: Mapping[str, str] = {
     "worker_pool_putlocks": _POOL,
     "worker_pool_start_method": _CHILD,
     "worker_proc_alive_timeout": _CHILD,
+    "worker_cancel_long_running_tasks_on_connection_loss": _CHILD,
 }
 """Settings without effect on any broker, each with the reason."""
 PREFORK_ONLY = frozenset(name for name, reason in NOT_USED.items() if reason == _CHILD)
@@ -42,7 +43,6 @@ NOT_USED_ON_REDIS: Mapping[str, str] = {
     **NOT_USED,
     **dict.fromkeys(_RABBITMQ, "applies to RabbitMQ only"),
     "task_acks_on_failure": "a failed task is kept as a dead letter",
-    "worker_cancel_long_running_tasks_on_connection_loss": "a running task keeps its lease",
     "broker_channel_error_retry": "a running worker always reconnects",
     "worker_eta_task_limit": "delayed tasks wait in the store, not in the worker",
 }

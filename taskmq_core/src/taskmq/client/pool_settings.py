@@ -31,6 +31,8 @@ class PoolSettings:
     """In a child: passes a message about the running job to `WorkerHook.on_child_message`."""
     survives_fork_server = True
     """Whether the worker replaces a fork server that got SIGKILL. If not, it kills itself too."""
+    kills_jobs_without_lease = False
+    """Whether a job that has lost its lease, and so may run elsewhere, is killed."""
     overlaps_children = True
     """Whether a child's replacement may start, with the same index, before that child exits."""
     hard_limit_grace = 0.0

@@ -83,6 +83,7 @@ class ProcessPool:
             hard_limit_grace=app.hard_limit_grace,
             start_timeout=app.child_start_timeout,
             survives_fork_server=app.survives_fork_server,
+            kills_jobs_without_lease=app.kills_jobs_without_lease,
             is_stopping=setting.is_stopping,
             new_fork_server=lambda: ForkServerClient(
                 settings, "spawn" if config.start_method == "spawn" else "forkserver"

@@ -50,6 +50,7 @@ class ReplyReader:
         running: dict[str, RemoteJob],
         clock: Clock,
         save_progress: Callable[[Report], None],
+        wake: Callable[[], None],
     ) -> None:
         self.outcomes: list[Outcome] = []
         self.events: list[Event] = []
@@ -63,6 +64,7 @@ class ReplyReader:
         self._running = running
         self._clock = clock
         self._save_progress = save_progress
+        self._wake = wake
 
     def read(self, child: ChildState) -> None:
         """Process all reports that a child has sent."""
@@ -123,6 +125,7 @@ class ReplyReader:
 
             def on_cancel(job: RemoteJob) -> None:
                 child.channel.send_command(Command.CANCEL, number, job.lease_lost)
+                self._wake()
 
             child.running = RemoteJob(delivery, started_at, on_cancel, child.pid)
             self._running[delivery.job_id] = child.running

@@ -69,6 +69,7 @@ class Supervisor:
         hard_limit_grace: float,
         start_timeout: float | None,
         survives_fork_server: bool,
+        kills_jobs_without_lease: bool,
         is_stopping: Callable[[], bool],
     ) -> None:
         self.failure: Exception | None = None
@@ -76,6 +77,7 @@ class Supervisor:
         self.changed = threading.Condition(self.lock)
         self._new_fork_server = new_fork_server
         self._survives_fork_server = survives_fork_server
+        self._kills_jobs_without_lease = kills_jobs_without_lease
         self._is_stopping = is_stopping
         self._signals = SignalRelay(is_stopping)
         self._subprocesses = SubprocessKiller()
@@ -107,6 +109,7 @@ class Supervisor:
             running=running,
             clock=clock,
             save_progress=save_progress,
+            wake=self.wake,
         )
         self.pending = self._dispatcher.pending
         self._wakeup_reader, self._wakeup_writer = (
@@ -235,6 +238,8 @@ class Supervisor:
                     self._serve(key.data, mask)
             self._terminator.enforce_time_limits()
             self._start_timeout.kill_overdue()
+            if self._kills_jobs_without_lease:
+                self._terminator.kill_jobs_without_lease()
             self._subprocesses.kill_overdue()
             self._signals.forward()
             if self._stopping:

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from taskmq.errors import HardTimeLimit, JobCancelled
 
-from .child_state import ChildState
+from .child_state import ChildState, is_given_up_when_lost
 from .control import Command
 from .dispatcher import Dispatcher
 from .forkserver_client import ForkServerLost
@@ -74,6 +74,15 @@ class Terminator:
                     child.channel.send_command(Command.SIGNAL_GROUP, child.current, signal.SIGTERM)
                 else:
                     self.kill(child, child.current, cause)
+
+    def kill_jobs_without_lease(self) -> None:
+        """Kill the runs of jobs that another worker will run again."""
+        for child in self._children.values():
+            job = child.running
+            if job is None or not job.lease_lost or child.killed_for is not None:
+                continue
+            if not is_given_up_when_lost(job.delivery.envelope):
+                self.kill(child, child.current, None)
 
     def _kill_later(
         self, child: ChildState, cause: HardTimeLimit | JobCancelled, grace: float
