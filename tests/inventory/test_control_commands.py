@@ -133,8 +133,9 @@ def test_running_and_scheduled_tasks_are_listed(site):
 
 
 @shows("command:reserved", "command:dump_reserved")
-def test_prefetched_task_is_listed(deploy, rabbitmq_url):
-    site = deploy(CODE, broker_url=rabbitmq_url, worker_prefetch_multiplier=4)
+@pytest.mark.parametrize("settings", [{}, {"task_acks_late": False}])
+def test_prefetched_task_is_listed(deploy, rabbitmq_url, settings):
+    site = deploy(CODE, broker_url=rabbitmq_url, worker_prefetch_multiplier=4, **settings)
     site.worker()
     _, gate = occupy(site)
     waiting = send(site, "echo.delay()")

@@ -18,6 +18,7 @@ from taskmq.worker import Worker
 from taskmq_celery.engine import translated
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of
+from taskmq_celery.wire.policy import WorkerPolicy
 
 __all__ = ["Active", "Inspection", "pages"]
 
@@ -69,6 +70,8 @@ class Inspection:
         running = {each.delivery.job_id for each in self._worker.running()}
         waiting = [each for each in self._worker.in_flight() if each.job_id not in running]
         transport = self._engine.transport
+        if isinstance(transport, WorkerPolicy):
+            transport = transport.inner
         if isinstance(transport, PrefetchingTransport):
             waiting += transport.prefetched(self._worker.name)
         return [job for each in waiting if (job := self._received(each)) is not None]
