@@ -122,6 +122,8 @@ WITH_EXTRAS = (
     "celery.security",
 )
 """Modules for those who have another package, which they import."""
+OPTIONAL = {"objgraph"}
+"""Imported only by the control command of that name."""
 WITH_DRIVERS = (
     "taskmq_celery.tracing",
     "taskmq_celery.wire.broker.drivers.kafka",
@@ -165,7 +167,8 @@ def test_a_package_imports_only_what_its_distribution_requires(
     provided = {
         file.parts[0].removesuffix(".py") for name in required for file in files(name) or []
     }
-    assert third_party_imports(package, outside=WITH_EXTRAS + WITH_DRIVERS) - ours <= provided
+    imported = third_party_imports(package, outside=WITH_EXTRAS + WITH_DRIVERS)
+    assert imported - ours - OPTIONAL <= provided
 
 
 @pytest.mark.parametrize("package", ["celery", "taskmq", "taskmq_celery", "taskmq_migrate"])

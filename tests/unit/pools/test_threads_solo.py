@@ -9,11 +9,13 @@ import msgspec
 import pytest
 from tests.waiting import PATIENCE, wait_for
 
+from taskmq import App, Config, Task
 from taskmq.errors import ConfigError
 from taskmq.execution.executor import Outcome
 from taskmq.pools import Pool, SoloPool, ThreadPool, make_pool
 from taskmq.pools.threads import CERTAIN, SHORT, UNCERTAIN, ShortJobDetector
 from taskmq.transport import Ack, Delivery
+from taskmq.worker import Worker
 
 FIRST = Delivery(
     job_id="0",
@@ -93,21 +95,23 @@ def test_one_slot_keeps_the_order(make: Callable[[], Pool]) -> None:
     assert done.ids == [str(number) for number in range(300)]
 
 
-def test_context_variables_of_a_job_end_with_it(pool: Pool) -> None:
+@pytest.mark.parametrize("kind", ["solo", "threads"])
+@pytest.mark.parametrize("shares", [False, True])
+def test_context_variables_end_with_a_job_unless_its_task_shares_them(kind, shares) -> None:
     variable: contextvars.ContextVar[str] = contextvars.ContextVar("variable", default="clean")
-    seen, done = list[str](), Finished(20)
+    app, seen = App(Config(pool=kind, concurrency=1)), list[str]()
 
-    def execute(delivery: Delivery) -> Outcome:
-        seen.append(variable.get())
-        variable.set("dirty")
-        return ack(delivery)
+    @app.register
+    class Look(Task[[], None]):
+        shares_context = shares
 
-    pool.start(execute, done)
-    pool.submit(deliveries(20))
-    pool.turn()
-    assert done.all.wait(PATIENCE)
-    assert pool.stop(PATIENCE)
-    assert seen == ["clean"] * 20
+        def run(self) -> None:
+            seen.append(variable.get())
+            variable.set("dirty")
+
+    Look.submit_many([()] * 20)
+    Worker(app).run_until_idle(PATIENCE)
+    assert seen == ["clean"] + ["dirty" if shares else "clean"] * 19
 
 
 def test_withdrawn_deliveries_never_start() -> None:
