@@ -33,7 +33,7 @@ __all__ = ["LONE", "Answer", "deliveries_of", "is_lone", "reservation_of", "sett
 
 MAX_DETAIL = 500
 LONE = b"lone"
-"""Said of an exchange that lua/lone.lua may be enough for."""
+"""Said of an exchange that lua/exchange_one.lua may be enough for."""
 FEW = 20
 """Queues that it looks at."""
 
@@ -57,7 +57,12 @@ def settlement_of(settlement: Settlement, max_batch: int | None) -> tuple[Any, .
             return ("delegate", job_id, token, to, [entry_of(each) for each in jobs])
         case RetryLater(delay=delay, failure=failure, envelope=sealed):
             return (
-                *("retry", job_id, token, _words(failure)[:MAX_DETAIL], _failure(failure), delay),
+                "retry",
+                job_id,
+                token,
+                _words(failure)[:MAX_DETAIL],
+                _failure(failure),
+                delay,
                 *replacement_of(sealed),
             )
         case Nack(delay=delay, detail=detail):

@@ -1,6 +1,6 @@
 """Assemble the Lua scripts from their files and compute their hashes.
 
-Each command is a file of ``lua/``, put behind the files that it needs.
+Each command is a file of ``lua/``, appended to the files that it needs.
 """
 
 from __future__ import annotations
@@ -19,27 +19,36 @@ from .receipts import RECEIPT_TTL
 __all__ = ["COMMANDS", "Script", "script", "script_with_receipt"]
 
 READING = ("modules", "store")
-LANES = (*READING, "jobs", "signals", "gates", "passes", "fair", "lanes", "moves")
-ALL = (*LANES, "dependencies", "endings", "tidy")
+INDEXING = (*READING, "jobs", "signals", "gates", "admission", "fair", "indexes", "transitions")
+ALL = (*INDEXING, "dependencies", "endings", "sweep")
 COMMANDS: dict[str, tuple[str, ...]] = {
-    "enqueue": (*ALL, "room", "intake", "inbound"),
+    "enqueue": (*ALL, "capacity", "intake", "inbound"),
     "enqueue_one": (),
     "enqueue_plain": (),
     "stage": READING,
     "apply_slice": (*ALL, "intake", "inbound"),
     "exchange": (
-        *("marks", "lone", *ALL, "room", "intake", "plain", "settle", "reserve"),
-        *("inbound", "marker", "failures"),
+        "plain_records",
+        "exchange_one",
+        *ALL,
+        "capacity",
+        "intake",
+        "plain",
+        "settle",
+        "reserve",
+        "inbound",
+        "marker",
+        "failures",
     ),
     "successors": READING,
     "audit": (*ALL, "inbound", "marker"),
     "restore": (*ALL, "inbound", "marker"),
-    "extend": LANES,
+    "extend": INDEXING,
     "get": (*READING, "records"),
     "find": (*READING, "records"),
     "scan": (*READING, "records"),
     "lookup": READING,
-    "stats": LANES,
+    "stats": INDEXING,
     "revoke": ALL,
     "delete": ALL,
     "purge": ALL,
@@ -55,20 +64,35 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "pause": READING,
     "resume": READING,
     "pause_workflow": READING,
-    "resume_workflow": LANES,
+    "resume_workflow": INDEXING,
     "write": READING,
 }
 """Each script, and the files that come before its own."""
 WHEN_FULL = frozenset(
-    {"acquire", "delete", "extend", "maintain", "pause", "pause_workflow", "purge", "reclaim"}
-    | {"register", "resume", "resume_workflow", "revoke", "unpark", "write"}
-    | {"apply_slice", "restore"}
+    {
+        "acquire",
+        "apply_slice",
+        "delete",
+        "extend",
+        "maintain",
+        "pause",
+        "pause_workflow",
+        "purge",
+        "reclaim",
+        "register",
+        "restore",
+        "resume",
+        "resume_workflow",
+        "revoke",
+        "unpark",
+        "write",
+    }
 )
 """The scripts that run at ``maxmemory`` too, as `exchange.lua` does: workers and operators need
 them to drain the server."""
 BEGIN_WRITING = "redis.call('DEL', KEYS[2])"
-"""A full server refuses what needs memory, unless the script has written before. This write needs
-none: its key never exists."""
+"""A full server refuses commands that allocate, unless the script has already written. This write
+allocates nothing, because its key never exists."""
 WITH_RECEIPT = """
 if redis.call('GET', KEYS[3]) == ARGV[#ARGV] then return '' end
 local answer = (function()
@@ -112,7 +136,7 @@ def _hashed(name: str, source: str) -> Script:
 
 
 def _module(name: str) -> str:
-    """A file whose functions are made when they are first asked for."""
+    """A Lua module, wrapped so that it loads on first use."""
     constants = MODULES[name]
     files = [_read(each) for each in (name, *CONTINUED_IN.get(name, ()))]
     text = "\n".join([constants(), *files] if constants else files)
@@ -145,14 +169,14 @@ MODULES: dict[str, Callable[[], str] | None] = {
     "jobs": None,
     "signals": None,
     "gates": None,
-    "passes": None,
+    "admission": None,
     "fair": None,
-    "lanes": _terminal,
-    "moves": lambda: f"{_terminal()}\n{_transitions()}",
+    "indexes": _terminal,
+    "transitions": lambda: f"{_terminal()}\n{_transitions()}",
     "dependencies": lambda: f"local MOST_READIED = {MOST_READIED}",
     "endings": None,
-    "tidy": None,
-    "room": None,
+    "sweep": None,
+    "capacity": None,
     "intake": None,
     "plain": None,
     "settle": None,
@@ -161,7 +185,7 @@ MODULES: dict[str, Callable[[], str] | None] = {
     "marker": None,
     "failures": None,
 }
-"""The files that make functions of a table of their name, and the constants that they need."""
+"""The lazy modules, each a Lua table named after its file, and their generated constants."""
 CONTINUED_IN = {
     "dependencies": ("dependencies_repair",),
     "inbound": ("inbound_lease", "inbound_take"),

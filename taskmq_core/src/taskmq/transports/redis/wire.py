@@ -229,8 +229,10 @@ def _held(job: Stored, running: int) -> Held | None:
 
 
 def record_from_reply(job_id: str, word: bytes) -> JobRecord | None:
-    """The record of a job that has succeeded, as lua/lone.lua tells it; ``None``: it was told that
-    it has ended, and no more."""
+    """The record of a job that has succeeded, from a notification by lua/exchange_one.lua.
+
+    ``None`` if the notification only says that the job has ended.
+    """
     if not word:
         return None
     end = 4 + int.from_bytes(word[:4], "big")

@@ -1,4 +1,4 @@
--- Take or renew a named lease; 0 if another owner has it.
+-- Acquire or renew a named lease. Returns 0 if another owner holds it.
 
 local data = call('HGET', PREFIX .. 'leases', ARGS.name)
 local lease = data and cmsgpack.unpack(data)

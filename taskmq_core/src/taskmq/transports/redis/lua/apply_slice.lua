@@ -1,14 +1,15 @@
 -- Apply the next slice of a staged batch, or of a staged fan-out. See slices.py.
 --
--- ARGS.count commits the batch first, if it has that many slices. A slice has "entries" (see
--- intake.lua), "links" (pairs of a job and some of its dependencies) or "roots" (ids to queue).
--- The answer: how many slices are left, or -1 if some are missing, and the ids that existed already.
+-- With ARGS.count, first commit the batch, provided that all its slices were uploaded. A slice has
+-- "entries" (see intake.lua), "links" (pairs of a job and some of its dependencies) or "roots" (ids
+-- to queue). Returns the number of slices left (-1 if some are missing) and the ids that already
+-- existed.
 
 local key = 'staged:' .. ARGS.name
 
 local function finish(left, existing)
   if left == 0 then
-    Store.ask('UNLINK', key)
+    Store.call('UNLINK', key)
     Store.write('ZREM', 'staged', ARGS.name)
   else
     Store.write('ZADD', 'staged', NOW + ARGS.abandoned_after, ARGS.name)
@@ -17,26 +18,27 @@ local function finish(left, existing)
   return {left, existing}
 end
 
-if Store.ask('HEXISTS', key, 'parent') == 1 then
+if Store.call('HEXISTS', key, 'parent') == 1 then
   return finish(Dependencies.continue_fan_out(ARGS.name), {})
 end
-if ARGS.count and Store.ask('HEXISTS', key, 'next') == 0 then
-  if Store.ask('HLEN', key) ~= ARGS.count then
-    Store.ask('UNLINK', key)
+if ARGS.count and Store.call('HEXISTS', key, 'next') == 0 then
+  if Store.call('HLEN', key) ~= ARGS.count then
+    Store.call('UNLINK', key)
     return {-1, {}}
   end
-  Store.ask('HSETNX', 'meta', 'version', 1)
-  Store.ask('HSET', key, 'next', 1, 'count', ARGS.count, 'base', Store.ask('HINCRBY', 'meta', 'seq', 0))
-  Store.ask('PERSIST', key)
+  Store.call('HSETNX', 'meta', 'version', 1)
+  Store.call('HSET', key, 'next', 1, 'count', ARGS.count, 'base', Store.call('HINCRBY', 'meta', 'seq', 0))
+  Store.call('PERSIST', key)
 end
 local number, count, base = unpack(Store.fields(key, {'next', 'count', 'base'}))
 if not number then  -- another process has finished it
-  Store.ask('ZREM', 'staged', ARGS.name)
+  Store.call('ZREM', 'staged', ARGS.name)
   return {0, {}}
 end
-local slice, existing = cmsgpack.unpack(Store.ask('HGET', key, number)), {}
+local slice, existing = cmsgpack.unpack(Store.call('HGET', key, number)), {}
 
--- A job of this batch that still waits. One that existed before stays as it is.
+-- The job, if it belongs to this batch and is still waiting. Jobs that existed before are left
+-- alone.
 local function waiting(id)
   local job = Jobs.get(id)
   return job and job.state == 'WAITING' and job.seq > tonumber(base) and job
@@ -46,7 +48,7 @@ if slice.entries then
   local batch = Intake.accept(slice.entries)
   for index, other in ipairs(batch.others) do existing[index] = other[2] end
   local size = #batch.entries
-  Intake.store(batch.entries, Store.ask('HINCRBY', 'meta', 'seq', size) - size)
+  Intake.store(batch.entries, Store.call('HINCRBY', 'meta', 'seq', size) - size)
 end
 local links = {}
 for _, link in ipairs(slice.links or {}) do
@@ -59,10 +61,10 @@ for _, id in ipairs(slice.roots or {}) do
   local job = waiting(id)
   if job then
     job.joins, job.pending, job.visible_at = nil, nil, math.max(NOW, job.eta or NOW)
-    Moves.move(job, 'dependencies_met')
+    Transitions.move(job, 'dependencies_met')
   end
 end
 
-Store.ask('HDEL', key, number)
-Store.ask('HINCRBY', key, 'next', 1)
+Store.call('HDEL', key, number)
+Store.call('HINCRBY', key, 'next', 1)
 return finish(count - number, existing)

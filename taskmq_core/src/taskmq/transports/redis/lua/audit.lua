@@ -1,31 +1,31 @@
--- Check jobs of which a worker has copies. See recovery.py.
+-- Verify the stored jobs of which a worker keeps copies. See recovery.py.
 --
 -- ARGS.delayed: pairs of an id and the token of its last delivery. ARGS.joins: pairs of a waiting
--- job and a dependency that has succeeded. The answer: the result of Marker.loss or -1, and a
+-- job and a dependency that has succeeded. Returns the result of Marker.loss (-1 for no loss) and a
 -- status for each pair.
 
 local GONE, INTACT, DAMAGED = 0, 1, 2
 
 local function is_indexed(job)
   if job.held then return job.gate or Inbound.is_behind_list(job) end
-  return Store.ask('ZSCORE', 'delayed:' .. job.queue, job.id)
-    or Store.ask('ZSCORE', 'ready:' .. job.queue, Lanes.member(job))
+  return Store.call('ZSCORE', 'delayed:' .. job.queue, job.id)
+    or Store.call('ZSCORE', 'ready:' .. job.queue, Indexes.member(job))
 end
 
-local function of_delayed(job, token)
-  if not job or job.token ~= token or not Lanes.is_unstarted(job) then return GONE end
-  local has_inputs = not job.joins or Store.ask('EXISTS', 'edges:' .. job.id) == 1
+local function delayed_status(job, token)
+  if not job or job.token ~= token or not Indexes.is_unstarted(job) then return GONE end
+  local has_inputs = not job.joins or Store.call('EXISTS', 'edges:' .. job.id) == 1
   return has_inputs and is_indexed(job) and INTACT or DAMAGED
 end
 
-local function of_join(job, dependency)
+local function join_status(job, dependency)
   if not job or job.state ~= 'WAITING' then return GONE end
   return Dependencies.has_ended(job, dependency) and INTACT or DAMAGED
 end
 
 local loss, statuses = Marker.loss(), {}
 if loss then return {loss, statuses} end
-for _, each in ipairs({{ARGS.delayed, of_delayed}, {ARGS.joins, of_join}}) do
+for _, each in ipairs({{ARGS.delayed, delayed_status}, {ARGS.joins, join_status}}) do
   local pairs_of_kind, status_of, ids = each[1], each[2], {}
   for index, pair in ipairs(pairs_of_kind) do ids[index] = pair[1] end
   Jobs.load(ids)

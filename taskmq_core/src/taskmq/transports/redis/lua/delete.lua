@@ -1,10 +1,11 @@
--- Delete finished jobs: dead letters (ARGS.dead), or all others. How many of ARGS.ids there were.
+-- Delete the finished jobs among ARGS.ids: dead letters if ARGS.dead, otherwise all other kinds.
+-- Returns the number deleted.
 
 local count = 0
 Jobs.load(ARGS.ids)
 for _, id in ipairs(ARGS.ids) do
   local job = Jobs.get(id)
-  if job and Lanes.is_over(job) and (job.state == 'FAILED') == ARGS.dead then
+  if job and Indexes.is_finished(job) and (job.state == 'FAILED') == ARGS.dead then
     Endings.discard(job)
     count = count + 1
   end

@@ -1,16 +1,23 @@
 -- Track dependencies between jobs.
 --
--- "edges:JOB" is what has come of each of its dependencies: "-" nothing yet, "x" it is lost, "+" no
--- result, "=" and the result, "!" and how it was lost, for a job that runs all the same. A job's
--- "pending" counts the first two, "lost" the second, "losses" the last. A job's "child" is the first
--- that waits for it, which mostly is the only one; "dependents:JOB" are the others, if it "has_more". Each edge is touched once for each thing that happens; all walks are loops.
+-- The hash "edges:JOB" has the outcome of each dependency:
+-- * "-": it has not finished.
+-- * "x": it ended without success (it is "lost").
+-- * "+": it succeeded without a result.
+-- * "=" and the result: it succeeded.
+-- * "!" and the failure: it ended without success, and the job runs anyway ("run_if").
+--
+-- A job's "pending" counts the "-" and "x" edges, "lost" the "x" edges, and "losses" the "!" edges.
+-- Most jobs have one dependent, so the first is stored in the record, as "child". With "has_more",
+-- the list "dependents:JOB" has the others. Each event updates an edge once, and no traversal is
+-- recursive.
 
 local UNMET, LOST, EMPTY, FULL, LOSS = '-', 'x', '+', '=', '!'
 local SLICE = 1000  -- dependents of a large fan-out that one script updates
 local ABANDONED_AFTER = 20  -- seconds; see slices.py
-Dependencies.staged = {}  -- the names of the fan-outs that this step has left to apply_slice.lua
-local readied = {}  -- what was left with nothing to wait for
-local set = {}  -- edges that this step has set, by job: a read does not have to send them first
+Dependencies.staged = {}  -- names of the fan-outs that this call leaves to apply_slice.lua
+local readied = {}  -- jobs whose last dependency has finished
+local set = {}  -- edges written by this call, by job, so that a read needs no flush
 
 local function edge(job, dependency)
   local own = set[job.id]
@@ -27,45 +34,45 @@ local function set_edge(job, dependency, value)
   Store.write('HSET', 'edges:' .. job.id, dependency, value)
 end
 
--- Count something of a job; 0 is left out.
+-- Add to a counter of a job. A counter of 0 is not stored.
 local function count(job, name, change)
   local value = (job[name] or 0) + change
   job[name] = value ~= 0 and value or nil
   Jobs.save(job)
 end
 
--- The jobs that wait, or waited, for a job and are still stored; about "limit", if that is given.
+-- The stored dependents of a job; at most about "limit", if given.
 local function dependents(job, limit)
   if not job.child then return {} end
-  local ids = job.has_more and Store.ask('LRANGE', 'dependents:' .. job.id, 0, limit or -1) or {}
+  local ids = job.has_more and Store.call('LRANGE', 'dependents:' .. job.id, 0, limit or -1) or {}
   table.insert(ids, 1, job.child)
   return Jobs.all(ids)
 end
 
 local function loss_of(job)
-  local failure = job.has_failure and Store.ask('HGET', 'failures', job.id) or nil
-  local state = Lanes.is_over(job) and job.state or 'UNKNOWN'
+  local failure = job.has_failure and Store.call('HGET', 'failures', job.id) or nil
+  local state = Indexes.is_finished(job) and job.state or 'UNKNOWN'
   return cmsgpack.pack({state, job.dead_reason or '', failure})
 end
 
 local function append(list, value) list[#list + 1] = value end
 
--- Nothing is left to wait for. What ends by that is added to "ended".
-local function conclude(job, result, ended)
+-- Advance a job whose dependencies have all finished. If that ends it, append it to "ended".
+local function on_dependencies_finished(job, result, ended)
   if job.delegated_to then
-    Endings.keep(job, 'forward', result)
+    Endings.store_success(job, 'forward', result)
     append(ended, {job, result})
   elseif job.run_if == 'failed' and not job.losses then
-    Moves.move(job, 'dependency_failed')
+    Transitions.move(job, 'dependency_failed')
     append(ended, {job})
   else
     job.visible_at = math.max(NOW, job.eta or NOW)
-    Moves.move(job, 'dependencies_met')
+    Transitions.move(job, 'dependencies_met')
     if #readied < MOST_READIED then append(readied, job) end
   end
 end
 
--- Tell a job that one it waits for has ended.
+-- Update a job after one of its dependencies has ended.
 local function update_dependent(job, parent, result, ended)
   local is_waiting = job.state == 'WAITING'
   if not is_waiting and job.state ~= 'SKIPPED' then return end
@@ -83,24 +90,24 @@ local function update_dependent(job, parent, result, ended)
       count(job, 'lost', 1)
     end
     if is_waiting then
-      Moves.move(job, 'dependency_failed')
+      Transitions.move(job, 'dependency_failed')
       append(ended, {job})
     end
     return
   end
   job.pending = job.pending - 1
   Jobs.save(job)
-  if is_waiting and job.pending == 0 then conclude(job, result, ended) end
+  if is_waiting and job.pending == 0 then on_dependencies_finished(job, result, ended) end
 end
 
--- Leave the dependents of a job that has succeeded to later scripts, if they are very many.
+-- If a succeeded job has very many dependents, stage them for later scripts to update.
 local function stage_fan_out(job, result)
   local key = 'dependents:' .. job.id
-  if job.state ~= 'SUCCEEDED' or not job.has_more or Store.ask('LLEN', key) <= 4 * SLICE then return end
-  local name = string.format('fan-out:%d', Store.ask('HINCRBY', 'meta', 'seq', 1))
-  Store.ask('RENAME', key, PREFIX .. 'staged:' .. name .. ':dependents')
-  Store.ask('HSET', 'staged:' .. name, 'parent', job.id)
-  if result then Store.ask('HSET', 'staged:' .. name, 'result', result) end
+  if job.state ~= 'SUCCEEDED' or not job.has_more or Store.call('LLEN', key) <= 4 * SLICE then return end
+  local name = string.format('fan-out:%d', Store.call('HINCRBY', 'meta', 'seq', 1))
+  Store.call('RENAME', key, PREFIX .. 'staged:' .. name .. ':dependents')
+  Store.call('HSET', 'staged:' .. name, 'parent', job.id)
+  if result then Store.call('HSET', 'staged:' .. name, 'result', result) end
   Store.write('ZADD', 'staged', NOW + ABANDONED_AFTER, name)
   job.has_more = nil
   Jobs.save(job)
@@ -113,14 +120,14 @@ local function walk(ended)
     local job, result = ended[index][1], ended[index][2]
     stage_fan_out(job, result)
     for _, dependent in ipairs(dependents(job)) do update_dependent(dependent, job, result, ended) end
-    if job.state == 'SUCCEEDED' and job.result_ttl <= 0 then Endings.forget(job) end
+    if job.state == 'SUCCEEDED' and job.result_ttl <= 0 then Endings.remove(job) end
     index = index + 1
   end
 end
 
--- Jobs have ended, or are to be deleted, which is no success either: tell those that wait for them,
--- and those that wait for these. "result" is that of one that succeeded.
-function Dependencies.spread(jobs, result)
+-- Update the direct and indirect dependents of jobs that have ended or are about to be deleted.
+-- Deletion counts as a failure. "result" is the result of a job that succeeded.
+function Dependencies.propagate(jobs, result)
   local ended = {}
   for index, job in ipairs(jobs) do ended[index] = {job, result} end
   walk(ended)
@@ -130,16 +137,17 @@ end
 function Dependencies.continue_fan_out(name)
   local key, ended = 'staged:' .. name, {}
   local parent, result = unpack(Store.fields(key, {'parent', 'result'}))
-  local ids = Store.ask('LRANGE', key .. ':dependents', 0, SLICE - 1)
-  Store.ask('LTRIM', key .. ':dependents', SLICE, -1)
+  local ids = Store.call('LRANGE', key .. ':dependents', 0, SLICE - 1)
+  Store.call('LTRIM', key .. ':dependents', SLICE, -1)
   for _, job in ipairs(Jobs.all(ids)) do
     update_dependent(job, {id = parent, state = 'SUCCEEDED'}, result, ended)
   end
   walk(ended)
-  return Store.ask('LLEN', key .. ':dependents')
+  return Store.call('LLEN', key .. ':dependents')
 end
 
--- Let jobs wait for others: pairs of a job and their ids. Some may have ended, or are gone.
+-- Add dependencies, given as pairs of a job and the ids it waits for. A dependency may already have
+-- ended or been deleted.
 function Dependencies.link(waiting)
   for _, each in ipairs(waiting) do
     local job, after = each[1], each[2]
@@ -163,8 +171,8 @@ function Dependencies.link(waiting)
   for _, each in ipairs(waiting) do
     for _, dependency in ipairs(each[2]) do
       local parent = Jobs.get(dependency) or {id = dependency}
-      if not parent.state or Lanes.is_over(parent) then
-        local result = parent.has_result and Store.ask('HGET', 'results', dependency)
+      if not parent.state or Indexes.is_finished(parent) then
+        local result = parent.has_result and Store.call('HGET', 'results', dependency)
         update_dependent(each[1], parent, result, ended)
       end
     end
@@ -182,8 +190,8 @@ local function await_more(job, ids)
   Dependencies.link({{job, more}})
 end
 
--- Whoever waits for a job waits for what it has spawned, too; for one that has delegated to it,
--- those do that wait for that.
+-- Make the dependents of a job also wait for the jobs that it has spawned. If a dependent has
+-- delegated to the job, that dependent's own dependents wait instead.
 function Dependencies.join(job, spawned)
   local spawners = {job}
   while #spawners > 0 do
@@ -200,17 +208,17 @@ function Dependencies.join(job, spawned)
   end
 end
 
--- Let a job wait for another one, to end as that does.
+-- Make a job wait for another one and take over its outcome.
 function Dependencies.delegate(job, to)
-  Store.ask('DEL', 'edges:' .. job.id)
+  Store.call('DEL', 'edges:' .. job.id)
   set[job.id] = nil
   job.joins, job.pending, job.lost, job.losses = true, 1, nil, nil
   job.run_if, job.delegated_to, job.expires_at = nil, to, nil
-  Moves.move(job, 'delegate')
+  Transitions.move(job, 'delegate')
   Dependencies.link({{job, {to}}})
 end
 
--- What this script has made ready.
+-- The jobs that this call has made ready.
 function Dependencies.readied()
   local found = {}
   for _, job in ipairs(readied) do
@@ -221,14 +229,14 @@ function Dependencies.readied()
   return found
 end
 
--- Add what was handed to a job: its position, the dependency, "=" and the result or "!" and the loss.
-function Dependencies.collect(job, position, handed)
-  local edges, size = Store.ask('HGETALL', 'edges:' .. job.id), #handed
+-- Append a job's inputs as triples: its position, the dependency, and the "=" or "!" edge.
+function Dependencies.collect_inputs(job, position, inputs)
+  local edges, size = Store.call('HGETALL', 'edges:' .. job.id), #inputs
   for index = 1, #edges, 2 do
     local value = edges[index + 1]
     local kind = string.sub(value, 1, 1)
     if kind == FULL or kind == LOSS then
-      handed[size + 1], handed[size + 2], handed[size + 3] = position, edges[index], value
+      inputs[size + 1], inputs[size + 2], inputs[size + 3] = position, edges[index], value
       size = size + 3
     end
   end

@@ -1,7 +1,7 @@
--- Set dependencies right again after a replay, or after the server lost keys. Continues dependencies.lua.
+-- Repair dependencies after a replay, or after the server lost keys. Continues dependencies.lua.
 
--- A job is out of the dead letters: whoever waits takes it into account again, and what was skipped
--- because of it waits again.
+-- After a dead letter is replayed, its dependents wait for it again, including those that were
+-- skipped because of it.
 function Dependencies.restore(job)
   local restored = {job}
   while #restored > 0 do
@@ -18,39 +18,39 @@ function Dependencies.restore(job)
       end
       if dependent.state == 'SKIPPED' and not dependent.run_if and not dependent.lost then
         dependent.finished_at = nil
-        Moves.move(dependent, 'dependency_replayed')
+        Transitions.move(dependent, 'dependency_replayed')
         append(restored, dependent)
       end
     end
   end
 end
 
--- Whether a job knows that one of its dependencies has ended.
+-- Whether a job's edges record that this dependency has ended.
 function Dependencies.has_ended(job, dependency)
   local value = edge(job, dependency)
   return value and value ~= UNMET
 end
 
--- Whether the server has evicted a key by which the end of a job reaches those that wait for it.
+-- Whether the server has evicted a key that links a job to its dependents.
 function Dependencies.is_damaged(job)
-  if job.has_more and Store.ask('EXISTS', 'dependents:' .. job.id) == 0 then return true end
+  if job.has_more and Store.call('EXISTS', 'dependents:' .. job.id) == 0 then return true end
   for _, dependent in ipairs(dependents(job, SLICE)) do
     if dependent.state == 'WAITING' and not edge(dependent, job.id) then return true end
   end
 end
 
--- Let these jobs wait for a job again, unless it still knows its dependents.
+-- Restore a job's list of dependents, unless it is intact.
 function Dependencies.relink(job, ids)
   local key = 'dependents:' .. job.id
-  if #ids == 0 or job.child and (not job.has_more or Store.ask('EXISTS', key) == 1) then return end
-  Store.ask('DEL', key)
+  if #ids == 0 or job.child and (not job.has_more or Store.call('EXISTS', key) == 1) then return end
+  Store.call('DEL', key)
   job.child, job.has_more, job.feeds = ids[1], #ids > 1 or nil, true
   for index = 2, #ids do Store.write('RPUSH', key, ids[index]) end
   Jobs.save(job)
 end
 
--- Store edges that were lost: pairs of a dependency and what it has handed over, or false if that is
--- not known. A waiting job that lacks nothing then becomes ready.
+-- Restore lost edges, given as pairs of a dependency and its edge value (false if unknown). A
+-- waiting job whose dependencies are then all met becomes ready.
 function Dependencies.repair(job, edges)
   if #edges == 0 then return end
   for _, each in ipairs(edges) do
@@ -58,7 +58,7 @@ function Dependencies.repair(job, edges)
     local value = edge(job, dependency)
     if not value and not known then
       local parent = Jobs.get(dependency)
-      local result = parent and parent.has_result and Store.ask('HGET', 'results', dependency)
+      local result = parent and parent.has_result and Store.call('HGET', 'results', dependency)
       known = result and FULL .. result
     end
     if not value or known and value == UNMET then set_edge(job, dependency, known or UNMET) end
@@ -67,8 +67,8 @@ function Dependencies.repair(job, edges)
   Jobs.save(job)
   if job.state ~= 'WAITING' then return end
   job.pending = 0
-  for _, value in ipairs(Store.ask('HVALS', 'edges:' .. job.id)) do
+  for _, value in ipairs(Store.call('HVALS', 'edges:' .. job.id)) do
     if value == UNMET or value == LOST then job.pending = job.pending + 1 end
   end
-  if job.pending == 0 and not job.delegated_to then conclude(job, nil, {}) end
+  if job.pending == 0 and not job.delegated_to then on_dependencies_finished(job, nil, {}) end
 end

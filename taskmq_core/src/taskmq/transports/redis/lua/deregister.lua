@@ -1,4 +1,4 @@
--- Drop the entry of a worker.
+-- Delete a worker's registry entry.
 
 call('HDEL', PREFIX .. 'workers', ARGS.id)
 call('ZREM', PREFIX .. 'heartbeats', ARGS.id)

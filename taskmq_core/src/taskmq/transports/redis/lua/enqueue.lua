@@ -1,16 +1,17 @@
 -- Store jobs, all or none, in order. See taskmq.transport.Producer.enqueue.
 --
--- ARGS.entries: see intake.lua. The answer has the "others", or an error.
+-- ARGS.entries: see intake.lua. Returns '' if all jobs were new. Otherwise returns a map with an
+-- error, or with "others": the position and stored id of each duplicate.
 
 local count = #ARGS.entries
--- The first write: a server whose memory is full refuses it, and the script ends.
+-- This is the first write, so a server at maxmemory aborts the script here.
 local seq = call('HINCRBY', PREFIX .. 'meta', 'seq', count) - count
 if seq == 0 then call('HSET', PREFIX .. 'meta', 'version', 1) end
-local batch, wrong = Intake.accept(ARGS.entries)
-if batch then wrong = Room.make(batch.entries) end
-if wrong then
+local batch, refusal = Intake.accept(ARGS.entries)
+if batch then refusal = Capacity.make_room(batch.entries) end
+if refusal then
   Store.flush_all()  -- due jobs that were made ready
-  return cmsgpack.pack(wrong)
+  return cmsgpack.pack(refusal)
 end
 Intake.store(batch.entries, seq)
 commit()

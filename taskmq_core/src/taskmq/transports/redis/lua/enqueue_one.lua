@@ -1,9 +1,9 @@
--- Store one job that has no key, limits, turns, dependencies or capacity. Most are such, and most of
--- those come alone: so this takes part in nothing that the other scripts share, not even in the form
--- of their arguments, which would take longer than the job. See enqueue_plain.lua for the answer.
+-- Fast path: store one job without a key, limits, fairness, dependencies or capacity. This is the
+-- most common call, so it skips the shared modules and MessagePack arguments, which would cost more
+-- than storing the job. The reply is that of enqueue_plain.lua.
 --
--- ARGV: the time or '', the queue, what a ready job has for a score, eta and expires_at or '', the
--- record as far as it is known, the id, and the envelope.
+-- ARGV: the time or '', the queue, the score for the ready set, eta or '', expires_at or '', the
+-- start of the record, the id, and the envelope.
 
 local PREFIX = string.sub(KEYS[1], 1, -5)
 local call = redis.call
@@ -17,12 +17,13 @@ else
   now = tonumber(now)
 end
 
--- The first write: a server whose memory is full refuses it, and the script ends.
+-- This is the first write, so a server at maxmemory aborts the script here.
 local seq = call('HINCRBY', PREFIX .. 'meta', 'seq', 1)
 if seq == 1 then call('HSET', PREFIX .. 'meta', 'version', 1) end
 
 local due = tonumber(eta) or now
 local is_delayed = due > now
+-- Complete the record. In MessagePack, 203 starts a float64 and 207 a uint64.
 record = record .. struct.pack('>dc11Bdc4BI8', now, '\170visible_at', 203, is_delayed and due or now,
   '\163seq', 207, seq)
 if call('HSETNX', PREFIX .. 'jobs', id, record) == 0 then

@@ -1,16 +1,16 @@
--- Store jobs that have no key, limits, turns, dependencies or capacity. Most are such: so this has no
--- part in what the other scripts share, which looks at each job. See enqueue.lua for the answer; it
--- is "turns", and nothing is stored, where any line has turns, since new jobs have to take them, too.
+-- Fast path: store jobs without a key, limits, fairness, dependencies or capacity. It skips the
+-- shared modules, which inspect each job. The reply is that of enqueue.lua. If any queue uses fair
+-- scheduling, new jobs need a rank, so the script stores nothing and returns "turns".
 --
--- ARGS.runs: jobs that follow each other and are alike, each run its queue, priority, eta and
--- expires_at (or false); their record as far as it is known; and the ids. ARGS.sizes: those of the
--- envelopes, which are ARGV[2], one behind the other.
+-- ARGS.runs: groups of consecutive, similar jobs. Each has the queue, priority, eta or false,
+-- expires_at or false, the start of the record, and the ids. ARGV[2] is the concatenated envelopes,
+-- and ARGS.sizes has their lengths.
 
 local PREFIX = string.sub(KEYS[1], 1, -5)
 local ARGS, DATA = cmsgpack.unpack(ARGV[1]), ARGV[2]
 local call, format, sub, pack = redis.call, string.format, string.sub, struct.pack
-local MOST_VALUES = 3000  -- of one command
-local FIRST = pack('>I7', 0)  -- a rank: before all who have a turn
+local MAX_VALUES = 3000  -- per command
+local FIRST = pack('>I7', 0)  -- rank 0 sorts before all fairly scheduled jobs
 local runs, sizes = ARGS.runs, ARGS.sizes
 
 if call('EXISTS', PREFIX .. 'present') == 1 then return 'turns' end
@@ -20,15 +20,15 @@ if not NOW then
   NOW = tonumber(time[1]) + tonumber(time[2]) / 1000000
 end
 
--- The first write: a server whose memory is full refuses it, and the script ends.
+-- This is the first write, so a server at maxmemory aborts the script here.
 local seq = call('HINCRBY', PREFIX .. 'meta', 'seq', #sizes) - #sizes
 if seq == 0 then call('HSET', PREFIX .. 'meta', 'version', 1) end
 
--- For many values one command, or as many as have to be; what they answer in all.
+-- Send values in as few commands as possible. Returns the sum of the replies.
 local function send(name, key, values, option)
   local sum = 0
-  for from = 1, #values, MOST_VALUES do
-    local last = math.min(from + MOST_VALUES - 1, #values)
+  for from = 1, #values, MAX_VALUES do
+    local last = math.min(from + MAX_VALUES - 1, #values)
     if option then
       sum = sum + call(name, PREFIX .. key, option, unpack(values, from, last))
     else
@@ -38,32 +38,32 @@ local function send(name, key, values, option)
   return sum
 end
 
--- Enter all in the order of jobs; by position those that were there already, or come twice.
-local function enter()
+-- Add all jobs to the "order" set. Returns, by position, whether the id is a duplicate.
+local function add_to_order()
   local order, size, number = {}, 0, seq
-  local endings, hundreds = {}, ''  -- of the numbers: formatting each takes longer
-  for ending = 0, 99 do endings[ending] = format('%02d', ending) end
+  local suffixes, hundreds = {}, ''  -- cached digits: formatting each number is slower
+  for suffix = 0, 99 do suffixes[suffix] = format('%02d', suffix) end
   for _, run in ipairs(runs) do
     for _, id in ipairs(run[6]) do
       number = number + 1
-      local ending = number % 100
-      if ending == 0 or size == 0 then hundreds = format('%d', (number - ending) / 100) end
-      order[size + 1], order[size + 2] = hundreds .. endings[ending], id
+      local suffix = number % 100
+      if suffix == 0 or size == 0 then hundreds = format('%d', (number - suffix) / 100) end
+      order[size + 1], order[size + 2] = hundreds .. suffixes[suffix], id
       size = size + 2
     end
   end
   if send('ZADD', 'order', order, 'NX') == #sizes then return {} end
-  local known = {}
+  local is_duplicate = {}
   for index = 1, #sizes do
-    known[index] = tonumber(call('ZSCORE', PREFIX .. 'order', order[2 * index])) ~= seq + index
+    is_duplicate[index] = tonumber(call('ZSCORE', PREFIX .. 'order', order[2 * index])) ~= seq + index
   end
-  return known
+  return is_duplicate
 end
 
-local known = enter()
+local is_duplicate = add_to_order()
 local jobs, envelopes, others = {}, {}, {}
-local lanes, queues = {}, {}  -- the values by key; each queue once
-local size, index, from = 0, 0, 1  -- of what is stored, in the batch, and in the envelopes
+local lanes, queues = {}, {}  -- ZADD arguments by key; the set of queues
+local size, index, from = 0, 0, 1  -- offsets in "jobs", in the batch, and in DATA
 
 local function lane_of(name, queue)
   local key = name .. ':' .. queue
@@ -83,13 +83,14 @@ for _, run in ipairs(runs) do
   local taken = #lane
   local score = format('%.17g', is_delayed and eta or 0 - priority)
   local expiry = expires_at and format('%.17g', expires_at)
+  -- Complete the record. In MessagePack, 203 starts a float64 and 207 a uint64.
   record = record .. pack('>dc11Bdc4BB', NOW, '\170visible_at', 203, is_delayed and eta or NOW,
     '\163seq', 207, 0)
   for _, id in ipairs(ids) do
     index = index + 1
     local data = sub(DATA, from, from + sizes[index] - 1)
     from = from + sizes[index]
-    if known[index] then
+    if is_duplicate[index] then
       others[#others + 1] = {index, id}
     else
       local place = pack('>I7', seq + index)

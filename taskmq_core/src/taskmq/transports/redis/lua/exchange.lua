@@ -1,10 +1,13 @@
--- Settle the finished and reserve the next. See taskmq.transport.Reserver.exchange.
+-- Settle finished deliveries and reserve new ones. See taskmq.transport.Reserver.exchange.
 --
--- The answer: a map in MessagePack (with the ids alone of plain jobs; "lines" has the queue and the
--- priority of so many that follow each other), the envelopes of the deliveries, and what dependencies
--- handed to them: the position of the delivery, the dependency, and its result or how it was lost. Or
--- an error alone, as of enqueue.lua, if jobs that a settlement stores are refused. With ARGS.marker
--- nothing is done either if the server has lost data (see recovery.py).
+-- Returns three values:
+-- * A MessagePack map. Plain deliveries appear as bare ids; "lines" has the queue, priority and
+--   length of each run of them.
+-- * The envelopes of the deliveries.
+-- * Their inputs, as triples: the delivery's position, the dependency, and its result or failure.
+--
+-- If jobs spawned by a settlement are refused, it returns only an error, like enqueue.lua. With
+-- ARGS.marker, it also changes nothing if the server has lost data (see recovery.py).
 
 local function respect_pauses(queues)
   local names = {}
@@ -43,8 +46,8 @@ if ARGS.marker then
   if ARGS.feeding and has_lost_edges(ARGS.feeding) then return {cmsgpack.pack({has_lost_edges = true})} end
 end
 
--- A server whose memory is full refuses what may need more, unless a script has begun to write: so
--- that jobs can still be done and settled then, this begins with a write that needs none.
+-- At maxmemory, the server refuses commands that allocate unless the script has already written.
+-- This write allocates nothing, so workers can still drain a full server.
 call('DEL', KEYS[2])
 
 local answer, refused = {}, nil
@@ -73,7 +76,7 @@ end
 if is_loaded(Gates) then Gates.refill() end
 local names = respect_pauses(wanted.queues)
 answer.dropped = {}
-local is_untidy = Tidy.is_due(names) and Tidy.run(names, answer.dropped)
+local sweep_is_unfinished = Sweep.is_due(names) and Sweep.run(names, answer.dropped)
 if is_loaded(Gates) then Gates.refill() end
 local messages, wrapped = {}, {}
 if ARGS.lists then messages, wrapped = Inbound.take(wanted) end
@@ -81,16 +84,16 @@ local leased, is_unfinished
 leased, answer.lines, is_unfinished = Reserve.run(wanted, answer.dropped)
 answer.waiting = Reserve.top()
 answer.due = next_due(names)
-if is_unfinished or is_untidy or ARGS.lists and Inbound.is_unfinished(wanted) then answer.due = NOW end
+if is_unfinished or sweep_is_unfinished or ARGS.lists and Inbound.is_unfinished(wanted) then answer.due = NOW end
 answer.lease_until = NOW + wanted.lease
 answer.deliveries = {}
-local ids, handed = {}, {}
+local ids, inputs = {}, {}
 for index, job in ipairs(leased) do
   if type(job) == 'string' then
     ids[index], answer.deliveries[index] = job, job
   else
     ids[index], answer.deliveries[index] = job.id, delivery(job)
-    if job.joins then Dependencies.collect(job, index, handed) end
+    if job.joins then Dependencies.collect_inputs(job, index, inputs) end
     if job.child and marker then
       answer.feeding = answer.feeding or {}
       table.insert(answer.feeding, {job.id, job.child, job.has_more or false})
@@ -101,7 +104,7 @@ local envelopes = Store.fields('envelopes', ids)
 for index, job in ipairs(messages) do
   answer.deliveries[#ids + index], envelopes[#ids + index] = delivery(job), wrapped[index]
 end
-if marker and #answer.deliveries > 0 then Marker.note_deliveries(answer.deliveries) end
+if marker and #answer.deliveries > 0 then Marker.record_deliveries(answer.deliveries) end
 if marker and (ARGS.settlements or #answer.deliveries > 0 or marker.unanswered) then Marker.write() end
 commit()
-return {cmsgpack.pack(answer), envelopes, handed}
+return {cmsgpack.pack(answer), envelopes, inputs}

@@ -1,16 +1,18 @@
--- Let leases end ARGS.lease seconds from now, where they are current. ARGS.held: ids and tokens.
--- The answer: for each 0 lost, 1 held, 2 asked to stop, 3 asked to be ended by force.
+-- Extend current leases to ARGS.lease seconds from now. ARGS.held: pairs of an id and a token.
+-- Returns a status for each pair.
 
+local LOST, HELD, CANCEL_REQUESTED, TERMINATE_REQUESTED = 0, 1, 2, 3
 local ids, answers = {}, {}
 for index, each in ipairs(ARGS.held) do ids[index] = each[1] end
 Jobs.load(ids)
 for index, each in ipairs(ARGS.held) do
   local job = Jobs.get(each[1])
   if not job or job.state ~= 'RUNNING' or job.token ~= each[2] then
-    answers[index] = 0
+    answers[index] = LOST
   else
-    answers[index] = job.terminate_requested and 3 or job.cancel_requested and 2 or 1
-    Lanes.extend(job, NOW + ARGS.lease)
+    answers[index] = job.terminate_requested and TERMINATE_REQUESTED
+      or job.cancel_requested and CANCEL_REQUESTED or HELD
+    Indexes.extend(job, NOW + ARGS.lease)
   end
 end
 Jobs.save_all()

@@ -1,8 +1,8 @@
--- Fair scheduling in a line (a queue and a priority): taskmq.transports._fair says how, and why.
+-- Fair scheduling within a line (one priority of one queue). See taskmq.transports._fair.
 --
--- A job's turn is its rank, turn_key (nil if nobody has to pay for it) and turn_length. "present"
--- has the rank that a line is at; "served:LINE" the end of each key's last turn, and
--- "turns:LINE:KEY" the jobs whose turn has not come.
+-- A job's turn consists of its rank (virtual start time), turn_length, and turn_key (nil if no key
+-- is charged). "present" has each line's virtual time, "served:LINE" the end of each key's last
+-- turn, and "turns:LINE:KEY" the key's jobs that have not been served yet.
 
 local UNIT = 1048576
 local presents = {}
@@ -13,7 +13,7 @@ end
 
 local function present(line)
   if presents[line] == nil then
-    local rank = Store.ask('HGET', 'present', line)
+    local rank = Store.call('HGET', 'present', line)
     presents[line] = rank and tonumber(rank)
   end
   return presents[line]
@@ -25,15 +25,15 @@ local function set_present(line, rank)
 end
 
 local function served(line, key)
-  return tonumber(Store.ask('ZSCORE', 'served:' .. line, key) or 0)
+  return tonumber(Store.call('ZSCORE', 'served:' .. line, key) or 0)
 end
 
 local function turns_of(line, key)
   return 'turns:' .. line .. ':' .. key
 end
 
--- Give a new job its turn. "fair": the key and the length, or nil.
-function Fair.enter(job, fair)
+-- Assign a rank to a new job. "fair" is its key and turn length, or nil.
+function Fair.assign_turn(job, fair)
   local line = line_of(job)
   local now = present(line)
   if not now then
@@ -44,30 +44,30 @@ function Fair.enter(job, fair)
   local key, length = '', UNIT
   if fair then key, length = fair[1], fair[2] end
   local start = math.max(now, served(line, key))
-  local last = Store.ask('ZREVRANGE', turns_of(line, key), 0, 0, 'WITHSCORES')
+  local last = Store.call('ZREVRANGE', turns_of(line, key), 0, 0, 'WITHSCORES')
   if last[1] then start = math.max(start, tonumber(last[2]) + Jobs.get(last[1]).turn_length) end
   job.rank, job.turn_key, job.turn_length = start, key, length
   Store.write('ZADD', turns_of(line, key), start, job.id)
 end
 
--- A job with a turn will not come to it, or is deleted.
-function Fair.strike(job)
+-- Remove a job from its key's pending turns.
+function Fair.remove_turn(job)
   if job.turn_key then Store.write('ZREM', turns_of(line_of(job), job.turn_key), job.id) end
 end
 
--- A job never ran: its key has nothing to pay for.
-function Fair.forfeit(job)
-  Fair.strike(job)
+-- Do not charge the key for a job that never ran.
+function Fair.refund_turn(job)
+  Fair.remove_turn(job)
   job.turn_key = nil
 end
 
--- A job goes to another line, in which it has no turn.
-function Fair.leave(job)
-  Fair.strike(job)
+-- Clear the turn of a job that moves to another line.
+function Fair.clear_turn(job)
+  Fair.remove_turn(job)
   job.rank, job.turn_key, job.turn_length = nil, nil, nil
 end
 
--- Jobs of one line are handed out.
+-- Advance the virtual time of a line whose jobs were reserved, and charge their keys.
 function Fair.serve(jobs)
   local line, rank, is_used = nil, 0, false
   local ends = {}
@@ -88,10 +88,10 @@ function Fair.serve(jobs)
   end
 end
 
--- Drop what makes no difference any more.
-function Fair.forget_served()
-  local lines = Store.ask('HGETALL', 'present')
+-- Delete "served" entries that the line's virtual time has passed.
+function Fair.prune_served()
+  local lines = Store.call('HGETALL', 'present')
   for index = 1, #lines, 2 do
-    Store.ask('ZREMRANGEBYSCORE', 'served:' .. lines[index], '-inf', lines[index + 1])
+    Store.call('ZREMRANGEBYSCORE', 'served:' .. lines[index], '-inf', lines[index + 1])
   end
 end

@@ -1,9 +1,9 @@
--- Jobs held by each limit (gate): taskmq.transports._gates says how, and why. See passes.lua for who
--- may pass.
+-- Index the jobs held by each limit (gate). See taskmq.transports._gates for the design, and
+-- admission.lua for the admission rules.
 --
--- A lane is where held jobs of one gate, queue and priority stand, in a sorted set; those that
--- represent it, which are ready or delayed, stand in another. "running" counts the jobs behind a
--- concurrency gate.
+-- A lane is the jobs of one gate, queue and priority. The sorted set "lane:NAME" has the held jobs,
+-- and "next:NAME" the lane's representatives, which are ready or delayed. "running" counts the
+-- running jobs of each concurrency gate.
 
 local lanes = {}  -- by name
 local departures = {}
@@ -36,19 +36,19 @@ end
 -- The lanes of a gate that have jobs.
 function Gates.lanes_of(gate)
   local found = {}
-  for i, name in ipairs(Store.ask('SMEMBERS', 'lanes:' .. gate)) do found[i] = known(name, gate) end
+  for i, name in ipairs(Store.call('SMEMBERS', 'lanes:' .. gate)) do found[i] = known(name, gate) end
   return found
 end
 
--- Enter a job that has a gate.
+-- Index a job that has a gate.
 function Gates.enter(job)
   local lane = lane_of(job.gate, job.queue, job.priority)
   if job.state == 'RUNNING' then
     Gates.running.add(job.gate, 1)
   elseif job.held then
-    Store.write('ZADD', 'lane:' .. lane.name, 0, Lanes.member(job))
+    Store.write('ZADD', 'lane:' .. lane.name, 0, Indexes.member(job))
   else
-    Store.write('ZADD', 'next:' .. lane.name, 0, Lanes.member(job))
+    Store.write('ZADD', 'next:' .. lane.name, 0, Indexes.member(job))
   end
   if job.state ~= 'RUNNING' then
     Store.write('SADD', 'lanes:' .. job.gate, lane.name)
@@ -56,45 +56,46 @@ function Gates.enter(job)
   end
 end
 
--- Strike a job out. Its gate, state, queue, priority and turn must be what they were.
+-- Undo Gates.enter. Call it before changing the job's gate, state, queue, priority or rank.
 function Gates.exit(job)
   local lane = lane_of(job.gate, job.queue, job.priority)
   if job.state == 'RUNNING' then
     Gates.running.add(job.gate, -1)
   elseif job.held then
-    Store.write('ZREM', 'lane:' .. lane.name, Lanes.member(job))
+    Store.write('ZREM', 'lane:' .. lane.name, Indexes.member(job))
     lane.was_left = true
   else
-    Store.write('ZREM', 'next:' .. lane.name, Lanes.member(job))
+    Store.write('ZREM', 'next:' .. lane.name, Indexes.member(job))
     lane.was_left = true
   end
 end
 
--- A job runs no longer, or will not run. "refunded": it was let pass, but has not started.
+-- Record that a job has stopped running or will not run. "refunded": it was admitted but never
+-- started.
 function Gates.departed(job, refunded)
   departures[#departures + 1] = {job.limits, job.queue, job.priority, refunded}
 end
 
--- The first job in a lane, as its member.
+-- The sorted-set member of the first held job in a lane.
 function Gates.first_held(lane)
-  return Store.ask('ZRANGE', 'lane:' .. lane.name, 0, 0)[1]
+  return Store.call('ZRANGE', 'lane:' .. lane.name, 0, 0)[1]
 end
 
--- How many jobs stand for a lane, before the first that is held.
-function Gates.represent(lane, first)
-  if not first then return Store.ask('ZCARD', 'next:' .. lane.name) end
-  return Store.ask('ZLEXCOUNT', 'next:' .. lane.name, '-', '(' .. first)
+-- Count the representatives of a lane that sort before "first", its first held job.
+function Gates.count_representatives(lane, first)
+  if not first then return Store.call('ZCARD', 'next:' .. lane.name) end
+  return Store.call('ZLEXCOUNT', 'next:' .. lane.name, '-', '(' .. first)
 end
 
--- Make the first in a lane ready, or due at "visible_at".
+-- Make the first "count" held jobs of a lane ready, or due at "visible_at".
 function Gates.promote(lane, count, visible_at)
-  local members = Store.ask('ZRANGE', 'lane:' .. lane.name, 0, count - 1)
-  for _, job in ipairs(Jobs.all(Lanes.ids(members))) do
-    Lanes.remove(job)
+  local members = Store.call('ZRANGE', 'lane:' .. lane.name, 0, count - 1)
+  for _, job in ipairs(Jobs.all(Indexes.ids(members))) do
+    Indexes.remove(job)
     job.held = nil
     job.visible_at = visible_at or job.visible_at
     Jobs.save(job)
-    Lanes.place(job)
+    Indexes.add(job)
   end
 end
 
@@ -103,38 +104,38 @@ function Gates.of_workflow(workflow)
   return 'workflow:' .. workflow
 end
 
--- Give what is held behind such a gate its places back, at most "limit" jobs; how many are left.
-function Gates.let_out(gate, limit)
+-- Release up to "limit" jobs held by a workflow's gate. Returns how many are left.
+function Gates.release_held(gate, limit)
   local left = 0
-  for _, name in ipairs(Store.ask('SMEMBERS', 'lanes:' .. gate)) do
+  for _, name in ipairs(Store.call('SMEMBERS', 'lanes:' .. gate)) do
     local members = {}
-    if limit > 0 then members = Store.ask('ZRANGE', 'lane:' .. name, 0, limit - 1) end
-    for _, job in ipairs(Jobs.all(Lanes.ids(members))) do
-      Lanes.remove(job)
+    if limit > 0 then members = Store.call('ZRANGE', 'lane:' .. name, 0, limit - 1) end
+    for _, job in ipairs(Jobs.all(Indexes.ids(members))) do
+      Indexes.remove(job)
       job.held, job.gate = nil, nil
       Jobs.save(job)
-      Lanes.place(job)
+      Indexes.add(job)
     end
     limit = limit - #members
-    left = left + Store.ask('ZCARD', 'lane:' .. name)
+    left = left + Store.call('ZCARD', 'lane:' .. name)
   end
   return left
 end
 
--- Delay the representatives of a rate gate until then, and no longer.
-function Gates.hasten(gate, visible_at)
-  for _, name in ipairs(Store.ask('SMEMBERS', 'lanes:' .. gate)) do
-    local members = Store.ask('ZRANGE', 'next:' .. name, 0, -1)
-    for _, job in ipairs(Jobs.all(Lanes.ids(members))) do
-      if job.visible_at > visible_at then Moves.reschedule(job, visible_at) end
+-- Bring the representatives of a rate gate forward to "visible_at", if they are due later.
+function Gates.bring_forward(gate, visible_at)
+  for _, name in ipairs(Store.call('SMEMBERS', 'lanes:' .. gate)) do
+    local members = Store.call('ZRANGE', 'next:' .. name, 0, -1)
+    for _, job in ipairs(Jobs.all(Indexes.ids(members))) do
+      if job.visible_at > visible_at then Transitions.reschedule(job, visible_at) end
     end
   end
 end
 
--- Let others take the place of those that have departed.
+-- Promote held jobs to replace those recorded by Gates.departed.
 function Gates.refill()
   if #departures == 0 then return end
-  local gone, pass = departures, Passes.open()
+  local gone, pass = departures, Admission.open()
   departures = {}
   for _, each in ipairs(gone) do
     pass:leave(each[1], each[2], each[3])
@@ -146,8 +147,8 @@ end
 function Gates.save()
   Gates.running.save()
   for name, lane in pairs(lanes) do
-    if lane.was_left and Store.ask('ZCARD', 'lane:' .. name) == 0
-      and Store.ask('ZCARD', 'next:' .. name) == 0 then
+    if lane.was_left and Store.call('ZCARD', 'lane:' .. name) == 0
+      and Store.call('ZCARD', 'next:' .. name) == 0 then
       Store.write('SREM', 'lanes:' .. lane.gate, name)
     end
   end

@@ -6,7 +6,7 @@
 --   and waits its turn.
 -- * A retry is held until the messages that were in the list have been taken. "behind:LIST" has the
 --   value that the list's counter in "taken" must reach. The counter exists only meanwhile.
--- * A job that has had its turn (due, reclaimed) runs before the list.
+-- * A job that has already waited its turn (due, reclaimed) runs before the list.
 -- * New native jobs alternate with messages.
 local lists = ARGS.lists
 local HEAD = '{"v":1,"codec":"inbound","id":'
@@ -14,7 +14,7 @@ local TOKENS = 1024  -- per job: a later message may reuse its id, but never one
 local placeholders = Store.counters('placeholders')  -- by list
 local taken = Store.counters('taken')  -- by list
 local FIRST_COUNT = 1000000  -- above 0, because a returned message counts backwards
-local MOST_RELEASED = 1000  -- retries in one exchange
+local MAX_RELEASED = 1000  -- retries in one exchange
 local message_is_next = Store.counters('alternation')  -- by list: 1 or 0
 local released, bytes = 0, 0
 local returned = {}
@@ -42,8 +42,8 @@ local function push_placeholder(key)
   if count('LPUSH', key, lists.placeholder) > 0 then placeholders.add(key, 1) end
 end
 
--- The first step that becomes ready beside an empty list is usually handed out by the same exchange.
--- It gets its placeholder only if it is not, since a push wakes every idle worker.
+-- If the list is empty, the same exchange usually reserves the first step that becomes ready. Its
+-- placeholder is pushed only if that does not happen, since a push wakes every idle worker.
 function Inbound.add_placeholder(job)
   if not lists.counts_steps then return end
   local key = key_of_job(job)
@@ -61,29 +61,29 @@ function Inbound.hold_behind_list(job)
   if size == 0 then return end
   if taken.get(key) <= 0 then taken.add(key, FIRST_COUNT - taken.get(key)) end
   job.behind = taken.get(key) + size
-  Moves.hold(job)
+  Transitions.hold(job)
   Store.write('ZADD', 'behind:' .. key, job.behind, job.id)
 end
 
 -- Whether a job is held behind a list, and will be released.
 function Inbound.is_behind_list(job)
-  return job.behind and Store.ask('ZSCORE', 'behind:' .. key_of_job(job), job.id)
+  return job.behind and Store.call('ZSCORE', 'behind:' .. key_of_job(job), job.id)
 end
 
--- End the wait of a job behind a list.
+-- Release a job that is held behind a list.
 function Inbound.release(job)
-  Lanes.remove(job)
+  Indexes.remove(job)
   job.held, job.behind = nil, nil
   Jobs.save(job)
-  Lanes.place(job)
+  Indexes.add(job)
 end
 
--- Release the retries of a line whose turn has come. A wait that is longer than the list is over
--- too: something else has taken the messages.
+-- Release the retries whose turn has come. Also release those that wait for more messages than the
+-- list has, since another consumer has taken them.
 local function release_retries(line)
   local key = 'behind:' .. line.key
-  while line.has_retries and released < MOST_RELEASED do
-    line.first_retry = line.first_retry or Store.ask('ZRANGE', key, 0, 0, 'WITHSCORES')
+  while line.has_retries and released < MAX_RELEASED do
+    line.first_retry = line.first_retry or Store.call('ZRANGE', key, 0, 0, 'WITHSCORES')
     local id, turn = line.first_retry[1], tonumber(line.first_retry[2])
     if not id then
       line.has_retries = false
@@ -96,29 +96,29 @@ local function release_retries(line)
     local job = Jobs.get(id)
     if job and job.held and job.behind then
       Inbound.release(job)
-      if Lanes.is_ready(job) then line.ready = line.ready + 1 end
+      if Indexes.is_ready(job) then line.ready = line.ready + 1 end
     end
   end
 end
 
 -- Turn a job that has no history back into its message. False if it has to stay a job.
-function Inbound.give_back(job)
+function Inbound.return_to_list(job)
   if not job.list or job.attempt > 1 or job.reclaims > 0 or job.cancel_requested then return false end
-  local envelope = Store.ask('HGET', 'envelopes', job.id)
+  local envelope = Store.call('HGET', 'envelopes', job.id)
   if string.sub(envelope, 1, #HEAD) ~= HEAD then return false end
   returned[#returned + 1] = {job.list, string.sub(envelope, string.find(envelope, '\n') + 1, -3)}
-  Endings.forget(job)
+  Endings.remove(job)
   return true
 end
 
--- Give a restored job what `lease` gives to a message.
+-- Give a restored job the fields that `lease` sets for a message.
 function Inbound.adopt(job, envelope)
   if string.sub(envelope, 1, #HEAD) == HEAD then
     job.list, job.result_ttl = key_of_job(job), lists.result_ttl
   end
 end
 
--- Have these deliveries leave no record when they succeed.
+-- Delete these deliveries' jobs as soon as they succeed.
 function Inbound.keep_no_record(deliveries)
   local ids = {}
   for index, delivery in ipairs(deliveries) do ids[index] = delivery[1] end
@@ -144,6 +144,6 @@ local function save_lists()
 end
 
 function Inbound.save()
-  if unlisted and Lanes.is_ready(unlisted) then push_placeholder(key_of_job(unlisted)) end
+  if unlisted and Indexes.is_ready(unlisted) then push_placeholder(key_of_job(unlisted)) end
   save_lists()
 end

@@ -4,18 +4,19 @@ local function name(value)
   return type(value) == 'string' and #value < 256 and string.match(value, '^[ -~]+$') or nil
 end
 
--- A message's id replaces a finished job. Beside an unfinished or revoked one it gets a suffix.
+-- Choose the job id for a message. It replaces a finished job with the same id, and gets a suffix
+-- if that job is unfinished or revoked.
 local function free_id(id, seq)
   local other = id and Jobs.get(id)
-  if other and Lanes.is_over(other) and not other.revoked_at then
-    Endings.forget(other)
+  if other and Indexes.is_finished(other) and not other.revoked_at then
+    Endings.remove(other)
   elseif other or not id then
     return string.format('%s~%d', id or 'message', seq)
   end
   return id
 end
 
--- How Celery begins its headers. After a base64 body, which has no quotes, these are the message's.
+-- The usual start of Celery's headers. A base64 body has no quotes, so a match cannot be inside it.
 local USUAL_HEADERS = '^"headers": ?{"lang": ?"py", ?"task": ?"([^"\\]+)", ?"id": ?"([^"\\]+)"'
 
 -- The task and the id of a message. Parsing all of it would cost more than the rest of its lease.
@@ -41,7 +42,7 @@ local function lease(item, seq, index, wanted)
     state = 'RUNNING', token = seq * TOKENS, deliveries = 1, worker = wanted.worker,
     enqueued_at = NOW, visible_at = NOW, started_at = NOW, lease_until = NOW + wanted.lease,
   })
-  Lanes.place(job, true)
+  Indexes.add(job, true)
   Store.write('ZADD', 'order', seq, job.id)
   local envelope = HEAD .. cjson.encode(job.id) .. ',"task":' .. cjson.encode(job.task)
     .. ',"queue":' .. cjson.encode(job.queue)
@@ -59,7 +60,7 @@ local function lease_all(popped, wanted)
     ids[#ids + 1] = item.id
   end
   Jobs.load(ids)
-  local before = Store.ask('HINCRBY', 'meta', 'seq', #popped) - #popped
+  local before = Store.call('HINCRBY', 'meta', 'seq', #popped) - #popped
   if before == 0 then Store.write('HSET', 'meta', 'version', 1) end
   for index, item in ipairs(popped) do
     jobs[index], envelopes[index] = lease(item, before + index, index, wanted)

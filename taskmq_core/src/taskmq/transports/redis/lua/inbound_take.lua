@@ -1,14 +1,14 @@
 -- Choose between the messages and the ready jobs of each queue. Continues inbound.lua.
 
--- What a queue has at one priority level, or nil. Placeholders of jobs that are gone are removed.
+-- The state of a queue at one priority level, or nil if it is empty. Removes stale placeholders.
 local function line_of(queue, level)
   local key, steps, ready = key_of(queue.name, level), lists.steps, 0
   if queue.has_jobs then
     local below = steps[level + 1] and '(' .. steps[level + 1] or '+inf'
-    ready = Store.ask('ZCOUNT', 'ready:' .. queue.name, level > 1 and steps[level] or '-inf', below)
+    ready = Store.call('ZCOUNT', 'ready:' .. queue.name, level > 1 and steps[level] or '-inf', below)
   end
   local size = count('LLEN', key)
-  local has_retries = queue.has_held and Store.ask('EXISTS', 'behind:' .. key) == 1
+  local has_retries = queue.has_held and Store.call('EXISTS', 'behind:' .. key) == 1
   if size + ready == 0 and not has_retries then return end
   local marked = math.min(placeholders.get(key), size)
   if marked > ready then
@@ -29,8 +29,8 @@ end
 local function starts_with_new_job(line)
   if line.is_native == nil then
     local key = 'ready:' .. line.queue.name
-    local first = Store.ask('ZRANGEBYSCORE', key, 0 - line.priority, '+inf', 'LIMIT', 0, 1)[1]
-    local job = first and Jobs.get(Lanes.id(first))
+    local first = Store.call('ZRANGEBYSCORE', key, 0 - line.priority, '+inf', 'LIMIT', 0, 1)[1]
+    local job = first and Jobs.get(Indexes.id(first))
     line.is_native = job and job.token == 0 or false
   end
   return line.is_native
@@ -46,7 +46,7 @@ local function is_turn_of_list(line)
   return is_next
 end
 
--- Take the next of a line: a message is popped, a ready job counted. False if there is none.
+-- Pop the next message of a line, or add its next ready job to the quota. False if it is empty.
 local function take_one(line, popped)
   release_retries(line)
   while line.size > 0 and is_turn_of_list(line) do
@@ -70,7 +70,7 @@ end
 
 -- Whether `Inbound.take` has stopped before the reservation was filled, although more may wait.
 function Inbound.is_unfinished(wanted)
-  return released >= MOST_RELEASED or bytes >= wanted.max_bytes
+  return released >= MAX_RELEASED or bytes >= wanted.max_bytes
 end
 
 -- Lease messages, and narrow the reservation to the ready jobs whose turn has come.
@@ -80,7 +80,7 @@ function Inbound.take(wanted)
   for _, queue in ipairs(wanted.queues) do
     queue.room, queue.quota = queue.quota or left, 0
     queue.has_jobs = Signals.top(queue.name) ~= nil
-    queue.has_held = Store.ask('EXISTS', 'held:' .. queue.name) == 1
+    queue.has_held = Store.call('EXISTS', 'held:' .. queue.name) == 1
   end
   for level = 1, #lists.steps do
     local lines, turn = {}, 1

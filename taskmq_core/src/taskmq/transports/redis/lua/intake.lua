@@ -1,22 +1,22 @@
--- Storing new jobs. What may be refused is looked at before anything is changed.
+-- Store new jobs. Everything is validated before anything is written.
 --
--- An entry is a job as it is stored, its envelope ("data"), and where there are any its "after"
--- (ids), "key_print" and "key_ttl", "fair" (key, length) and "capacity" (limit, drops). With
--- "pending" it waits for more than its "after": see apply_slice.lua.
+-- An entry has the "job" record and its envelope ("data"). Optional fields are "after" (ids),
+-- "key_print" and "key_ttl", "fair" (key, length) and "capacity" (limit, drops). "pending" is set
+-- if more dependencies follow in later slices: see apply_slice.lua.
 
-local planned, keys = {}, {}  -- by this step: jobs by id, and what keys are to stand for
+local planned, keys = {}, {}  -- accepted by this call: job ids, and idempotency keys
 
-local function stands_for(key)
+local function key_entry(key)
   if keys[key] then return keys[key] end
-  local data = Store.ask('HGET', 'keys', key)
+  local data = Store.call('HGET', 'keys', key)
   return data and cmsgpack.unpack(data)
 end
 
--- Whether an entry is there already: the id of that job; or an error.
-local function other(entry)
+-- The id of the job that an entry duplicates, if any. On a key conflict, nil and an error.
+local function find_duplicate(entry)
   local job = entry.job
   if planned[job.id] or Jobs.get(job.id) then return job.id end
-  local held = job.key and stands_for(job.key)
+  local held = job.key and key_entry(job.key)
   if not held or NOW >= held[3] then return end
   if held[2] ~= entry.key_print then
     return nil, {error = 'conflict', key = job.key, job = held[1], task = job.task}
@@ -33,15 +33,15 @@ local function load_all(batch)
   Jobs.load(ids)
 end
 
--- What a batch comes to: its new entries and its others, pairs of a position and the id of the job
--- that is there already. Or nil, and an error.
+-- Split a batch into new "entries" and duplicates ("others": pairs of a position and the existing
+-- job's id). Returns nil and an error if the batch is refused.
 function Intake.accept(batch)
   load_all(batch)
   local entries, others = {}, {}
   for index, entry in ipairs(batch) do
     local job = entry.job
-    local known, wrong = other(entry)
-    if wrong then return nil, wrong end
+    local known, refusal = find_duplicate(entry)
+    if refusal then return nil, refusal end
     if known then
       others[#others + 1] = {index, known}
     else
@@ -60,9 +60,9 @@ function Intake.accept(batch)
   return {entries = entries, others = others}
 end
 
--- Store jobs that were accepted, in order, the first behind "seq".
+-- Store accepted jobs in order, at the positions after "seq".
 function Intake.store(entries, seq)
-  local pass, waiting, has_turns = nil, {}, Store.ask('EXISTS', 'present') == 1
+  local pass, waiting, has_turns = nil, {}, Store.call('EXISTS', 'present') == 1
   for _, entry in ipairs(entries) do
     local job, queue = Jobs.add(entry.job), entry.job.queue
     seq = seq + 1
@@ -73,17 +73,17 @@ function Intake.store(entries, seq)
       waiting[#waiting + 1] = {job, entry.after}
     end
     if has_turns or entry.fair then
-      Fair.enter(job, entry.fair)
+      Fair.assign_turn(job, entry.fair)
       has_turns = has_turns or entry.fair ~= nil
     end
     if job.limits and not entry.after and job.visible_at <= NOW then
-      pass = pass or Passes.open()
+      pass = pass or Admission.open()
       local holder = pass:place(job.limits, queue, job.priority)
       local limit = job.limits[#job.limits]
       job.held = holder and true or nil
       job.gate = holder or limit.kind .. ':' .. limit.key
     end
-    Lanes.place(job)
+    Indexes.add(job)
     Store.write('HSET', 'envelopes', job.id, entry.data)
     Store.write('ZADD', 'order', seq, job.id)
     if job.workflow then Store.write('ZADD', 'workflow:' .. job.workflow, seq, job.id) end

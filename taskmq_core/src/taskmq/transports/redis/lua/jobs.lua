@@ -1,15 +1,15 @@
--- Jobs: a map in MessagePack each, in the hash "jobs"; a field that has its default is left out.
+-- Job records: MessagePack maps in the hash "jobs". Fields with default values are omitted.
 
 local DEFAULTS = {__index = {
   state = 'QUEUED', priority = 0, max_deliveries = 5, result_ttl = 86400, pending = 0, rank = 0,
   attempt = 1, deliveries = 0, reclaims = 0, yields = 0, token = 0,
 }}
 
-local known = {}  -- by id; false: there is none
+local known = {}  -- cache by id; false if the job does not exist
 local dirty = {}
-local shrunk = {}  -- workflows that jobs were deleted of
+local shrunk = {}  -- workflows from which jobs were deleted
 
--- A new job, from what its envelope says.
+-- Add a new job record.
 function Jobs.add(job)
   setmetatable(job, DEFAULTS)
   known[job.id] = job
@@ -17,7 +17,7 @@ function Jobs.add(job)
   return job
 end
 
--- Read several at once.
+-- Load several jobs into the cache with one read.
 function Jobs.load(ids)
   local missing = {}
   for _, id in ipairs(ids) do
@@ -31,7 +31,7 @@ function Jobs.load(ids)
     local data = found[index]
     if data then
       local job = setmetatable(cmsgpack.unpack(data), DEFAULTS)
-      job.id, job.fresh, job.taken = id, nil, nil  -- see plain.lua
+      job.id, job.fresh, job.taken = id, nil, nil  -- see plain_records.lua
       known[id] = job
     end
   end
@@ -43,17 +43,17 @@ function Jobs.get(id)
   return known[id]
 end
 
--- Whether a job was looked at by this step.
+-- Whether this call has already loaded or looked up a job.
 function Jobs.is_known(id)
   return known[id] ~= nil
 end
 
--- Remember that a job was changed. One that was deleted in this step stays so.
+-- Mark a job as changed, unless this call has deleted it.
 function Jobs.save(job)
   if known[job.id] == job then dirty[job.id] = job end
 end
 
--- Several, without those that there are not.
+-- The jobs with these ids, omitting missing ones.
 function Jobs.all(ids)
   Jobs.load(ids)
   local jobs = {}
@@ -63,7 +63,7 @@ function Jobs.all(ids)
   return jobs
 end
 
--- Take a job that is in no lane any more out of every table.
+-- Delete a job's data. Call Indexes.remove first.
 function Jobs.delete(job)
   local id = job.id
   known[id], dirty[id] = false, nil
@@ -73,17 +73,17 @@ function Jobs.delete(job)
   if job.has_result then Store.write('HDEL', 'results', id) end
   if job.has_failure then Store.write('HDEL', 'failures', id) end
   if job.has_history then Store.write('HDEL', 'history', id) end
-  if job.has_more then Store.ask('UNLINK', 'dependents:' .. id) end
-  if job.joins then Store.ask('UNLINK', 'edges:' .. id) end
+  if job.has_more then Store.call('UNLINK', 'dependents:' .. id) end
+  if job.joins then Store.call('UNLINK', 'edges:' .. id) end
   if job.workflow then
     Store.write('ZREM', 'workflow:' .. job.workflow, id)
     shrunk[job.workflow] = true
   end
 end
 
--- Let the key of a job stand for it no longer.
+-- Release a job's idempotency key.
 function Jobs.free_key(job)
-  local data = job.key and Store.ask('HGET', 'keys', job.key)
+  local data = job.key and Store.call('HGET', 'keys', job.key)
   if data and cmsgpack.unpack(data)[1] == job.id then
     Store.write('HDEL', 'keys', job.key)
     Store.write('ZREM', 'key_ends', job.key)
@@ -98,7 +98,7 @@ function Jobs.save_all()
   end
   dirty = {}
   for workflow in pairs(shrunk) do
-    if Store.ask('EXISTS', 'workflow:' .. workflow) == 0 then
+    if Store.call('EXISTS', 'workflow:' .. workflow) == 0 then
       Store.write('HDEL', 'stopped', workflow)
       Store.write('HDEL', 'paused_workflows', workflow)
     end

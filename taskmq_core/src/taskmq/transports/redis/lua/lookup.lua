@@ -1,6 +1,6 @@
--- The ids of jobs that are in some sorted sets, in store order. ARGS.lanes: those of each queue
--- (ARGS.queue: of that one alone), by the beginning of their names; ARGS.shared: those of all. Or
--- false if there are more than ARGS.most: then it is no more work to look at every job.
+-- List the job ids in some indexes, in store order. ARGS.lanes: name prefixes of per-queue indexes,
+-- for all queues or only ARGS.queue. ARGS.shared: global indexes. Returns false if there are more
+-- than ARGS.most ids, since a full scan is then no slower.
 
 local queues = ARGS.queue and {ARGS.queue} or call('SMEMBERS', PREFIX .. 'queues')
 
@@ -19,7 +19,7 @@ for _, name in ipairs(ARGS.shared) do add(name, name) end
 if total > ARGS.most then return false end
 
 local function id_of(lane, member)
-  if lane == 'ready' then return string.sub(member, 15) end
+  if lane == 'ready' then return string.sub(member, 15) end  -- see Indexes.member
   if lane == 'leased' then return string.sub(member, 1, (#member - 2) / 3) end
   return member
 end

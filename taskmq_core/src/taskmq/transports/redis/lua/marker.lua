@@ -10,8 +10,8 @@ local marker = ARGS.marker
 local in_jobs, in_envelopes
 
 local function read()
-  in_jobs = in_jobs or tonumber(Store.ask('HGET', 'jobs', marker.name) or 0)
-  in_envelopes = in_envelopes or tonumber(Store.ask('HGET', 'envelopes', marker.name) or 0)
+  in_jobs = in_jobs or tonumber(Store.call('HGET', 'jobs', marker.name) or 0)
+  in_envelopes = in_envelopes or tonumber(Store.call('HGET', 'envelopes', marker.name) or 0)
 end
 
 -- Nil, or after a loss the number of the last step whose records have survived.
@@ -37,19 +37,19 @@ end
 
 -- Remember the deliveries of this step (ids alone, or lists as in exchange.lua), in case its reply
 -- is lost.
-function Marker.note_deliveries(deliveries)
+function Marker.record_deliveries(deliveries)
   local noted = {marker.next}
   for _, each in ipairs(deliveries) do
     local is_plain = type(each) == 'string'
     noted[#noted + 1] = is_plain and each or each[1]
-    noted[#noted + 1] = is_plain and Marks.FIRST_TOKEN or each[4]
+    noted[#noted + 1] = is_plain and PlainRecord.FIRST_TOKEN or each[4]
   end
   Store.write('HSET', 'last_deliveries', marker.name, cmsgpack.pack(noted))
 end
 
 -- Settlements that release the deliveries which never reached the worker.
 function Marker.releases()
-  local data = Store.ask('HGET', 'last_deliveries', marker.name)
+  local data = Store.call('HGET', 'last_deliveries', marker.name)
   local noted, releases = data and cmsgpack.unpack(data) or {}, {}
   for _, step in ipairs(marker.unanswered) do
     if step == noted[1] then

@@ -1,9 +1,9 @@
--- The tables of functions that the files of a script share: they call each other both ways.
+-- Declare the shared modules up front, because they call each other.
 --
--- A file's functions are made when one of them is first asked for: making all of them would take
--- longer than most steps do. LOADERS has what makes them, by the table that they go to.
-local Jobs, Signals, Lanes, Moves, Gates, Passes, Fair = {}, {}, {}, {}, {}, {}, {}
-local Dependencies, Endings, Tidy, Room, Intake, Plain, Settle, Reserve = {}, {}, {}, {}, {}, {}, {}, {}
+-- A module is loaded on first use: defining all functions would take longer than most calls do.
+-- LOADERS maps each module's table to the function that fills it.
+local Jobs, Signals, Indexes, Transitions, Gates, Admission, Fair = {}, {}, {}, {}, {}, {}, {}
+local Dependencies, Endings, Sweep, Capacity, Intake, Plain, Settle, Reserve = {}, {}, {}, {}, {}, {}, {}, {}
 local Inbound, Marker, Failures = {}, {}, {}
 local LOADERS = {}
 local LAZY = {__index = function(module, name)

@@ -1,4 +1,4 @@
--- Pause a queue; 0 if it is paused already.
+-- Pause a queue. Returns 0 if it is already paused.
 
 local pause = cmsgpack.pack({ARGS.by, NOW, ARGS.reason})
 return call('HSETNX', PREFIX .. 'paused', ARGS.queue, pause)

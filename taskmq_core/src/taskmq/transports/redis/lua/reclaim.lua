@@ -1,4 +1,4 @@
--- Take back the jobs of a worker that is gone, if its entry is that of ARGS.run.
+-- Reclaim the jobs of a dead worker, if its registry entry belongs to the run ARGS.run.
 
 local entry = call('HGET', PREFIX .. 'workers', ARGS.id)
 local start = ARGS.run .. '\n'
@@ -6,7 +6,7 @@ local count, dropped = 0, {}
 if entry and string.sub(entry, 1, #start) == start then
   call('HDEL', PREFIX .. 'workers', ARGS.id)
   call('ZREM', PREFIX .. 'heartbeats', ARGS.id)
-  count = Tidy.reclaim_from(ARGS.id, dropped)
+  count = Sweep.reclaim_from(ARGS.id, dropped)
   commit()
 end
 return cmsgpack.pack({count, dropped})

@@ -1,5 +1,5 @@
--- Job records for queries: columns that are parallel to the ids. "held" has a pair of the position
--- and the number of jobs that run behind the gate for each job that one keeps from running.
+-- Build job records for queries, as columns parallel to the ids. For each held job, "held" has its
+-- position and the number of jobs running under its gate.
 
 local function records_of(ids, jobs)
   local held = {}

@@ -1,9 +1,9 @@
--- Register a worker. An entry is "RUN\nRECORD": what tells one run of a worker from another, and
--- its record. A predecessor's description that was held up on its way is dropped.
+-- Register a worker. An entry is "RUN\nRECORD", where RUN identifies one run of the worker. A
+-- delayed heartbeat from an earlier run is ignored.
 
 local entry = call('HGET', PREFIX .. 'workers', ARGS.id)
-local spoke = tonumber(call('ZSCORE', PREFIX .. 'heartbeats', ARGS.id) or 0)
-if entry and spoke > ARGS.heartbeat_at
+local last_heartbeat = tonumber(call('ZSCORE', PREFIX .. 'heartbeats', ARGS.id) or 0)
+if entry and last_heartbeat > ARGS.heartbeat_at
     and cjson.decode(string.match(entry, '^[^\n]*'))[2] > ARGS.started_at then
   return 0
 end

@@ -1,17 +1,17 @@
--- Reserve jobs: the most urgent ready jobs, by priority, then by turns of the queues,
--- then by place. What a limit does not let pass is held, and what is of a paused workflow.
+-- Reserve ready jobs by priority, then by weighted round-robin over queues, then in queue order.
+-- Jobs that exceed a limit or belong to a paused workflow are held.
 
-local CHUNK = 200  -- how many jobs to look at next when limits have kept some from running
-local MOST_HELD = 2000  -- in one exchange; if there are more, it has not finished
+local CHUNK = 200  -- jobs to fetch next after limits have held some
+local MAX_HELD = 2000  -- per exchange; beyond that, the exchange reports unfinished work
 
 local pass, wanted, dropped
-local leased = {}  -- jobs, or the id alone of a plain one
-local lines = {}  -- of those: queue, priority, and how many
+local leased = {}  -- jobs, or bare ids for plain jobs
+local lines = {}  -- runs of plain jobs: queue, priority, count
 local held, bytes = 0, 0
-local paused = {}  -- whether a workflow is, by its id
+local paused = {}  -- cache, by workflow id
 
 local function is_unfinished()
-  return held >= MOST_HELD or bytes >= wanted.max_bytes
+  return held >= MAX_HELD or bytes >= wanted.max_bytes
 end
 
 local function lease(job)
@@ -20,40 +20,41 @@ local function lease(job)
   job.deliveries = job.deliveries + 1
   job.started_at, job.worker = NOW, wanted.worker
   job.lease_until = NOW + wanted.lease
-  Moves.move(job, 'reserve', true)  -- out of the line of ready jobs
+  Transitions.move(job, 'reserve', true)  -- it is in the ready set
   leased[#leased + 1] = job
 end
 
 local function is_paused(workflow)
   if paused[workflow] == nil then
-    paused[workflow] = Store.ask('HEXISTS', 'paused_workflows', workflow) == 1
+    paused[workflow] = Store.call('HEXISTS', 'paused_workflows', workflow) == 1
   end
   return paused[workflow]
 end
 
--- Lease a ready job, or hold it; whether it was leased, and whether another has come before the next.
-local function try(job)
-  if job.expires_at and job.expires_at <= NOW then  -- more than could be dropped at once
+-- Lease a ready job, or hold it. Returns whether it was leased, and whether a promoted job may now
+-- sort before the next candidate.
+local function try_lease(job)
+  if job.expires_at and job.expires_at <= NOW then  -- left over by the bounded sweep
     Endings.end_all({job}, 'expire')
     dropped[#dropped + 1] = {job.id, job.task, job.queue, 'expired'}
     held = held + 1
     return false
   end
   local gate
-  if job.limits then pass = pass or Passes.open() end
+  if job.limits then pass = pass or Admission.open() end
   if job.workflow and is_paused(job.workflow) then
     gate = Gates.of_workflow(job.workflow)
-    if job.limits then pass:step_aside(job.limits, job.queue, job.priority) end
+    if job.limits then pass:withdraw(job.limits, job.queue, job.priority) end
   elseif job.limits then
     gate = pass:admit(job.limits, job.queue, job.priority)
   end
   if gate then
-    Moves.hold(job, gate)
+    Transitions.hold(job, gate)
     held = held + 1
   else
     lease(job)
   end
-  return not gate, pass and pass.pressing and pass:press_on()
+  return not gate, pass and pass.urgent and pass:refill_urgent()
 end
 
 local function serve(jobs)
@@ -62,7 +63,7 @@ local function serve(jobs)
   end
 end
 
--- Lease those at the head of a line that need not be looked at; how many.
+-- Lease the plain jobs at the head of a line. Returns their number.
 local function take_plain(queue, priority, ids, limit)
   local count = Plain.lease(queue, ids, limit, wanted)
   if count > 0 then
@@ -74,28 +75,28 @@ end
 
 local function rest(values, first)
   if first == 0 then return values end
-  local behind = {}
-  for index = first + 1, #values do behind[#behind + 1] = values[index] end
-  return behind
+  local remaining = {}
+  for index = first + 1, #values do remaining[#remaining + 1] = values[index] end
+  return remaining
 end
 
--- The first members of a line and their ids, up to the job that fills the batch.
+-- The first members of a line and their ids, until the batch reaches its byte limit.
 local function head_of(key, score, count)
-  local members = Store.ask('ZRANGEBYSCORE', key, score, score, 'LIMIT', 0, count)
-  local ids = Lanes.ids(members)
+  local members = Store.call('ZRANGEBYSCORE', key, score, score, 'LIMIT', 0, count)
+  local ids = Indexes.ids(members)
   if wanted.limit == 1 then return members, ids end
   for index = 1, #ids do
     if bytes >= wanted.max_bytes then
       members[index], ids[index] = nil, nil
     else
-      bytes = bytes + Store.ask('HSTRLEN', 'envelopes', ids[index])
+      bytes = bytes + Store.call('HSTRLEN', 'envelopes', ids[index])
     end
   end
   return members, ids
 end
 
 local function is_in_line(job, member)
-  return Lanes.is_queued(job) and Lanes.member(job) == member
+  return Indexes.is_queued(job) and Indexes.member(job) == member
 end
 
 -- Lease the first jobs of a line that may run, up to "count".
@@ -106,11 +107,11 @@ local function take(queue, priority, count)
     local members, ids = head_of(key, score, size)
     local plain, is_stale = take_plain(queue.name, priority, ids, missing), nil
     missing = missing - plain
-    local others = plain < #ids and Lanes.jobs_in(key, rest(members, plain), rest(ids, plain), is_in_line)
+    local others = plain < #ids and Indexes.jobs_in(key, rest(members, plain), rest(ids, plain), is_in_line)
     for _, job in ipairs(others or {}) do
       if missing == 0 or is_stale then break end
       local is_leased
-      is_leased, is_stale = try(job)
+      is_leased, is_stale = try_lease(job)
       if is_leased then
         taken[#taken + 1] = job
         missing = missing - 1
@@ -149,9 +150,9 @@ local function is_before(one, other)
   return one.served < other.served or one.served == other.served and one.place < other.place
 end
 
--- Whose turn it is: the virtual times of some queues, and the queues that can have a turn among the
--- next "limit". What the others have need not be counted.
-local function in_line(level, limit)
+-- Returns the current virtual time, and the queues that can be served within the next "limit" jobs.
+-- The other queues' jobs need not be counted.
+local function next_queues(level, limit)
   local names, line = {''}, {}
   for index, queue in ipairs(level) do names[index + 1] = queue.name end
   local served = Store.fields('turns', names)
@@ -168,12 +169,12 @@ local function in_line(level, limit)
   return present, line
 end
 
--- Share a limit among queues in proportion to their weights: taskmq.turns says how.
+-- Share a limit among queues in proportion to their weights. See taskmq.turns.
 local function share(level, priority, limit)
   local score, open = 0 - priority, {}
-  local present, line = in_line(level, limit)
+  local present, line = next_queues(level, limit)
   for index, queue in ipairs(line) do
-    local count = Store.ask('ZCOUNT', 'ready:' .. queue.name, score, score)
+    local count = Store.call('ZCOUNT', 'ready:' .. queue.name, score, score)
     queue.available = math.min(count, queue.quota or count)
     open[index] = queue
   end
@@ -212,22 +213,22 @@ local function take_ready()
   end
 end
 
--- These and no others, in this order.
+-- Reserve only these jobs, in this order.
 local function take_named(ids)
   local open = {}
   for _, queue in ipairs(wanted.queues) do open[queue.name] = queue end
   for _, job in ipairs(Jobs.all(ids)) do
     local queue = open[job.queue]
     if left() < 1 or bytes >= wanted.max_bytes then break end
-    if queue and is_open(queue) and Lanes.is_ready(job) and try(job) then
-      bytes = bytes + Store.ask('HSTRLEN', 'envelopes', job.id)
+    if queue and is_open(queue) and Indexes.is_ready(job) and try_lease(job) then
+      bytes = bytes + Store.call('HSTRLEN', 'envelopes', job.id)
       if queue.quota then queue.quota = queue.quota - 1 end
       serve({job})
     end
   end
 end
 
--- Lease jobs as a reservation wants them. What has expired is added to "gone".
+-- Lease jobs for a reservation. Expired jobs are appended to "gone".
 function Reserve.run(reservation, gone)
   wanted, dropped = reservation, gone
   for _, queue in ipairs(wanted.queues) do Signals.watch(queue.name) end

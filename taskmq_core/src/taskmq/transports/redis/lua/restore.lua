@@ -1,10 +1,10 @@
 -- Store a worker's copies of jobs where the server has lost them. See recovery.py.
 --
--- Each of ARGS.entries has the "id", the "envelope", the job's "dependents", its "edges" (pairs of a
--- dependency and what it has handed over, or false), and "is_lost": whether a missing record was lost
--- and not deleted. A job that was delivered has its "job" fields, one that waits its stored "record".
--- ARGS.ended has pairs of an id and a token: that delivery has ended, so no copy of it counts.
--- ARGS.marker is written if given, and ARGS.unmark deleted. The answer: how many records were stored.
+-- Each of ARGS.entries has the "id", the "envelope", the job's "dependents", its "edges" (pairs of
+-- a dependency and its edge value, or false), and "is_lost": whether a missing record was lost
+-- rather than deleted. A delivered job has its "job" fields, and a waiting job its stored "record".
+-- ARGS.ended has the id and token of deliveries that have ended, whose copies are ignored.
+-- ARGS.marker is written if given, and ARGS.unmark deleted. Returns the number of records stored.
 
 local PROGRESS = {
   'state', 'token', 'attempt', 'deliveries', 'reclaims', 'worker', 'visible_at', 'lease_until',
@@ -17,7 +17,7 @@ local function insert(job, id)
   job.id, job.child, job.has_more = id, nil, nil
   job.has_history, job.has_failure, job.lost, job.losses = nil, nil, nil, nil
   job.rank, job.turn_key, job.turn_length = nil, nil, nil
-  job.seq = Store.ask('HINCRBY', 'meta', 'seq', 1)
+  job.seq = Store.call('HINCRBY', 'meta', 'seq', 1)
   job.enqueued_at = job.enqueued_at or NOW
   Store.write('HSET', 'meta', 'version', 1)
   Store.write('ZADD', 'order', job.seq, id)
@@ -29,7 +29,7 @@ end
 local function restore_waiting(entry, job)
   if not job then
     job = insert(cmsgpack.unpack(entry.record), entry.id)
-    Lanes.place(job)
+    Indexes.add(job)
   end
   if job.state ~= 'WAITING' then return end
   Dependencies.relink(job, entry.dependents)
@@ -41,7 +41,7 @@ local function restore_delivered(entry, job)
   if job and job.token > copy.token then return end  -- another worker has taken it
   local is_older = job and (job.token < copy.token or job.state == 'RUNNING' and copy.state ~= 'RUNNING')
   if job then
-    Lanes.remove(job)
+    Indexes.remove(job)
   else
     job = insert(copy, entry.id)
     Inbound.adopt(job, entry.envelope)
@@ -57,7 +57,7 @@ local function restore_delivered(entry, job)
     job.started_at, job.lease_until = job.started_at or NOW, NOW + entry.lease
   end
   Jobs.save(job)
-  Lanes.place(job)
+  Indexes.add(job)
   Dependencies.relink(job, entry.dependents)
   Dependencies.repair(job, entry.edges)
 end
@@ -68,27 +68,28 @@ local function is_later_delivery(token, other)
   return other > 0 and token >= other and token - other < 1000
 end
 
--- A step of a workflow stays: its dependents need its result, so it runs again.
+-- Discard restored jobs whose delivery has ended. A workflow step is kept and runs again, because
+-- its dependents need its result.
 local function record_ends(ended)
   for _, each in ipairs(ended) do
     local job = Jobs.get(each[1])
-    if job and is_later_delivery(each[2], job.token) and not Lanes.is_over(job) and not job.workflow then
+    if job and is_later_delivery(each[2], job.token) and not Indexes.is_finished(job) and not job.workflow then
       Endings.discard(job)
     end
     Store.write('HSET', 'ended', each[1], string.format('%d', each[2]))
   end
-  Store.ask('EXPIRE', 'ended', ENDED_TTL)
+  Store.call('EXPIRE', 'ended', ENDED_TTL)
 end
 
 local function has_ended(entry)
-  return entry.job and is_later_delivery(tonumber(Store.ask('HGET', 'ended', entry.id) or 0), entry.job.token + 1)
+  return entry.job and is_later_delivery(tonumber(Store.call('HGET', 'ended', entry.id) or 0), entry.job.token + 1)
 end
 
 if ARGS.ended then record_ends(ARGS.ended) end
 for _, entry in ipairs(ARGS.entries) do
   local job = Jobs.get(entry.id)
-  if job and not Lanes.is_over(job) or not job and entry.is_lost and not has_ended(entry) then
-    Store.ask('HSETNX', 'envelopes', entry.id, entry.envelope)
+  if job and not Indexes.is_finished(job) or not job and entry.is_lost and not has_ended(entry) then
+    Store.call('HSETNX', 'envelopes', entry.id, entry.envelope)
     if entry.record then restore_waiting(entry, job) else restore_delivered(entry, job) end
   end
 end

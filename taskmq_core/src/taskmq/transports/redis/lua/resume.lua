@@ -1,4 +1,4 @@
--- End a pause; 0 if the queue is not paused.
+-- Resume a queue. Returns 0 if it is not paused.
 
 local count = call('HDEL', PREFIX .. 'paused', ARGS.queue)
 if count == 1 then call('PUBLISH', PREFIX .. 'queue:' .. ARGS.queue, '') end

@@ -1,9 +1,9 @@
--- Jobs that match ARGS.wanted, newest first: at most ARGS.limit, of at most MOST that are examined.
+-- Jobs that match ARGS.wanted, newest first: at most ARGS.limit, of at most MAX_EXAMINED that are examined.
 -- Returns the records, and the position to continue from, or false at the end.
 --
 -- ARGS.before: examine only lower positions. ARGS.lane: the sorted set of jobs by position.
 
-local MOST, CHUNK = 2000, 250
+local MAX_EXAMINED, CHUNK = 2000, 250
 local wanted = ARGS.wanted
 
 local function matches(job)
@@ -15,21 +15,21 @@ local function matches(job)
     and (not wanted.in_workflow or job.workflow ~= nil)
 end
 
-local ids, jobs, place = {}, {}, ARGS.before
-for _ = 1, MOST / CHUNK do
-  local top = place and '(' .. place or '+inf'
+local ids, jobs, position = {}, {}, ARGS.before
+for _ = 1, MAX_EXAMINED / CHUNK do
+  local top = position and '(' .. position or '+inf'
   local chunk = call('ZREVRANGEBYSCORE', PREFIX .. ARGS.lane, top, '-inf', 'LIMIT', 0, CHUNK)
   local found = Store.fields('jobs', chunk)
   for index, id in ipairs(chunk) do
     local job = found[index] and cmsgpack.unpack(found[index])
     if job then
-      place = job.seq
+      position = job.seq
       if matches(job) then
         ids[#ids + 1], jobs[#jobs + 1] = id, found[index]
-        if #ids >= ARGS.limit then return {records_of(ids, jobs), place} end
+        if #ids >= ARGS.limit then return {records_of(ids, jobs), position} end
       end
     end
   end
   if #chunk < CHUNK then return {records_of(ids, jobs), false} end
 end
-return {records_of(ids, jobs), place or false}
+return {records_of(ids, jobs), position or false}

@@ -1,15 +1,15 @@
--- Apply each settlement to its job. A settlement is {kind, job, token, ...}; of an ack and a
--- delegate the fifth are the jobs that it stores.
+-- Apply each settlement to its job. A settlement is {kind, job, token, ...}. The fifth element of
+-- an ack or a delegate is the jobs that it spawns.
 
 local DONE, REPEATED, LEASE_LOST = 0, 1, 2
 local STORES = {ack = true, delegate = true}
 local APPLY = {}
-local accepted = {}  -- by settlement: what it has stored
+local accepted = {}  -- validated new jobs, by settlement
 
 local function store(settlement)
   local plan = accepted[settlement]
   if not plan then return end
-  local seq = Store.ask('HINCRBY', 'meta', 'seq', #plan.entries) - #plan.entries
+  local seq = Store.call('HINCRBY', 'meta', 'seq', #plan.entries) - #plan.entries
   Intake.store(plan.entries, seq)
 end
 
@@ -27,7 +27,7 @@ function APPLY.ack(job, settlement)
     store(settlement)
     Dependencies.join(job, ids_of(batch))
   elseif job.list and job.result_ttl <= 0 and not job.feeds and not job.limits then
-    Endings.forget(job)  -- a message that leaves no record
+    Endings.remove(job)  -- a message that leaves no record
     return Signals.ended(job.id)
   end
   Endings.succeed(job, result)
@@ -42,30 +42,30 @@ function APPLY.delegate(job, settlement)
   end
 end
 
--- Into the queue again, behind the jobs and the messages that are there now.
+-- Requeue a job behind the jobs and messages that are queued now.
 local function requeue(job, event, delay)
-  if not job.cancel_requested then Moves.to_end(job) end
-  Endings.back(job, event, NOW + delay)
-  if ARGS.lists and not Lanes.is_over(job) then Inbound.hold_behind_list(job) end
+  if not job.cancel_requested then Transitions.to_end(job) end
+  Endings.requeue(job, event, NOW + delay)
+  if ARGS.lists and not Indexes.is_finished(job) then Inbound.hold_behind_list(job) end
 end
 
--- detail, failure, delay, and what an envelope brings that replaces the stored one
+-- Arguments: detail, failure, delay, and optionally a replacement envelope's fields and bytes.
 function APPLY.retry(job, settlement)
   local detail, failure, delay, fields, envelope = unpack(settlement, 4, 8)
-  Endings.note(job, 'retry', detail)
-  Endings.blame(job, failure)
-  if fields then Moves.replace(job, fields, envelope) end
+  Endings.add_history(job, 'retry', detail)
+  Endings.set_failure(job, failure)
+  if fields then Transitions.replace(job, fields, envelope) end
   job.attempt = job.attempt + 1
   requeue(job, 'retry', delay)
 end
 
 function APPLY.nack(job, settlement)
   local delay, detail = settlement[4], settlement[5]
-  Endings.lose(job, 'nack', NOW + delay, detail)
+  Endings.lose_delivery(job, 'nack', NOW + delay, detail)
 end
 
 function APPLY.dead(job, settlement)
-  Endings.give_up(job, unpack(settlement, 4, 6))
+  Endings.dead_letter(job, unpack(settlement, 4, 6))
   if ARGS.failure_ttl and job.dead_reason == 'error' then
     job.expiring_failure = NOW
     Store.write('ZADD', 'failure_ends', NOW + ARGS.failure_ttl, job.id)
@@ -80,21 +80,21 @@ end
 function APPLY.defer(job, settlement)
   local delay, park, park_ttl, behind = unpack(settlement, 4, 7)
   local is_unchanged = delay == 0 and not park and not behind
-  if ARGS.lists and is_unchanged and Inbound.give_back(job) then return end
+  if ARGS.lists and is_unchanged and Inbound.return_to_list(job) then return end
   job.deliveries = job.deliveries - 1
   if behind then return requeue(job, 'defer', delay) end
   if park then
     job.parked_reason, job.park_ttl = park, park_ttl
     job.parked_at = job.parked_at or NOW
   end
-  Endings.back(job, 'defer', NOW + delay)
+  Endings.requeue(job, 'defer', NOW + delay)
 end
 
 function APPLY.release(job)
-  if ARGS.lists and Inbound.give_back(job) then return end
+  if ARGS.lists and Inbound.return_to_list(job) then return end
   job.deliveries = job.deliveries - 1
   job.yields = job.yields + 1
-  Endings.back(job, 'release', job.visible_at)
+  Endings.requeue(job, 'release', job.visible_at)
 end
 
 function APPLY.expire(job)
@@ -110,19 +110,20 @@ local function settle(settlement)
   if not job or job.token ~= settlement[3] then return LEASE_LOST end
   if job.state ~= 'RUNNING' then return job.settled_as == kind and REPEATED or LEASE_LOST end
   job.settled_as = kind
-  if not (kind == 'defer' and settlement[5]) then Lanes.unpark(job) end
+  if not (kind == 'defer' and settlement[5]) then Indexes.unpark(job) end
   APPLY[kind](job, settlement)
   Jobs.save(job)
   return DONE
 end
 
-local function store_any(settlements)
+local function any_spawns_jobs(settlements)
   for _, settlement in ipairs(settlements) do
     if STORES[settlement[1]] and settlement[5] then return true end
   end
 end
 
--- What jobs the settlements of current deliveries store; an error if that is refused.
+-- Validate the jobs spawned by settlements of current deliveries. Returns an error if they are
+-- refused.
 local function plan(settlements)
   local entries, seen = {}, {}
   for _, settlement in ipairs(settlements) do
@@ -131,29 +132,29 @@ local function plan(settlements)
     local is_current = job and job.token == settlement[3] and job.state == 'RUNNING'
     if stores and batch and is_current and not seen[id] then
       if kind == 'ack' or not job.cancel_requested then
-        local found, wrong = Intake.accept(batch)
-        if wrong then return wrong end
+        local found, refusal = Intake.accept(batch)
+        if refusal then return refusal end
         accepted[settlement] = found
         for _, entry in ipairs(found.entries) do entries[#entries + 1] = entry end
       end
     end
     seen[id] = true
   end
-  if #entries > 0 then return Room.make(entries) end
+  if #entries > 0 then return Capacity.make_room(entries) end
 end
 
--- Apply settlements, in order. Or nil, and an error, if jobs that they store are refused: then
--- nothing has changed.
+-- Apply settlements in order, and return their outcomes. If spawned jobs are refused, change
+-- nothing and return nil and an error.
 function Settle.all(settlements)
   local outcomes, ids = {}, {}
-  if not store_any(settlements) then Plain.settle(settlements, outcomes) end
+  if not any_spawns_jobs(settlements) then Plain.settle(settlements, outcomes) end
   for index, settlement in ipairs(settlements) do
     if not outcomes[index] then ids[#ids + 1] = settlement[2] end
   end
   if #ids == 0 then return outcomes end
   Jobs.load(ids)
-  local wrong = plan(settlements)
-  if wrong then return nil, wrong end
+  local refusal = plan(settlements)
+  if refusal then return nil, refusal end
   for index, settlement in ipairs(settlements) do
     outcomes[index] = outcomes[index] or settle(settlement)
   end

@@ -1,48 +1,48 @@
 -- Wake the listeners of queues and jobs.
 --
--- That a job was handed out is told only if it makes a difference to somebody who looked before:
--- if its lease ends before anything else is due. Whoever took it knows, so that message has the
--- sender's own word. All other changes are told in any case.
+-- A reservation is published only if its lease ends before the queue's previous next deadline,
+-- since listeners must then wake earlier. That message carries the sender's id, so the sender can
+-- ignore it. All other changes are always published.
 
-local watched = {}  -- by queue: when something was due before
-local changed = {}  -- by queue: what its message says
+local watched = {}  -- by queue: the next deadline before the reservation
+local changed = {}  -- by queue: the message to publish
 local readied = {}
 
 -- The highest ready priority of a queue, or nil.
 function Signals.top(queue)
-  local first = Store.ask('ZRANGE', 'ready:' .. queue, 0, 0, 'WITHSCORES')
+  local first = Store.call('ZRANGE', 'ready:' .. queue, 0, 0, 'WITHSCORES')
   return first[2] and 0 - tonumber(first[2])
 end
 
 local function first_score(key)
-  local first = Store.ask('ZRANGE', key, 0, 0, 'WITHSCORES')
+  local first = Store.call('ZRANGE', key, 0, 0, 'WITHSCORES')
   return first[2] and tonumber(first[2])
 end
 
--- When a queue next has something to do by itself, or nil.
+-- A queue's next deadline (a delayed job or a lease end), or nil.
 function Signals.due(queue)
   local visible, ended = first_score('delayed:' .. queue), first_score('leased:' .. queue)
   return visible and ended and math.min(visible, ended) or visible or ended
 end
 
--- Remember when something is due in a queue before its jobs are handed out.
+-- Record a queue's next deadline before reserving from it.
 function Signals.watch(queue)
   watched[queue] = Signals.due(queue) or false
 end
 
--- When something is due after that.
+-- The next deadline after reserving. Listeners are notified if it became earlier.
 function Signals.watched_due(queue)
   local before, due = watched[queue], Signals.due(queue)
   if due and (not before or due < before) then changed[queue] = changed[queue] or ARGS.sender end
   return due
 end
 
--- A queue's listeners are told in any case.
+-- Notify a queue's listeners unconditionally.
 function Signals.changed(queue)
   changed[queue] = ''
 end
 
--- A queue has a new ready job. Listeners are not told if this step also hands it out.
+-- A queue has a new ready job. Listeners are not notified if this call also reserves it.
 function Signals.readied(queue)
   readied[queue] = true
 end
@@ -55,5 +55,5 @@ function Signals.send()
   for queue in pairs(readied) do
     if watched[queue] == nil or Signals.top(queue) then changed[queue] = '' end
   end
-  for queue, word in pairs(changed) do call('PUBLISH', PREFIX .. 'queue:' .. queue, word) end
+  for queue, message in pairs(changed) do call('PUBLISH', PREFIX .. 'queue:' .. queue, message) end
 end

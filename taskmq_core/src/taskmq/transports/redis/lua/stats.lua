@@ -1,48 +1,49 @@
--- Depths of ARGS.queues, or of every queue with a job that is unfinished or dead. For each: name,
--- ready, delayed, running, waiting, parked, held, dead, ready by priority, and the earliest
--- visible_at of the ready ones.
+-- Count the jobs of ARGS.queues, or of every queue with an unfinished or dead job. Returns for
+-- each: name, ready, delayed, running, waiting, parked, held, dead, ready by priority, and the
+-- earliest visible_at of its ready jobs.
 
 local PROMOTED = 5000  -- due jobs that are made ready first; more count as delayed
-local LOOKED_AT = 1000  -- of each priority, for the earliest
+local MAX_EXAMINED = 1000  -- per priority, to find the earliest visible_at
+local PAGE = 50
 
 local function size(lane, queue)
-  return Store.ask('ZCARD', lane .. queue)
+  return Store.call('ZCARD', lane .. queue)
 end
 
--- The earliest visible_at in a line. Nobody behind the first one that was never delayed is earlier,
--- unless jobs take turns.
+-- The earliest visible_at in a line. Without fair scheduling, no job after the first undelayed one
+-- can be earlier.
 local function earliest(key, score)
   local first
-  for start = 0, LOOKED_AT - 1, 50 do
-    local line = Store.ask('ZRANGEBYSCORE', key, score, score, 'LIMIT', start, 50)
-    for _, job in ipairs(Jobs.all(Lanes.ids(line))) do
+  for start = 0, MAX_EXAMINED - 1, PAGE do
+    local line = Store.call('ZRANGEBYSCORE', key, score, score, 'LIMIT', start, PAGE)
+    for _, job in ipairs(Jobs.all(Indexes.ids(line))) do
       if not first or job.visible_at < first then first = job.visible_at end
       if job.rank == 0 and job.visible_at == job.enqueued_at then return first end
     end
-    if #line < 50 then break end
+    if #line < PAGE then break end
   end
   return first
 end
 
 local function ready(queue)
   local key, by_priority, oldest = 'ready:' .. queue, {}, nil
-  local score = Store.ask('ZRANGE', key, 0, 0, 'WITHSCORES')[2]
+  local score = Store.call('ZRANGE', key, 0, 0, 'WITHSCORES')[2]
   while score do
-    by_priority[#by_priority + 1] = {0 - tonumber(score), Store.ask('ZCOUNT', key, score, score)}
+    by_priority[#by_priority + 1] = {0 - tonumber(score), Store.call('ZCOUNT', key, score, score)}
     local first = earliest(key, score)
     if first and (not oldest or first < oldest) then oldest = first end
-    score = Store.ask('ZRANGEBYSCORE', key, '(' .. score, '+inf', 'WITHSCORES', 'LIMIT', 0, 1)[2]
+    score = Store.call('ZRANGEBYSCORE', key, '(' .. score, '+inf', 'WITHSCORES', 'LIMIT', 0, 1)[2]
   end
   return by_priority, oldest
 end
 
 local answers = {}
-for _, queue in ipairs(ARGS.queues or Store.ask('SMEMBERS', 'queues')) do
-  Lanes.promote(queue, PROMOTED)
+for _, queue in ipairs(ARGS.queues or Store.call('SMEMBERS', 'queues')) do
+  Indexes.promote(queue, PROMOTED)
   local by_priority, oldest = ready(queue)
   answers[#answers + 1] = {
     queue, size('ready:', queue), size('delayed:', queue), size('leased:', queue),
-    size('waiting:', queue), Store.ask('ZCOUNT', 'parked:' .. queue, '(' .. NOW, '+inf'),
+    size('waiting:', queue), Store.call('ZCOUNT', 'parked:' .. queue, '(' .. NOW, '+inf'),
     size('held:', queue), size('dead:', queue), by_priority, oldest,
   }
 end

@@ -1,23 +1,23 @@
--- The time, the names of keys, and writes that are gathered: one command for many values.
+-- The current time, key names, and buffered writes that send many values in one command.
 --
--- KEYS[1] is "{namespace}:jobs"; every other key begins alike and is in the same slot. KEYS[2] is
--- one that never is. ARGV[1] is a map in MessagePack. Nothing is written before Store.write or Store.commit is called, so that a
--- refused call has changed nothing.
+-- KEYS[1] is "{namespace}:jobs". Every other key has the same prefix, and so the same cluster slot.
+-- KEYS[2] is a key that never exists. ARGV[1] is a MessagePack map. Changed records are saved only
+-- by commit(), so a refused call leaves them as they were.
 
 local PREFIX = string.sub(KEYS[1], 1, -5)
 local ARGS = cmsgpack.unpack(ARGV[1])
 local call, unpack = redis.call, unpack
 
-local NOW = ARGS.now  -- that of a caller with a clock of its own
+local NOW = ARGS.now  -- set by a caller with an injected clock
 if not NOW then
   local time = call('TIME')
   NOW = tonumber(time[1]) + tonumber(time[2]) / 1000000
 end
 
 local Store = {}
-local MOST_VALUES = 3000  -- of one command
-local pending = {}  -- by key: a command and its values so far
-local texts = {}  -- by number: Redis would format each again
+local MAX_VALUES = 3000  -- per command
+local pending = {}  -- by key: a command and its buffered values
+local texts = {}  -- formatted numbers, cached because Redis would format each again
 
 local function flush(key)
   local command = pending[key]
@@ -27,10 +27,10 @@ local function flush(key)
   end
 end
 
--- Add a value to a command of this key, which is sent when the key is read or at the end.
+-- Buffer a write. It is sent before the next other command on the key, or at the end.
 function Store.write(name, key, first, second)
   local command = pending[key]
-  if command and (command[1] ~= name or command.count > MOST_VALUES) then
+  if command and (command[1] ~= name or command.count > MAX_VALUES) then
     flush(key)
     command = nil
   end
@@ -55,8 +55,8 @@ function Store.write(name, key, first, second)
   command.count = count
 end
 
--- Read a key, with all that was written to it.
-function Store.ask(name, key, ...)
+-- Run a command now, after flushing the key's buffered writes.
+function Store.call(name, key, ...)
   if pending[key] then flush(key) end
   return call(name, PREFIX .. key, ...)
 end
@@ -66,21 +66,21 @@ function Store.fields(key, names)
   if pending[key] then flush(key) end
   local count = #names
   if count == 0 then return {} end
-  if count <= MOST_VALUES then return call('HMGET', PREFIX .. key, unpack(names)) end
+  if count <= MAX_VALUES then return call('HMGET', PREFIX .. key, unpack(names)) end
   local values = {}
-  for start = 1, count, MOST_VALUES do
-    local last = math.min(start + MOST_VALUES - 1, count)
+  for start = 1, count, MAX_VALUES do
+    local last = math.min(start + MAX_VALUES - 1, count)
     local part = call('HMGET', PREFIX .. key, unpack(names, start, last))
     for index = 1, last - start + 1 do values[start + index - 1] = part[index] end
   end
   return values
 end
 
--- A command with many values, at once; none without any.
+-- Run a command with many values now, in chunks. Does nothing without values.
 function Store.send(name, key, values)
   if pending[key] then flush(key) end
-  for from = 1, #values, MOST_VALUES do
-    call(name, PREFIX .. key, unpack(values, from, math.min(from + MOST_VALUES - 1, #values)))
+  for from = 1, #values, MAX_VALUES do
+    call(name, PREFIX .. key, unpack(values, from, math.min(from + MAX_VALUES - 1, #values)))
   end
 end
 
@@ -88,12 +88,12 @@ function Store.flush_all()
   for key in pairs(pending) do flush(key) end
 end
 
--- Numbers by name, kept in a hash; one that is 0 is not kept.
+-- Named counters in a hash. A counter of 0 is deleted.
 function Store.counters(key)
   local values, changed = {}, {}
   local counters = {}
   function counters.get(name)
-    if not values[name] then values[name] = tonumber(Store.ask('HGET', key, name) or 0) end
+    if not values[name] then values[name] = tonumber(Store.call('HGET', key, name) or 0) end
     return values[name]
   end
   function counters.add(name, change)
@@ -113,8 +113,8 @@ function Store.counters(key)
   return counters
 end
 
--- Finish the step: what departures set free, all that is to be written, and the wake-ups. What no
--- part of the step has used is not even loaded.
+-- Finish the call: refill gates, flush all writes, and publish wake-ups. Unused modules are not
+-- loaded.
 local function commit()
   if is_loaded(Gates) then
     Gates.refill()

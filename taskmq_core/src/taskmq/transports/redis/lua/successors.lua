@@ -1,10 +1,10 @@
--- Read jobs and everything that waits for them, breadth first, for a worker's copies.
+-- Read jobs and their direct and indirect dependents, breadth first, for a worker's copies.
 --
--- ARGS.running: jobs of which only the dependents are read. ARGS.waiting: jobs to read whole.
--- The answer: the ids that are left for another call, and for each job that was read its id and its
--- dependents, and for a waiting one also its record, its envelope and its dependencies.
+-- ARGS.running: jobs of which only the dependents are read. ARGS.waiting: jobs to read in full.
+-- Returns the ids left for another call, and each job's id and dependents. A waiting job also has
+-- its record, envelope and dependencies.
 
-local MOST = 500
+local MAX_JOBS = 500
 local queue, seen, found, bytes = {}, {}, {}, 0
 
 local function visit(ids)
@@ -14,7 +14,7 @@ local function visit(ids)
 end
 
 local function dependents_of(id, job)
-  local ids = job.has_more and Store.ask('LRANGE', 'dependents:' .. id, 0, -1) or {}
+  local ids = job.has_more and Store.call('LRANGE', 'dependents:' .. id, 0, -1) or {}
   if job.child then table.insert(ids, 1, job.child) end
   visit(ids)
   return ids
@@ -26,13 +26,13 @@ for index, data in ipairs(Store.fields('jobs', ARGS.running)) do
 end
 visit(ARGS.waiting)
 local position = 1
-while queue[position] and position <= MOST and bytes < ARGS.max_bytes do
+while queue[position] and position <= MAX_JOBS and bytes < ARGS.max_bytes do
   local id = queue[position]
-  local data = Store.ask('HGET', 'jobs', id)
+  local data = Store.call('HGET', 'jobs', id)
   local job = data and cmsgpack.unpack(data)
-  local envelope = job and job.state == 'WAITING' and Store.ask('HGET', 'envelopes', id)
+  local envelope = job and job.state == 'WAITING' and Store.call('HGET', 'envelopes', id)
   if envelope then
-    found[#found + 1] = {id, dependents_of(id, job), data, envelope, Store.ask('HKEYS', 'edges:' .. id)}
+    found[#found + 1] = {id, dependents_of(id, job), data, envelope, Store.call('HKEYS', 'edges:' .. id)}
     bytes = bytes + #envelope
   end
   position = position + 1

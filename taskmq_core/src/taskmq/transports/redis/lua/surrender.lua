@@ -1,4 +1,4 @@
--- Give a named lease up; 0 if its owner does not hold it.
+-- Release a named lease. Returns 0 if this owner does not hold it.
 
 local data = call('HGET', PREFIX .. 'leases', ARGS.name)
 local lease = data and cmsgpack.unpack(data)

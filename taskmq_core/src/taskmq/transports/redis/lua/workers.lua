@@ -1,5 +1,5 @@
--- The entries of all workers. A worker asks every few seconds: so it is told at the same time, by its
--- listening connection, that this lives.
+-- Return all workers' registry entries. Workers call this every few seconds, so it also publishes a
+-- keepalive to the caller's listening connection.
 
 call('PUBLISH', PREFIX .. 'pulse:' .. ARGS.sender, '')
 return call('HVALS', PREFIX .. 'workers')

@@ -1,5 +1,6 @@
--- Write documents, each only if its revision still is the expected one. ARGS.changes: kind, name,
--- expected (false: there must be none), revision, and the data (nothing: delete). For each 1 or 0.
+-- Write each document if its revision is the expected one. Each of ARGS.changes has the kind, name,
+-- expected revision (false: it must not exist), new revision, and data (nil: delete). Returns 1 or
+-- 0 for each change.
 --
 -- A document is "LENGTH:REVISION" and its data, in a hash for each kind.
 
@@ -11,16 +12,16 @@ end
 local answers, kinds = {}, {}
 for index, change in ipairs(ARGS.changes) do
   local kind, name, expected, revision, data = unpack(change, 1, 5)
-  local found = Store.ask('HGET', 'documents:' .. kind, name)
+  local found = Store.call('HGET', 'documents:' .. kind, name)
   if (found and revision_of(found)) ~= expected then
     answers[index] = 0
   else
     answers[index] = 1
     kinds[kind] = true
     if data then
-      Store.ask('HSET', 'documents:' .. kind, name, #revision .. ':' .. revision .. data)
+      Store.call('HSET', 'documents:' .. kind, name, #revision .. ':' .. revision .. data)
     else
-      Store.ask('HDEL', 'documents:' .. kind, name)
+      Store.call('HDEL', 'documents:' .. kind, name)
     end
   end
 end

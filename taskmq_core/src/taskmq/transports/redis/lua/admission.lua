@@ -1,15 +1,15 @@
--- Admit jobs under their limits, and hold the others in order: taskmq.transports._gates says
--- how, and why. Lanes and those who stand in them are in gates.lua.
+-- Admit jobs under their limits, and hold the others in order. See taskmq.transports._gates for the
+-- design, and gates.lua for the lanes.
 
 local function amount(limit) return limit.amount or 1 end
 local function interval(limit) return (limit.per or 0) / amount(limit) end
-local function opens_at(limit, memory) return memory - ((limit.burst or 1) - 1) * interval(limit) end
+local function opens_at(limit, arrival) return arrival - ((limit.burst or 1) - 1) * interval(limit) end
 
 local Pass = {}
 Pass.__index = Pass
 
--- The gates during one step.
-function Passes.open()
+-- Start an admission pass, which caches the state of the gates during one call.
+function Admission.open()
   return setmetatable({
     _running = {}, _until = {}, _new = {}, _holding = {}, _touched = {}, _left = {},
     _filled = {}, _refunded = {},
@@ -23,16 +23,17 @@ function Pass:_room(limit)
     return math.max(0, amount(limit) - self._running[gate])
   end
   if not self._until[gate] then
-    self._until[gate] = tonumber(Store.ask('ZSCORE', 'rates', gate) or 0)
+    self._until[gate] = tonumber(Store.call('ZSCORE', 'rates', gate) or 0)
   end
   local early = NOW - opens_at(limit, self._until[gate])
   if early < 0 then return 0 end
   return math.min(limit.burst or 1, math.floor(early / interval(limit)) + 1)
 end
 
-function Pass:_remember(gate, memory)
-  self._until[gate] = memory
-  Store.write('ZADD', 'rates', memory, gate)
+-- Store a rate gate's theoretical arrival time (GCRA).
+function Pass:_set_arrival(gate, arrival)
+  self._until[gate] = arrival
+  Store.write('ZADD', 'rates', arrival, gate)
 end
 
 function Pass:_is_full(lane, limit)
@@ -40,15 +41,15 @@ function Pass:_is_full(lane, limit)
   if not self._new[lane] then
     local first = Gates.first_held(lane)
     if first then return true end
-    self._new[lane] = Gates.represent(lane)
+    self._new[lane] = Gates.count_representatives(lane)
   end
   local room = self:_room(limit)
   if room == 0 and limit.kind == 'rate' then room = 1 end
   return self._new[lane] >= room
 end
 
--- Where a new job stands that could run now: the gate that holds it, or nil. Where jobs have turns,
--- "refill" has to follow: a new one may come before others then.
+-- The gate that holds a new, due job, or nil. With fair scheduling, call "refill" afterwards, since
+-- the new job may sort before others.
 function Pass:place(limits, queue, priority)
   for _, limit in ipairs(limits) do
     local lane = Gates.lane(limit, queue, priority)
@@ -63,21 +64,21 @@ function Pass:place(limits, queue, priority)
   end
 end
 
--- A ready job is to be held, at whatever gate. press_on has to follow, see "admit".
-function Pass:step_aside(limits, queue, priority)
+-- Record that a ready job is about to be held, by any gate. Call refill_urgent afterwards.
+function Pass:withdraw(limits, queue, priority)
   for _, limit in ipairs(limits) do
     local lane = Gates.lane(limit, queue, priority)
     self._touched[lane] = true
-    if self:_room(limit) > 0 then self:_press(lane) end  -- it may have stood for this lane
+    if self:_room(limit) > 0 then self:_mark_urgent(lane) end  -- it may have represented this lane
   end
 end
 
--- Let a job run, or name the gate that it has to be held at. When it is where that says, press_on
--- has to be called, if there are "pressing" lanes.
+-- Admit a job, or return the gate that must hold it. After leasing or holding the job, call
+-- refill_urgent if there are "urgent" lanes.
 function Pass:admit(limits, queue, priority)
   for _, limit in ipairs(limits) do
     if self:_room(limit) < 1 then
-      self:step_aside(limits, queue, priority)
+      self:withdraw(limits, queue, priority)
       return Gates.of_limit(limit)
     end
   end
@@ -88,27 +89,27 @@ function Pass:admit(limits, queue, priority)
     if limit.kind == 'concurrency' then
       self._running[gate] = self._running[gate] + 1
     else
-      self:_remember(gate, math.max(self._until[gate], NOW) + interval(limit))
+      self:_set_arrival(gate, math.max(self._until[gate], NOW) + interval(limit))
       if not self._filled[lane] and self:_room(limit) > 0 then
-        -- One was enough to wait for the gate; now it is open for several.
+        -- A closed rate gate needs one representative. Now it has room for several.
         self._filled[lane] = true
-        self:_press(lane)
+        self:_mark_urgent(lane)
       end
     end
   end
 end
 
-function Pass:_press(lane)
-  self.pressing = self.pressing or {}
-  self.pressing[lane] = true
+function Pass:_mark_urgent(lane)
+  self.urgent = self.urgent or {}
+  self.urgent[lane] = true
 end
 
--- See to the lanes somebody of which may have to come before all who are looked at next; whether a
--- job is ready now that was not.
-function Pass:press_on()
-  local pressing, promoted = self.pressing, false
-  self.pressing = nil
-  for lane in pairs(pressing) do
+-- Refill the lanes whose held jobs may sort before the next candidate. Returns whether a job became
+-- ready.
+function Pass:refill_urgent()
+  local urgent, promoted = self.urgent, false
+  self.urgent = nil
+  for lane in pairs(urgent) do
     promoted = self:_refill(lane) or promoted
   end
   self._promoted = self._promoted or promoted
@@ -131,7 +132,7 @@ function Pass:refund(limits)
     if limit.kind == 'rate' then
       self:_room(limit)
       local gate = Gates.of_limit(limit)
-      self:_remember(gate, self._until[gate] - interval(limit))
+      self:_set_arrival(gate, self._until[gate] - interval(limit))
       self._refunded[gate] = limit
     end
   end
@@ -141,23 +142,23 @@ function Pass:_refill(lane)
   local first = Gates.first_held(lane)
   if not first then return false end
   local limit
-  for _, each in ipairs(Jobs.get(Lanes.id(first)).limits) do
+  for _, each in ipairs(Jobs.get(Indexes.id(first)).limits) do
     if Gates.of_limit(each) == lane.gate then limit = limit or each end
   end
   local free, visible_at = self:_room(limit), nil
   if free == 0 and limit.kind == 'rate' then
     free, visible_at = 1, opens_at(limit, self._until[lane.gate])
   end
-  local missing = free - Gates.represent(lane, first)
+  local missing = free - Gates.count_representatives(lane, first)
   if missing < 1 then return false end
   Gates.promote(lane, missing, visible_at)
   return not visible_at
 end
 
--- See to the lanes that were touched, and those of rates that were refunded; whether a job is ready
--- now that was not, since this was asked last.
+-- Refill the touched lanes and reschedule refunded rate gates. Returns whether a job became ready
+-- since the last call.
 function Pass:refill()
-  for gate, limit in pairs(self._refunded) do Gates.hasten(gate, opens_at(limit, self._until[gate])) end
+  for gate, limit in pairs(self._refunded) do Gates.bring_forward(gate, opens_at(limit, self._until[gate])) end
   local touched, promoted = self._touched, self._promoted or false
   self._touched, self._refunded, self._promoted = {}, {}, false
   for lane in pairs(touched) do

@@ -1,24 +1,24 @@
--- Move a job from one lane to another.
+-- Change a job's state and update its indexes.
 --
 -- TRANSITIONS (by state and event) come from taskmq.states.
 
 local CAN_DEPART = {QUEUED = true, RETRYING = true, RUNNING = true}
-local BEGINS_AGAIN = {replay = true, dependency_replayed = true, delegate = true}
+local RESTARTS = {replay = true, dependency_replayed = true, delegate = true}
 
--- Let an event happen to a job, and put it where it belongs then. What else the event changes
--- (visible_at, counters) is set before the call. "is_ready": see Lanes.remove.
-function Moves.move(job, event, is_ready)
+-- Apply an event to a job and reindex it. Set other fields that the event changes (visible_at,
+-- counters) before the call. "is_ready": see Indexes.remove.
+function Transitions.move(job, event, is_ready)
   local before = job.state
   local state = TRANSITIONS[before][event]
   if not state then error('no transition from ' .. before .. ' by ' .. event) end
-  Lanes.remove(job, is_ready)
+  Indexes.remove(job, is_ready)
   if job.limits and CAN_DEPART[before] and event ~= 'reserve' then
     Gates.departed(job, event == 'release')
   end
   if job.turn_key and before ~= 'RUNNING' and (event == 'revoke' or event == 'expire') then
-    Fair.forfeit(job)
+    Fair.refund_turn(job)
   end
-  if job.workflow and BEGINS_AGAIN[event] then Store.write('HDEL', 'stopped', job.workflow) end
+  if job.workflow and RESTARTS[event] then Store.write('HDEL', 'stopped', job.workflow) end
   job.state = state
   if state ~= 'RUNNING' then job.lease_until = nil end
   if job.limits or job.held then
@@ -27,34 +27,34 @@ function Moves.move(job, event, is_ready)
   end
   if TERMINAL[state] then
     job.finished_at = NOW
-    Lanes.unpark(job)
+    Indexes.unpark(job)
   end
   Jobs.save(job)
-  Lanes.place(job, event == 'reserve')
+  Indexes.add(job, event == 'reserve')
 end
 
--- Keep a job that could run behind a gate.
-function Moves.hold(job, gate)
-  Lanes.remove(job)
+-- Hold a ready job behind a gate.
+function Transitions.hold(job, gate)
+  Indexes.remove(job)
   job.held, job.gate = true, gate
   Jobs.save(job)
-  Lanes.place(job)
+  Indexes.add(job)
 end
 
--- Put a running job behind all others. The Moves.move that must follow indexes it there.
-function Moves.to_end(job)
-  job.seq = Store.ask('HINCRBY', 'meta', 'seq', 1)
+-- Move a running job to the end of the store order. Transitions.move must follow, to reindex it.
+function Transitions.to_end(job)
+  job.seq = Store.call('HINCRBY', 'meta', 'seq', 1)
   Store.write('ZADD', 'order', job.seq, job.id)
   if job.workflow then Store.write('ZADD', 'workflow:' .. job.workflow, job.seq, job.id) end
-  if job.rank > 0 then Fair.enter(job, {job.turn_key or '', job.turn_length}) end
+  if job.rank > 0 then Fair.assign_turn(job, {job.turn_key or '', job.turn_length}) end
 end
 
--- Make a job that has not started visible at another time.
-function Moves.reschedule(job, visible_at)
-  Lanes.remove(job)
+-- Change when an unstarted job becomes visible.
+function Transitions.reschedule(job, visible_at)
+  Indexes.remove(job)
   job.visible_at = visible_at
   Jobs.save(job)
-  Lanes.place(job)
+  Indexes.add(job)
 end
 
 local REPLACED = {
@@ -62,14 +62,14 @@ local REPLACED = {
   'result_ttl', 'limits',
 }
 
--- Give a job another envelope: what it says, and its bytes.
-function Moves.replace(job, fields, envelope)
-  Lanes.remove(job)
+-- Replace a job's envelope and the record fields derived from it.
+function Transitions.replace(job, fields, envelope)
+  Indexes.remove(job)
   if job.limits and job.state == 'RUNNING' then Gates.departed(job) end
   local stays = job.queue == fields.queue and job.priority == (fields.priority or 0)
-  if job.turn_length and not stays then Fair.leave(job) end
+  if job.turn_length and not stays then Fair.clear_turn(job) end
   for _, name in ipairs(REPLACED) do job[name] = fields[name] end
   Store.write('HSET', 'envelopes', job.id, envelope)
   Jobs.save(job)
-  Lanes.place(job)
+  Indexes.add(job)
 end

@@ -1,37 +1,38 @@
--- Enforce queue capacity: taskmq.transports._capacity says how.
+-- Enforce queue capacity. See taskmq.transports._capacity.
 
 local DROPPED = 'queue_full'
 local PROMOTED = 5000
 
 local function depths(queue)
-  Lanes.promote(queue, PROMOTED)
-  local ready = Store.ask('ZCARD', 'ready:' .. queue)
-  return ready, Store.ask('ZCARD', 'delayed:' .. queue) + Store.ask('ZCARD', 'held:' .. queue)
+  Indexes.promote(queue, PROMOTED)
+  local ready = Store.call('ZCARD', 'ready:' .. queue)
+  return ready, Store.call('ZCARD', 'delayed:' .. queue) + Store.call('ZCARD', 'held:' .. queue)
 end
 
--- Add the ready jobs of a queue that have to go: of the lowest priority first, then the oldest.
+-- Append the ready jobs to drop from a queue: lowest priority first, then oldest first.
 local function find_lowest(queue, count, jobs)
   local key, below = 'ready:' .. queue, '+inf'
   while count > 0 do
-    local score = Store.ask('ZREVRANGEBYSCORE', key, below, '-inf', 'WITHSCORES', 'LIMIT', 0, 1)[2]
-    local line = Store.ask('ZRANGEBYSCORE', key, score, score, 'LIMIT', 0, count)
-    for _, job in ipairs(Jobs.all(Lanes.ids(line))) do jobs[#jobs + 1] = job end
+    local score = Store.call('ZREVRANGEBYSCORE', key, below, '-inf', 'WITHSCORES', 'LIMIT', 0, 1)[2]
+    local line = Store.call('ZRANGEBYSCORE', key, score, score, 'LIMIT', 0, count)
+    for _, job in ipairs(Jobs.all(Indexes.ids(line))) do jobs[#jobs + 1] = job end
     count, below = count - #line, '(' .. score
   end
 end
 
--- Make dead letters of them: all at once, so that what one of them makes ready or revokes is none.
+-- Dead-letter the jobs together, so that side effects of one do not change which are dropped.
 local function drop(jobs)
   for _, job in ipairs(jobs) do
-    Fair.forfeit(job)
+    Fair.refund_turn(job)
     job.dead_reason = DROPPED
   end
-  Endings.give_up_all(jobs)
+  Endings.dead_letter_all(jobs)
   if is_loaded(Gates) then Gates.refill() end
 end
 
--- See to it that new jobs fit. If they do not, nothing is changed, and what is full is returned.
-function Room.make(entries)
+-- Make room for new jobs. If they cannot fit, change nothing and return an error for the full
+-- queue.
+function Capacity.make_room(entries)
   local order, capacities, new = {}, {}, {}
   for _, entry in ipairs(entries) do
     local queue = entry.job.queue

@@ -1,0 +1,77 @@
+-- Edit the records of plain jobs without decoding them, by replacing a prefix and appending a
+-- suffix.
+--
+-- A plain record starts with a mark: "fresh" when stored, "taken" while leased. The mark's value
+-- says whether to drop the result, and how long to keep the finished job. wire.py writes the
+-- fields, starting with the queue, and a lease adds fields before and after them. Every other
+-- change goes through jobs.lua, which saves the record without a mark.
+--
+--   fresh      de COUNT  "fresh" [drops, ttl]                          FIELDS
+--   taken      de COUNT  "taken" [drops, ttl]  "state" "lease_until"   FIELDS  "token" ... "worker"
+--   succeeded  de COUNT  "state" "settled_as" "finished_at"            FIELDS  "token" ... "worker"
+local PlainRecord = {FIELDS = 21, FIRST_TOKEN = 1}  -- FIELDS: their offset in a fresh record
+
+do
+  local byte, sub, pack = string.byte, string.sub, cmsgpack.pack
+  local COUNT, MARK = 2, 4  -- offsets
+  local FRESH, TAKEN = '\165fresh', '\165taken'
+  local LEASE_FIELDS, KEPT_FIELDS = 2, 4
+  local QUEUE = 8  -- offset of the queue name within the fields
+
+  -- The header of a MessagePack map with "count" fields.
+  local function map(count)
+    return '\222' .. struct.pack('>I2', count)
+  end
+
+  -- A MessagePack float64, whose size does not depend on the value.
+  local function fixed(number)
+    return '\203' .. struct.pack('>d', number)
+  end
+
+  local function lease_fields(lease_until)
+    return pack('state', 'RUNNING', 'lease_until') .. fixed(lease_until)
+  end
+
+  local function has(mark, head)
+    return sub(head, MARK, MARK + #mark - 1) == mark
+  end
+
+  -- The prefix that replaces "beginning" when a job is leased. False unless the record is fresh.
+  function PlainRecord.leased(head, lease_until)
+    if not has(FRESH, head) then return false end
+    local count = struct.unpack('>I2', head, COUNT)
+    return map(count + LEASE_FIELDS + KEPT_FIELDS) .. TAKEN .. sub(head, MARK + #FRESH)
+      .. lease_fields(lease_until)
+  end
+
+  -- The fields that a lease appends.
+  function PlainRecord.lease_suffix(now, worker)
+    return pack('token', PlainRecord.FIRST_TOKEN, 'deliveries', 1, 'started_at', now)
+      .. pack('worker', worker)
+  end
+
+  -- The offset of the fields in a taken record.
+  function PlainRecord.taken_fields()
+    return PlainRecord.FIELDS + #lease_fields(0)
+  end
+
+  -- The queue of a taken record. "fields" is the offset of its fields.
+  function PlainRecord.queue(data, fields)
+    local start = fields + QUEUE
+    return sub(data, start, start - 1 + byte(data, start - 1))
+  end
+
+  -- The prefixes that replace "beginning" when a job succeeds, with and without a result, and the
+  -- record's expiry time. False unless the record is taken.
+  function PlainRecord.succeeded(head, now)
+    if not has(TAKEN, head) then return false end
+    local count = struct.unpack('>I2', head, COUNT)
+    local fields = pack('state', 'SUCCEEDED', 'settled_as', 'ack', 'finished_at', now)
+    local drops, ttl = unpack(cmsgpack.unpack(sub(head, MARK + #TAKEN)))
+    return {
+      without = map(count) .. fields,
+      with = not drops and map(count + 1) .. fields .. pack('has_result', true),
+      deadline = string.format('%.17g', now + ttl),
+    }
+  end
+end
