@@ -4,13 +4,17 @@ A file is a sequence of blocks. Each begins with its name and a comment that say
 
     -- name: top_priority
     -- The highest priority with a ready job in a queue.
-    SELECT max(priority) FROM jobs WHERE phase = 2 AND queue = ?;
+    SELECT max(priority) FROM jobs WHERE phase = {READY} AND queue = ?;
+
+Names in braces are constants from ``_sql_constants``.
 """
 
 from __future__ import annotations
 
 import pkgutil
 import re
+
+from ._sql_constants import substitute
 
 __all__ = ["load_blocks", "read_text"]
 
@@ -19,10 +23,10 @@ BLOCK = re.compile(r"^-- name: (\w+)\n((?:--.*\n)*)", re.MULTILINE)
 
 def read_text(package: str, name: str) -> str:
     """The text of a resource file."""
-    # importlib.resources would load what reads ZIP files and makes temporary ones: half a MiB
+    # importlib.resources would import zipfile and tempfile, which cost half a MiB.
     data = pkgutil.get_data(package, name)
     if data is None:
-        raise FileNotFoundError(f"{package}: {name} cannot be read by what loaded the package")
+        raise FileNotFoundError(f"{package}: {name} cannot be read by the package's loader")
     return data.decode()
 
 
@@ -36,5 +40,5 @@ def load_blocks(package: str, name: str) -> dict[str, str]:
     for block, description, body in zip(parts[::3], parts[1::3], parts[2::3], strict=True):
         if not description.strip("- \n") or block in blocks:
             raise ValueError(f"{name}: block {block!r} needs a description and a name of its own")
-        blocks[block] = body.strip().rstrip(";")
+        blocks[block] = substitute(body.strip().rstrip(";"))
     return blocks

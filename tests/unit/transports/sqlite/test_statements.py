@@ -77,7 +77,7 @@ def test_parameters_are_question_marks_or_names_but_no_numbers() -> None:
 def test_jobs_that_are_alike_come_in_the_order_of_the_store(database: object) -> None:
     assert callable(database)
     connection = database()
-    steps = plan(connection, statements.SETTLE["alike"])
+    steps = plan(connection, statements.SETTLE["ackable_range"])
     connection.close()
     assert "SEARCH jobs USING INTEGER PRIMARY KEY (rowid>? AND rowid<?)" in steps
 

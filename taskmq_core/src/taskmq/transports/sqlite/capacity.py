@@ -32,7 +32,7 @@ class SqliteRoom:
 
     def drop(self, counts: Mapping[str, int]) -> None:
         seqs = [seq for queue, count in counts.items() for seq in self._lowest(queue, count)]
-        fair.forfeit(self._connection, json_of_numbers(seqs))
+        fair.refund_turns(self._connection, json_of_numbers(seqs))
         rows = load(self._connection, seqs).values()
         departures = departures_of(rows)
         for row in rows:

@@ -82,7 +82,9 @@ class Claim:
         return self._wanted.limit - len(self.deliveries)
 
     def _tops(self) -> Tops:
-        tops = dict(self._connection.execute(SQL["tops"], (json_of(self._wanted.queues),)))
+        tops = dict(
+            self._connection.execute(SQL["top_priorities"], (json_of(self._wanted.queues),))
+        )
         return without_used_up(tops, self._quotas)
 
     def _lease_ready(self, tops: Tops) -> Tops:
@@ -180,7 +182,7 @@ class Claim:
     def _without_stopped(self, queue: str, rows: list[Claimed]) -> list[Claimed]:
         """Those of some jobs whose workflow is not paused; the others are held."""
         seqs = json_of_numbers([row[0] for row in rows])
-        found = self._connection.execute(CONTROL["stopped"], (seqs,)).fetchall()
+        found = self._connection.execute(CONTROL["jobs_in_paused_workflows"], (seqs,)).fetchall()
         stopped = {seq: limits for seq, _, limits in found}
         self._connection.executemany(
             GATES["hold"], [(pause_gate(workflow), seq) for seq, workflow, _ in found]
@@ -193,7 +195,7 @@ class Claim:
         return [row for row in rows if row[0] not in stopped]
 
     def _controls_of(self, seqs: Sequence[int]) -> Controls:
-        rows = self._connection.execute(SQL["controlled"], (json_of_numbers(seqs),))
+        rows = self._connection.execute(SQL["limits_and_ranks"], (json_of_numbers(seqs),))
         return {seq: (limits, rank) for seq, limits, rank in rows.fetchall()}
 
     def _pass(

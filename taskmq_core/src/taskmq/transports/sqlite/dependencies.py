@@ -20,9 +20,9 @@ __all__ = [
     "any_edges",
     "any_nodes",
     "count_down",
+    "delete_inputs",
     "feed",
     "inputs_of",
-    "let_go",
     "losses_of",
     "restore",
     "spread",
@@ -58,7 +58,7 @@ def feed(
             wanted = [id for id in parents if id in unkept]
             handed = [(id, r.codec, r.data) for id in wanted if (r := results[id]) is not None]
             connection.executemany(ENQUEUE["insert_input"], handed)
-        children = count_down(connection, connection.execute(SQL["meet"], (json_of(parents),)))
+        children = count_down(connection, connection.execute(SQL["mark_met"], (json_of(parents),)))
         if not any_nodes(connection):
             return readied + _queue_met(connection, children, now)
         values = {"now": now, "seqs": json_of_numbers(children)}
@@ -81,7 +81,7 @@ def spread(connection: sqlite3.Connection, lost: Sequence[str], now: float) -> l
     while lost:
         names = json_of(lost)
         connection.execute(SQL["insert_losses"], (names,))
-        children = count_down(connection, connection.execute(SQL["meet_lost"], (names,)))
+        children = count_down(connection, connection.execute(SQL["mark_lost"], (names,)))
         readied += _queue_met(connection, children, now)
         skipped = connection.execute(SQL["skip_waiting"], {"now": now, "ids": names}).fetchall()
         lost = [job_id for (job_id,) in skipped]
@@ -106,7 +106,7 @@ def update_dependents(
     return feed(connection, succeeded, (), now) + spread(connection, sorted(lost), now)
 
 
-def let_go(connection: sqlite3.Connection, children: Sequence[int]) -> None:
+def delete_inputs(connection: sqlite3.Connection, children: Sequence[int]) -> None:
     """Jobs that will not run again need no longer what they were handed."""
     if children:
         connection.execute(SQL["drop_edges"], (json_of_numbers(children),))
@@ -120,7 +120,7 @@ def restore(connection: sqlite3.Connection, replayed: Iterable[str]) -> None:
     while restored:
         names = (json_of(restored),)
         if conditional:
-            count_down(connection, connection.execute(SQL["await_again"], names), by=-1)
+            count_down(connection, connection.execute(SQL["reset_lost_edges"], names), by=-1)
         found = connection.execute(SQL["restore"], names).fetchall()
         restored = [job_id for (job_id,) in found]
 
@@ -183,7 +183,7 @@ def _forward(
         if keep_result and (result := results[to]) is not None
     ]
     insert_many(connection, SETTLE["insert_results"], kept)
-    let_go(connection, seqs)
+    delete_inputs(connection, seqs)
     forgotten = [seq for seq, _, _, result_ttl, _ in found if result_ttl <= 0]
     if forgotten:
         connection.execute(SETTLE["delete"], (json_of_numbers(forgotten),))

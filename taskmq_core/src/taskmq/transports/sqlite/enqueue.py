@@ -25,8 +25,8 @@ from .rows import (
     READY,
     WAITING,
     in_row,
-    insert_alike,
     insert_many,
+    insert_similar,
     json_of,
 )
 from .statements import ENQUEUE as SQL
@@ -110,9 +110,9 @@ def _insert_group(connection: sqlite3.Connection, group: _Group, seq: int) -> in
     if len(ids) >= patterns.FEWEST and None not in envelopes:
         shared = patterns.split(first, ids, cast("list[bytes]", envelopes))
     if shared is None:
-        return insert_alike(connection, SQL["insert_alike"], (ids, envelopes), (*rest, None))
+        return insert_similar(connection, SQL["insert_similar"], (ids, envelopes), (*rest, None))
     pattern, own = shared
-    inserted = insert_alike(connection, SQL["insert_alike"], (ids, own), (*rest, seq))
+    inserted = insert_similar(connection, SQL["insert_similar"], (ids, own), (*rest, seq))
     if inserted:
         patterns.store(connection, seq, inserted, pattern)
     return inserted

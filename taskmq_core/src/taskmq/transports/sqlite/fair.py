@@ -12,7 +12,7 @@ from taskmq.transports._fair import FairScheduler, Line, Turn
 from .rows import json_of_numbers
 from .statements import FAIR as SQL
 
-__all__ = ["any_lines", "enter", "forfeit", "leave", "renew", "serve"]
+__all__ = ["any_lines", "enter", "leave", "refund_turns", "renew", "serve"]
 
 
 class SqliteFairState:
@@ -71,9 +71,9 @@ def renew(connection: sqlite3.Connection, seq: int) -> None:
         connection.execute(SQL["set_rank"], (turn.rank, seq))
 
 
-def forfeit(connection: sqlite3.Connection, seqs: str) -> None:
+def refund_turns(connection: sqlite3.Connection, seqs: str) -> None:
     """Jobs (a JSON list of their places in the store) never ran, so their keys need not pay."""
-    connection.execute(SQL["forfeit"], (seqs,))
+    connection.execute(SQL["refund_turns"], (seqs,))
 
 
 def leave(connection: sqlite3.Connection, seq: int) -> None:

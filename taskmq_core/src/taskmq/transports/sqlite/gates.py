@@ -69,7 +69,7 @@ class SqliteGateState:
         return found
 
     def hasten(self, gate: str, visible_at: float) -> None:
-        self._execute(SQL["hasten"], {"gate": gate, "at": visible_at})
+        self._execute(SQL["bring_forward"], {"gate": gate, "at": visible_at})
 
     def promote(self, lane: Lane, count: int, visible_at: float | None) -> None:
         values = {**lane._asdict(), "count": count, "at": visible_at}
@@ -123,7 +123,7 @@ def place(
 def pass_gates(connection: sqlite3.Connection, passed: Iterable[tuple[int, str]]) -> None:
     """Let jobs with limits, by their place in the store, run behind their gates."""
     rows = [(concurrency_gate(limits_of(limits)), seq) for seq, limits in passed]
-    connection.executemany(SQL["pass"], rows)
+    connection.executemany(SQL["set_running_gate"], rows)
 
 
 @functools.lru_cache(maxsize=1024)

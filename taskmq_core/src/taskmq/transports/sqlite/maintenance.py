@@ -41,7 +41,7 @@ def is_due(connection: sqlite3.Connection, now: float) -> bool:
         rows = connection.execute(SQL[statement], values).fetchall()
         return [at for (at,) in rows if at is not None]
 
-    every = instants("next_forsaken") + instants("next_key") + instants("next_rate")
+    every = instants("next_park_deadline") + instants("next_key") + instants("next_rate")
     every += [at for (at,) in connection.execute(REGISTRY["next_lease_end"]) if at is not None]
     for phase in (RUNNING, FINISHED):
         for queue in _queues_in(connection, phase):
@@ -52,7 +52,9 @@ def is_due(connection: sqlite3.Connection, now: float) -> bool:
         return True
     if connection.execute(CONTROL["any_idle_pause"]).fetchone()[0]:
         return True
-    return bool(connection.execute(REGISTRY["silent"], (now - WORKER_MEMORY,)).fetchone()[0])
+    return bool(
+        connection.execute(REGISTRY["any_stale_worker"], (now - WORKER_MEMORY,)).fetchone()[0]
+    )
 
 
 def maintain(connection: sqlite3.Connection, now: float, limit: int) -> MaintenanceReport:
@@ -65,8 +67,8 @@ def maintain(connection: sqlite3.Connection, now: float, limit: int) -> Maintena
     purged = 0
     connection.execute(SQL["retire_rates"], (now, limit))
     connection.execute(REGISTRY["retire_leases"], (now, limit))
-    connection.execute(FAIR["forget_served"])
-    connection.execute(CONTROL["forget_idle_pauses"])
+    connection.execute(FAIR["prune_served"])
+    connection.execute(CONTROL["delete_idle_pauses"])
     for queue in _queues_in(connection, FINISHED):
         purged += connection.execute(SQL["retire"], (queue, now, limit - purged)).rowcount
     return MaintenanceReport(
@@ -75,13 +77,15 @@ def maintain(connection: sqlite3.Connection, now: float, limit: int) -> Maintena
         dead=len(forsaken) + sum(row.dead_reason is not None for row in reclaimed),
         purged=purged,
         keys_purged=connection.execute(SQL["retire_keys"], (now, limit)).rowcount,
-        workers_forgotten=connection.execute(REGISTRY["forget"], (now - WORKER_MEMORY,)).rowcount,
+        workers_forgotten=connection.execute(
+            REGISTRY["delete_stale_workers"], (now - WORKER_MEMORY,)
+        ).rowcount,
         dropped=(*dropped_of(reclaimed), *expired, *dropped_of(forsaken)),
     )
 
 
 def _give_up_abandoned(connection: sqlite3.Connection, now: float, limit: int) -> list[Row]:
-    seqs = [seq for (seq,) in connection.execute(SQL["forsaken"], (now, limit)).fetchall()]
+    seqs = [seq for (seq,) in connection.execute(SQL["parked_too_long"], (now, limit)).fetchall()]
     rows = list(load(connection, seqs).values())
     departures = departures_of(rows)
     for row in rows:
@@ -161,7 +165,7 @@ def replay(
         row.cancel_requested, row.visible_at = 0, now
         row.move(Event.REPLAY, now)
     write_back(connection, dead.values(), now)
-    connection.execute(SETTLE["forget_revocation"], (json_of_numbers(rows),))
+    connection.execute(SETTLE["clear_revocation"], (json_of_numbers(rows),))
     dependencies.restore(connection, dead)
     replayed = [dead.pop(job_id, None) for job_id in job_ids]  # named twice: replayed once
     return [row is not None for row in replayed]

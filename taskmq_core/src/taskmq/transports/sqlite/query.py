@@ -138,10 +138,10 @@ def _stats_of(connection: sqlite3.Connection, queue: str, now: float) -> QueueSt
         ready=sum(by_priority.values()),
         delayed=count("delayed", now),
         running=count("running"),
-        held=count("resting", HELD),
-        waiting=count("resting", WAITING),
+        held=count("count_in_phase", HELD),
+        waiting=count("count_in_phase", WAITING),
         parked=count("parked", now),
-        dead=count("resting", DEAD),
+        dead=count("count_in_phase", DEAD),
         oldest_ready_at=min(oldest, default=None),
         ready_by_priority=by_priority,
     )

@@ -166,7 +166,7 @@ def drop_expired(
         if rows:
             seqs = json_of_numbers(row[0] for row in rows)
             connection.execute(SETTLE["expire"], {"now": now, "seqs": seqs})
-            fair.forfeit(connection, seqs)
+            fair.refund_turns(connection, seqs)
             dropped += [Dropped(row[1], row[2], queue, "expired") for row in rows]
             departures += [
                 Departure(limits, queue, priority)

@@ -12,6 +12,7 @@ import msgspec
 
 from taskmq.records import Failure, HistoryEntry
 from taskmq.states import TERMINAL, Event, JobState, next_state
+from taskmq.transports._sql_constants import DEAD, DELAYED, FINISHED, HELD, READY, RUNNING, WAITING
 
 from .statements import ENQUEUE
 from .statements import SETTLE as SQL
@@ -28,8 +29,8 @@ __all__ = [
     "WAITING",
     "Row",
     "in_row",
-    "insert_alike",
     "insert_many",
+    "insert_similar",
     "json_of",
     "json_of_numbers",
     "load",
@@ -39,8 +40,6 @@ __all__ = [
     "update_many",
 ]
 
-HELD, WAITING, DEAD, READY, DELAYED, RUNNING, FINISHED = range(-1, 6)
-"""Column ``phase``; ``sql/0001_initial.sql`` says what each means."""
 
 MOST_IN_ROW = 1_000
 """Bytes of an envelope that is kept in its job's row. That saves a page of the commit, but each
@@ -176,7 +175,7 @@ def insert_many(connection: sqlite3.Connection, sql: str, rows: Sequence[tuple[A
     return inserted
 
 
-def insert_alike(
+def insert_similar(
     connection: sqlite3.Connection,
     sql: str,
     own: Sequence[Sequence[Any]],

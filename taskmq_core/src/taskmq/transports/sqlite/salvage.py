@@ -100,18 +100,18 @@ def _salvage(
         )
         insert = f"INSERT OR IGNORE INTO {table} ({names}) VALUES ({', '.join('?' * len(columns))})"  # noqa: S608  # our own names
         counts[table] = sum(connection.execute(insert, row).rowcount for row in read)
-    connection.execute(SQL["drop_parts"])
+    connection.execute(SQL["clear_partial_envelopes"])
     (envelopes,) = connection.execute(SQL["envelopes"]).fetchone()
     _adopt_orphans(connection, now)
     for statement in ("discard_orphans", "discard_patterns", "discard_results", "discard_edges"):
         connection.execute(SQL[statement])
-    connection.execute(SQL["give_up_empty"], (now,))
-    connection.execute(SQL["give_up_unlinked"], (now,))
+    connection.execute(SQL["dead_letter_empty"], (now,))
+    connection.execute(SQL["dead_letter_unlinked"], (now,))
     connection.execute(SQL["fill_empty"])
     connection.execute(SQL["count_pending"])
-    connection.execute(SQL["let_go"])
+    connection.execute(SQL["release_held"])
     counts["envelopes"] = envelopes
-    counts["salvaged"] = connection.execute(SQL["given_up"]).fetchone()[0]
+    counts["salvaged"] = connection.execute(SQL["count_salvaged"]).fetchone()[0]
     return counts
 
 

@@ -118,7 +118,7 @@ def _settle_together(
             earlier[job_id] = kind
     if acked:
         if limited:
-            connection.executemany(GATES["pass"], [(None, seq) for seq, _ in limited])
+            connection.executemany(GATES["set_running_gate"], [(None, seq) for seq, _ in limited])
         if apart:
             connection.execute(SQL["drop_envelopes"], (json_of_numbers(apart),))
         readied += _succeed(connection, acked, now)
@@ -154,7 +154,7 @@ def _succeed_plainly(
         if len(ids) < SHORTEST_RUN:
             return False
         values = (ids[0], ids[-1], token)
-        found = connection.execute(SQL["alike"], values).fetchone()
+        found = connection.execute(SQL["ackable_range"], values).fetchone()
         names, count, low, high, least, most = found
         if names != ",".join(ids) or count != len(ids) or names.count(",") != count - 1:
             return False
@@ -206,7 +206,7 @@ def _succeed(connection: sqlite3.Connection, acked: Sequence[Acked], now: float)
             if keep_result and ack.result is not None
         ],
     )
-    dependencies.let_go(connection, [seq for _, seq, _, _, parents in acked if parents])
+    dependencies.delete_inputs(connection, [seq for _, seq, _, _, parents in acked if parents])
     for ack, _, _, _, _ in acked:
         if ack.spawn:
             readied += workflows.spawn(connection, ack.delivery.job_id, ack.spawn, now)

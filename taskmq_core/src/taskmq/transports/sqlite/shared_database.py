@@ -14,8 +14,23 @@ from typing import Any, cast
 __all__ = ["TABLES", "prefixed"]
 
 TABLES = (
-    *("jobs", "envelopes", "patterns", "results", "turns", "edges", "inputs", "losses", "nodes"),
-    *("keys", "rates", "lines", "served", "workers", "leases", "paused", "paused_workflows"),
+    "jobs",
+    "envelopes",
+    "patterns",
+    "results",
+    "turns",
+    "edges",
+    "inputs",
+    "losses",
+    "nodes",
+    "keys",
+    "rates",
+    "lines",
+    "served",
+    "workers",
+    "leases",
+    "paused",
+    "paused_workflows",
     "documents",
 )
 NAMES = re.compile(

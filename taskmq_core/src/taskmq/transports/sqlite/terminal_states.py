@@ -159,7 +159,7 @@ def _take_out(
     if unstarted:
         seqs = json_of_numbers(unstarted.values())
         connection.execute(SETTLE["revoke"], {"now": now, "by": by, "seqs": seqs})
-        fair.forfeit(connection, seqs)
+        fair.refund_turns(connection, seqs)
         readied = dependencies.spread(connection, list(unstarted), now)
         departures = [
             Departure(place.limits, place.queue, place.priority)
@@ -173,5 +173,5 @@ def _take_out(
 
 def places_of(connection: sqlite3.Connection, job_ids: Sequence[str]) -> dict[str, Place]:
     """Where each of these jobs is, if it is stored."""
-    rows = connection.execute(UPKEEP["places"], (json_of(job_ids),)).fetchall()
+    rows = connection.execute(UPKEEP["positions"], (json_of(job_ids),)).fetchall()
     return {job_id: Place(*place) for job_id, *place in rows}

@@ -108,7 +108,7 @@ class SqliteTransport:
         now = self._clock.now()
         if len(sealed) == 1:
             row = lone_row(sealed[0], now)
-            if row is not None and self._database.change(SQL["insert_alone"], row) == 1:
+            if row is not None and self._database.change(SQL["insert_one"], row) == 1:
                 return [Enqueued(sealed[0].envelope.id, True)]
         return self._database.write(enqueue, sealed, now)
 

@@ -43,7 +43,7 @@ def delegate(
     """Store jobs, and let a job, which is WAITING already, wait for one of them. What need not
     wait."""
     enqueue(connection, batch, now)
-    dependencies.let_go(connection, [seq])
+    dependencies.delete_inputs(connection, [seq])
     connection.execute(SQL["delegate"], (seq,))
     connection.execute(SQL["insert_delegate"], {"seq": seq, "to": to})
     connection.execute("INSERT INTO edges (parent, child, met) VALUES (?, ?, 0)", (to, seq))

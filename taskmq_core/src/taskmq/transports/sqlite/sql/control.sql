@@ -1,9 +1,9 @@
 -- name: pause
--- Let nobody reserve from a queue, unless that is so already.
+-- Pause a queue, unless it is already paused.
 INSERT OR IGNORE INTO paused (queue, by, paused_at, reason) VALUES (?, ?, ?, ?);
 
 -- name: resume
--- End a pause.
+-- Resume a queue.
 DELETE FROM paused WHERE queue = ?;
 
 -- name: paused
@@ -11,16 +11,16 @@ DELETE FROM paused WHERE queue = ?;
 SELECT queue, by, paused_at, reason FROM paused ORDER BY queue;
 
 -- name: names
--- The same, in short: every reservation asks.
+-- The names of the paused queues. Runs for every reservation.
 SELECT queue FROM paused;
 
 -- name: pause_workflow
--- Let nobody reserve a job of a workflow, unless that is so already, or no job of it is stored.
+-- Pause a workflow, unless it is already paused or has no stored jobs.
 INSERT OR IGNORE INTO paused_workflows (workflow, by, paused_at, reason)
 SELECT :workflow, :by, :at, :reason WHERE EXISTS (SELECT 1 FROM jobs WHERE workflow = :workflow);
 
 -- name: resume_workflow
--- End a pause.
+-- Resume a workflow.
 DELETE FROM paused_workflows WHERE workflow = ?;
 
 -- name: paused_workflows
@@ -28,23 +28,23 @@ DELETE FROM paused_workflows WHERE workflow = ?;
 SELECT workflow, by, paused_at, reason FROM paused_workflows ORDER BY workflow;
 
 -- name: any_paused_workflow
--- Whether there is one: every reservation asks.
+-- Whether any workflow is paused. Runs for every reservation.
 SELECT EXISTS (SELECT 1 FROM paused_workflows);
 
--- name: stopped
--- Which of some jobs are of a paused workflow, and their limits.
+-- name: jobs_in_paused_workflows
+-- The given jobs that belong to a paused workflow, with their limits.
 SELECT seq, workflow, limits FROM jobs
 WHERE seq IN (SELECT value FROM json_each(?))
 AND workflow IN (SELECT workflow FROM paused_workflows);
 
 -- name: any_idle_pause
--- Whether a workflow is paused none of whose jobs is left.
+-- Whether any paused workflow has no jobs left.
 SELECT EXISTS (
     SELECT 1 FROM paused_workflows
     WHERE NOT EXISTS (SELECT 1 FROM jobs WHERE jobs.workflow = paused_workflows.workflow)
 );
 
--- name: forget_idle_pauses
--- Forget those.
+-- name: delete_idle_pauses
+-- Delete the pauses of workflows that have no jobs left.
 DELETE FROM paused_workflows
 WHERE NOT EXISTS (SELECT 1 FROM jobs WHERE jobs.workflow = paused_workflows.workflow);

@@ -3,138 +3,139 @@
 SELECT EXISTS (SELECT 1 FROM edges);
 
 -- name: any_nodes
--- Whether any job has a condition, or has delegated.
+-- Whether any job sets `run_if` or `fail_fast`, or has delegated.
 SELECT EXISTS (SELECT 1 FROM nodes);
 
 -- name: parents
--- Those of these jobs that others wait for.
+-- The given jobs that have an unmet dependent.
 SELECT DISTINCT edges.parent
 FROM json_each(?) AS wanted
 JOIN edges ON edges.parent = wanted.value
-WHERE edges.met = 0;
+WHERE edges.met = {EDGE_UNMET};
 
--- name: meet
--- Jobs have succeeded: mark what waited for them, and tell what that is.
-UPDATE edges SET met = 1
-WHERE parent IN (SELECT value FROM json_each(?)) AND met = 0
+-- name: mark_met
+-- Mark the edges from these succeeded jobs as met. Returns the dependents.
+UPDATE edges SET met = {EDGE_MET}
+WHERE parent IN (SELECT value FROM json_each(?)) AND met = {EDGE_UNMET}
 RETURNING child;
 
 -- name: count_down
--- A job waits for so many less, unless it has ended and will never run.
+-- Decrease a waiting or skipped job's count of pending dependencies.
 UPDATE jobs SET pending = pending - ? WHERE seq = ? AND state IN ('WAITING', 'SKIPPED');
 
 -- name: queue_met
--- WAITING to QUEUED, of these jobs, where nothing is left to wait for. Tells which.
+-- WAITING to QUEUED, for the given jobs that have no pending dependencies. Returns them.
 UPDATE jobs SET
     state = 'QUEUED',
-    phase = CASE WHEN visible_at > :now THEN 3 ELSE 2 END,
+    phase = CASE WHEN visible_at > :now THEN {DELAYED} ELSE {READY} END,
     due_at = CASE WHEN visible_at > :now THEN visible_at END,
     visible_at = max(visible_at, :now)
-WHERE phase = 0 AND pending = 0 AND seq IN (SELECT value FROM json_each(:seqs))
+WHERE phase = {WAITING} AND pending = 0 AND seq IN (SELECT value FROM json_each(:seqs))
 RETURNING id, queue, priority, visible_at;
 
 -- name: drop_edges
--- What these jobs were handed is needed no longer.
+-- Delete the dependency edges of these jobs, which no longer need their inputs.
 DELETE FROM edges WHERE child IN (SELECT value FROM json_each(?));
 
 -- name: skip
--- WAITING to SKIPPED: what waits for these jobs, and what waits for that. Where no job has a
--- condition.
+-- WAITING to SKIPPED, for all direct and indirect dependents of these jobs. Only valid if no job
+-- sets `run_if`.
 WITH RECURSIVE lost (id, seq) AS (
     SELECT value, NULL FROM json_each(:ids)
     UNION
     SELECT child.id, child.seq
     FROM lost
-    JOIN edges ON edges.parent = lost.id AND edges.met = 0
-    JOIN jobs AS child ON child.seq = edges.child AND child.phase = 0
+    JOIN edges ON edges.parent = lost.id AND edges.met = {EDGE_UNMET}
+    JOIN jobs AS child ON child.seq = edges.child AND child.phase = {WAITING}
 )
-UPDATE jobs SET phase = 5, state = 'SKIPPED', finished_at = :now, due_at = :now + result_ttl
+UPDATE jobs SET phase = {FINISHED}, state = 'SKIPPED', finished_at = :now, due_at = :now + result_ttl
 WHERE seq IN (SELECT seq FROM lost WHERE seq IS NOT NULL);
 
 -- name: insert_losses
--- How these jobs ended, for those that run all the same.
+-- Record how these jobs failed, for dependents that run anyway (`run_if`).
 INSERT OR REPLACE INTO losses (parent, data)
 SELECT jobs.id, json_object(
-    'state', CASE WHEN phase IN (1, 5) THEN state ELSE 'UNKNOWN' END,
+    'state', CASE WHEN phase IN ({DEAD}, {FINISHED}) THEN state ELSE 'UNKNOWN' END,
     'reason', coalesce(dead_reason, ''),
     'failure', json(failure)
 )
 FROM jobs
 WHERE id IN (SELECT value FROM json_each(?)) AND EXISTS (
     SELECT 1 FROM edges JOIN nodes ON nodes.seq = edges.child
-    WHERE edges.parent = jobs.id AND edges.met = 0 AND nodes.run_if <> 'succeeded'
+    WHERE edges.parent = jobs.id AND edges.met = {EDGE_UNMET} AND nodes.run_if <> 'succeeded'
 );
 
--- name: meet_lost
--- Jobs are lost: mark what waited for them and runs all the same, and tell what that is.
-UPDATE edges SET met = 2
-WHERE parent IN (SELECT value FROM json_each(?)) AND met = 0
+-- name: mark_lost
+-- Mark the edges from these unsuccessful jobs to dependents that run anyway. Returns the
+-- dependents.
+UPDATE edges SET met = {EDGE_LOST}
+WHERE parent IN (SELECT value FROM json_each(?)) AND met = {EDGE_UNMET}
 AND EXISTS (
     SELECT 1 FROM nodes JOIN jobs ON jobs.seq = nodes.seq
-    WHERE nodes.seq = edges.child AND nodes.run_if <> 'succeeded' AND jobs.phase = 0
+    WHERE nodes.seq = edges.child AND nodes.run_if <> 'succeeded' AND jobs.phase = {WAITING}
 )
 RETURNING child;
 
 -- name: skip_waiting
--- WAITING to SKIPPED: what waits for these jobs and needs their success. Tells what that is.
-UPDATE jobs SET phase = 5, state = 'SKIPPED', finished_at = :now, due_at = :now + result_ttl
-WHERE phase = 0
+-- WAITING to SKIPPED, for the dependents that need these jobs to succeed. Returns their ids.
+UPDATE jobs SET phase = {FINISHED}, state = 'SKIPPED', finished_at = :now, due_at = :now + result_ttl
+WHERE phase = {WAITING}
 AND seq IN (
-    SELECT child FROM edges WHERE met = 0 AND parent IN (SELECT value FROM json_each(:ids))
+    SELECT child FROM edges WHERE met = {EDGE_UNMET} AND parent IN (SELECT value FROM json_each(:ids))
 )
 AND NOT EXISTS (SELECT 1 FROM nodes WHERE nodes.seq = jobs.seq AND run_if <> 'succeeded')
 RETURNING id;
 
 -- name: skip_unneeded
--- WAITING to SKIPPED, of these jobs: what runs only if something is lost, where all has succeeded.
-UPDATE jobs SET phase = 5, state = 'SKIPPED', finished_at = :now, due_at = :now + result_ttl
-WHERE phase = 0 AND pending = 0 AND seq IN (SELECT value FROM json_each(:seqs))
+-- WAITING to SKIPPED, for the given `run_if = 'failed'` jobs whose dependencies all succeeded.
+UPDATE jobs SET phase = {FINISHED}, state = 'SKIPPED', finished_at = :now, due_at = :now + result_ttl
+WHERE phase = {WAITING} AND pending = 0 AND seq IN (SELECT value FROM json_each(:seqs))
 AND EXISTS (SELECT 1 FROM nodes WHERE nodes.seq = jobs.seq AND run_if = 'failed')
-AND NOT EXISTS (SELECT 1 FROM edges WHERE child = jobs.seq AND met = 2)
+AND NOT EXISTS (SELECT 1 FROM edges WHERE child = jobs.seq AND met = {EDGE_LOST})
 RETURNING id;
 
 -- name: delegates
--- Of these jobs those whose delegate has given its result.
+-- The given jobs that delegated to a job which has now succeeded.
 SELECT jobs.seq, jobs.id, jobs.keep_result, jobs.result_ttl, nodes.delegated_to
 FROM json_each(?) AS wanted
-JOIN jobs ON jobs.seq = wanted.value AND jobs.phase = 0 AND jobs.pending = 0
+JOIN jobs ON jobs.seq = wanted.value AND jobs.phase = {WAITING} AND jobs.pending = 0
 JOIN nodes ON nodes.seq = jobs.seq AND nodes.delegated_to IS NOT NULL;
 
 -- name: forward
--- WAITING to SUCCEEDED, for many at once.
+-- WAITING to SUCCEEDED, for jobs that take over their delegate's result.
 UPDATE jobs SET
-    phase = 5, state = 'SUCCEEDED', finished_at = :now, due_at = :now + result_ttl, failure = NULL,
+    phase = {FINISHED}, state = 'SUCCEEDED', finished_at = :now, due_at = :now + result_ttl, failure = NULL,
     envelope = NULL
 WHERE seq IN (SELECT value FROM json_each(:seqs));
 
 -- name: restore
--- SKIPPED to WAITING: what waited for these jobs and for nothing else that is lost. Tells what
--- that is, for the next round.
-UPDATE jobs SET phase = 0, state = 'WAITING', finished_at = NULL, due_at = NULL
-WHERE phase = 5 AND state = 'SKIPPED'
+-- SKIPPED to WAITING, for dependents of these replayed jobs that have no other failed dependency.
+-- Returns their ids, for the next round.
+UPDATE jobs SET phase = {WAITING}, state = 'WAITING', finished_at = NULL, due_at = NULL
+WHERE phase = {FINISHED} AND state = 'SKIPPED'
 AND seq IN (
-    SELECT child FROM edges WHERE met = 0 AND parent IN (SELECT value FROM json_each(?))
+    SELECT child FROM edges WHERE met = {EDGE_UNMET} AND parent IN (SELECT value FROM json_each(?))
 )
 AND NOT EXISTS (
     SELECT 1
     FROM edges AS other
     LEFT JOIN jobs AS parent ON parent.id = other.parent
-    WHERE other.child = jobs.seq AND other.met = 0
+    WHERE other.child = jobs.seq AND other.met = {EDGE_UNMET}
     AND (parent.id IS NULL OR parent.state IN ('FAILED', 'EXPIRED', 'REVOKED', 'SKIPPED'))
 )
 AND NOT EXISTS (SELECT 1 FROM nodes WHERE nodes.seq = jobs.seq AND run_if <> 'succeeded')
 RETURNING id;
 
--- name: await_again
--- These jobs were lost, and are not any more: who still waits takes them into account again. Tells
--- who that is.
-UPDATE edges SET met = 0
-WHERE parent IN (SELECT value FROM json_each(?)) AND met = 2
-AND EXISTS (SELECT 1 FROM jobs WHERE jobs.seq = edges.child AND jobs.phase = 0)
+-- name: reset_lost_edges
+-- Reset the edges from these replayed jobs to dependents that are still waiting. Returns the
+-- dependents.
+UPDATE edges SET met = {EDGE_UNMET}
+WHERE parent IN (SELECT value FROM json_each(?)) AND met = {EDGE_LOST}
+AND EXISTS (SELECT 1 FROM jobs WHERE jobs.seq = edges.child AND jobs.phase = {WAITING})
 RETURNING child;
 
 -- name: fail_fast
--- The workflows that the end of these jobs ends.
+-- The workflows to stop because one of these fail-fast jobs failed or expired.
 SELECT jobs.workflow
 FROM json_each(?) AS wanted
 JOIN jobs ON jobs.id = wanted.value
@@ -142,33 +143,33 @@ JOIN nodes ON nodes.seq = jobs.seq
 WHERE nodes.fail_fast AND jobs.workflow IS NOT NULL AND jobs.state IN ('FAILED', 'EXPIRED');
 
 -- name: members
--- The unfinished jobs of a workflow, but for those that see to its end.
+-- The unfinished jobs of a workflow, except those that run after a failure (`run_if`).
 SELECT id FROM jobs
-WHERE workflow = ? AND phase IN (-1, 0, 2, 3, 4)
+WHERE workflow = ? AND phase IN ({HELD}, {WAITING}, {READY}, {DELAYED}, {RUNNING})
 AND NOT EXISTS (SELECT 1 FROM nodes WHERE nodes.seq = jobs.seq AND run_if <> 'succeeded')
 ORDER BY seq;
 
 -- name: insert_node
--- What few jobs have.
+-- Store `run_if` and `fail_fast` for a job that sets them.
 INSERT INTO nodes (seq, run_if, fail_fast) VALUES (?, ?, ?);
 
 -- name: delegators
--- The jobs that wait for this one to end as it does.
+-- The jobs that have delegated to this one.
 SELECT jobs.id
 FROM edges
-JOIN jobs ON jobs.seq = edges.child AND jobs.phase = 0
+JOIN jobs ON jobs.seq = edges.child AND jobs.phase = {WAITING}
 JOIN nodes ON nodes.seq = edges.child AND nodes.delegated_to = edges.parent
-WHERE edges.parent = :id AND edges.met = 0;
+WHERE edges.parent = :id AND edges.met = {EDGE_UNMET};
 
 -- name: join
--- Whoever waits for a job waits for others, too, but for those that have delegated to it. Tells who
--- that is, once for each of them.
+-- Make the dependents of a job also wait for the jobs it spawned, except dependents that delegated
+-- to it. Returns the dependent of each new edge.
 INSERT INTO edges (parent, child, met)
-SELECT wanted.value, edges.child, 0
+SELECT wanted.value, edges.child, {EDGE_UNMET}
 FROM edges
-JOIN jobs ON jobs.seq = edges.child AND jobs.phase = 0
+JOIN jobs ON jobs.seq = edges.child AND jobs.phase = {WAITING}
 JOIN json_each(:spawned) AS wanted ON EXISTS (SELECT 1 FROM jobs WHERE jobs.id = wanted.value)
-WHERE edges.parent = :id AND edges.met = 0
+WHERE edges.parent = :id AND edges.met = {EDGE_UNMET}
 AND NOT EXISTS (
     SELECT 1 FROM nodes WHERE nodes.seq = edges.child AND nodes.delegated_to = edges.parent
 )
@@ -176,14 +177,14 @@ ON CONFLICT DO NOTHING
 RETURNING child;
 
 -- name: count_up
--- A job waits for so many more.
+-- Increase a job's dependency counts.
 UPDATE jobs SET pending = pending + :count, dependencies = dependencies + :count WHERE seq = :seq;
 
 -- name: delegate
--- A job is to wait for a single other one, and to end as that does.
+-- Reset a delegating job to a single pending dependency.
 UPDATE jobs SET pending = 1, dependencies = 1, expires_at = NULL WHERE seq = ?;
 
 -- name: insert_delegate
--- Which one that is.
+-- Record the job that a job has delegated to.
 INSERT INTO nodes (seq, run_if, fail_fast, delegated_to) VALUES (:seq, 'succeeded', 0, :to)
 ON CONFLICT (seq) DO UPDATE SET run_if = 'succeeded', delegated_to = :to;

@@ -1,9 +1,9 @@
 -- name: last_seq
--- The newest place in the store's sequence.
+-- The highest position in the store order.
 SELECT coalesce(max(seq), 0) FROM jobs;
 
 -- name: insert_jobs
--- A new job. An id that is stored already is left as it is.
+-- Insert a job, unless its id exists.
 INSERT INTO jobs (
     seq, id, envelope, phase, state, queue, priority, token, dependencies, pending, visible_at,
     due_at, expires_at, result_ttl, keep_result, on_receipt, max_deliveries, task, enqueued_at,
@@ -12,9 +12,8 @@ INSERT INTO jobs (
 VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)
 ON CONFLICT (id) DO NOTHING;
 
--- name: insert_alone
--- A new job with which nothing else has to be done: no line has turns, and its id is new. Otherwise
--- nothing is stored.
+-- name: insert_one
+-- Fast path: insert a single job, unless its id exists or any queue uses fair scheduling.
 INSERT INTO jobs (
     seq, id, envelope, phase, state, queue, priority, token, dependencies, pending, visible_at,
     due_at, expires_at, result_ttl, keep_result, on_receipt, max_deliveries, task, enqueued_at,
@@ -24,9 +23,9 @@ SELECT ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?
 WHERE NOT EXISTS (SELECT 1 FROM lines)
 ON CONFLICT (id) DO NOTHING;
 
--- name: insert_alike
--- New jobs that differ in nothing but id and envelope, or what is their own in it: the other values are
--- bound once for all of them. The VALUES are repeated for several rows, whose places follow each other behind the newest one.
+-- name: insert_similar
+-- Insert jobs that differ only in id and envelope (or its non-shared part). The other values are
+-- bound once. The caller repeats the VALUES for each row, and the rows get consecutive positions.
 INSERT INTO jobs (
     id, envelope, phase, state, queue, priority, token, dependencies, pending, visible_at,
     due_at, expires_at, result_ttl, keep_result, on_receipt, max_deliveries, task, enqueued_at,
@@ -38,64 +37,64 @@ WHERE true
 ON CONFLICT (id) DO NOTHING;
 
 -- name: insert_pattern
--- What the envelopes of new jobs have in common. (What was there would be nobody's.)
+-- Store the parts that new jobs' envelopes share. Any row that this replaces is unused.
 INSERT OR REPLACE INTO patterns (seq, last, head, middle, tail) VALUES (?, ?, ?, ?, ?);
 
 -- name: insert_envelopes
--- Large envelopes.
+-- Store a large envelope outside the job's row.
 INSERT INTO envelopes (seq, data) VALUES (?, ?);
 
 -- name: added
--- The jobs behind that place.
+-- The jobs after a position.
 SELECT id, seq FROM jobs WHERE seq > ?;
 
 -- name: stored
--- Which of these ids are stored, in what state, with which result, and why they failed.
+-- The state, result and failure of each given job that exists.
 SELECT jobs.id, jobs.state, results.codec, results.data, jobs.dead_reason, jobs.failure
 FROM json_each(?) AS wanted
 JOIN jobs ON jobs.id = wanted.value
 LEFT JOIN results ON results.seq = jobs.seq;
 
 -- name: depths
--- How many jobs of a queue are ready, and how many delayed or held. By index, but one by one.
+-- Count a queue's ready jobs, and its delayed or held jobs. Scans the index entries.
 SELECT
-    (SELECT count(*) FROM jobs WHERE phase = 2 AND queue = :queue),
-    (SELECT count(*) FROM jobs WHERE phase = 3 AND queue = :queue AND due_at IS NOT NULL)
-    + (SELECT count(*) FROM jobs WHERE phase <= 1 AND phase = -1 AND queue = :queue);
+    (SELECT count(*) FROM jobs WHERE phase = {READY} AND queue = :queue),
+    (SELECT count(*) FROM jobs WHERE phase = {DELAYED} AND queue = :queue AND due_at IS NOT NULL)
+    + (SELECT count(*) FROM jobs WHERE phase <= {DEAD} AND phase = {HELD} AND queue = :queue);
 
 -- name: promote_all
 -- Make due jobs ready.
-UPDATE jobs SET phase = 2, due_at = NULL
-WHERE phase = 3 AND queue = ? AND due_at IS NOT NULL AND due_at <= ?;
+UPDATE jobs SET phase = {READY}, due_at = NULL
+WHERE phase = {DELAYED} AND queue = ? AND due_at IS NOT NULL AND due_at <= ?;
 
 -- name: lowest
--- The first ready jobs of the lowest priority above one.
+-- The first ready jobs of the lowest priority that is greater than `:above`.
 SELECT seq, priority FROM jobs
-WHERE phase = 2 AND queue = :queue AND priority = (
-    SELECT priority FROM jobs WHERE phase = 2 AND queue = :queue AND priority > :above
+WHERE phase = {READY} AND queue = :queue AND priority = (
+    SELECT priority FROM jobs WHERE phase = {READY} AND queue = :queue AND priority > :above
     ORDER BY priority LIMIT 1
 )
 ORDER BY rank, seq LIMIT :count;
 
 -- name: keys
--- The keys that stand for a job now: of these names, after that instant.
+-- The given idempotency keys that have not expired.
 SELECT keys.key, keys.job_id, keys.fingerprint
 FROM json_each(?) AS wanted
 JOIN keys ON keys.key = wanted.value
 WHERE keys.expires_at > ?;
 
 -- name: insert_key
--- Let a key stand for a job; what it stood for before is over.
+-- Assign an idempotency key to a job, replacing any earlier assignment.
 INSERT OR REPLACE INTO keys (key, job_id, fingerprint, expires_at) VALUES (?, ?, ?, ?);
 
 -- name: insert_edge
--- A job waits for another one, or would have if that had not succeeded.
+-- Record a dependency, which may already be met.
 INSERT INTO edges (parent, child, met) VALUES (?, ?, ?);
 
 -- name: insert_input
--- What a job hands over to those that wait for it.
+-- Store a job's result as an input for its dependents.
 INSERT OR IGNORE INTO inputs (parent, codec, data) VALUES (?, ?, ?);
 
 -- name: insert_loss
--- How a job ended, for those that run although it did not succeed.
+-- Record how a job failed, for dependents that run anyway (`run_if`).
 INSERT OR REPLACE INTO losses (parent, data) VALUES (?, ?);

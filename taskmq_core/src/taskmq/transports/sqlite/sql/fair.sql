@@ -1,22 +1,22 @@
 -- name: any_lines
--- Whether any line has turns: mostly not, and then nothing more is asked. (Without EXISTS or LIMIT
--- it takes half the time; one row is fetched.)
+-- Whether any line (one priority of one queue) uses fair scheduling. Usually none does, and the
+-- other statements are skipped. The caller fetches one row: EXISTS or LIMIT would double the time.
 SELECT 1 FROM lines;
 
 -- name: present
--- The highest rank that a line has handed out.
+-- A line's virtual time: the highest rank that it has served.
 SELECT present FROM lines WHERE queue = ? AND priority = ?;
 
 -- name: set_present
--- The highest rank that a line has handed out, from now on.
+-- Set a line's virtual time.
 INSERT OR REPLACE INTO lines (queue, priority, present) VALUES (?, ?, ?);
 
 -- name: served
--- When the last turn that a key had ends.
+-- The virtual time at which a key's last served turn ends.
 SELECT ends FROM served WHERE queue = ? AND priority = ? AND key = ?;
 
 -- name: set_served
--- When the last turn that a key had ends, from now on.
+-- Set the end of a key's last served turn.
 INSERT OR REPLACE INTO served (queue, priority, key, ends) VALUES (?, ?, ?, ?);
 
 -- name: last
@@ -25,11 +25,11 @@ SELECT rank, key, length FROM turns
 WHERE queue = ? AND priority = ? AND key = ? ORDER BY rank DESC LIMIT 1;
 
 -- name: enter
--- A new job's turn.
+-- Store a new job's turn.
 INSERT INTO turns (seq, queue, priority, rank, key, length) VALUES (?, ?, ?, ?, ?, ?);
 
 -- name: set_rank
--- When a job's turn begins.
+-- Set a job's rank: the virtual time at which its turn starts.
 UPDATE jobs SET rank = ? WHERE seq = ?;
 
 -- name: turns
@@ -37,16 +37,16 @@ UPDATE jobs SET rank = ? WHERE seq = ?;
 SELECT queue, priority, rank, key, length FROM turns
 WHERE seq IN (SELECT value FROM json_each(?));
 
--- name: forfeit
--- These jobs never ran: their keys have nothing to pay for.
+-- name: refund_turns
+-- Do not charge the keys of these jobs, which never ran.
 UPDATE turns SET key = NULL WHERE seq IN (SELECT value FROM json_each(?));
 
 -- name: leave
--- A job went to another line, in which it has no turn.
+-- Delete the turn of a job that moved to another line.
 DELETE FROM turns WHERE seq = ?;
 
--- name: forget_served
--- Drop what makes no difference any more.
+-- name: prune_served
+-- Delete the `served` entries that their line's virtual time has passed.
 DELETE FROM served WHERE (queue, priority, key) IN (
     SELECT over.queue, over.priority, over.key
     FROM lines CROSS JOIN served AS over

@@ -1,5 +1,5 @@
 -- name: record
--- All that readers see of a job, in the order of query._record.
+-- The columns of a job record, in the order of query._record.
 SELECT
     jobs.id, jobs.task, jobs.queue, jobs.state, jobs.priority, jobs.attempt, jobs.deliveries,
     jobs.reclaims, jobs.max_deliveries, jobs.enqueued_at, jobs.visible_at,
@@ -15,7 +15,7 @@ SELECT
     results.codec, results.data, jobs.failure, jobs.dead_reason, jobs.parked_reason,
     jobs.parked_at, jobs.cancel_requested, jobs.pending, jobs.workflow, jobs.history, jobs.limits,
     substr(jobs.gate, 6),
-    CASE WHEN jobs.phase = -1 THEN (
+    CASE WHEN jobs.phase = {HELD} THEN (
         SELECT count(*) FROM jobs AS holder WHERE holder.gate = 'runs ' || substr(jobs.gate, 6)
     ) END,
     jobs.revoked_by, jobs.revoked_at,
@@ -64,16 +64,16 @@ jobs.revoked_at IS NOT NULL;
 jobs.revoked_at IS NULL;
 
 -- name: behind
--- A condition of a find: later in the store than that job, which must be known.
+-- A condition of a find: the job comes after the given one, which must exist.
 jobs.seq > (SELECT seq FROM jobs WHERE id = ?);
 
 -- name: dead
 -- A condition of a find. By index.
-jobs.phase <= 1 AND jobs.phase = 1;
+jobs.phase <= {DEAD} AND jobs.phase = {DEAD};
 
 -- name: not_dead
 -- A condition of a find.
-jobs.phase <> 1;
+jobs.phase <> {DEAD};
 
 -- name: is_parked
 -- A condition of a find.
@@ -84,26 +84,26 @@ jobs.park_until IS NOT NULL;
 jobs.park_until IS NULL;
 
 -- name: queues
--- The queues with a job that is unfinished or dead. From one name to the next by index, so that
--- the number of jobs does not matter.
+-- The queues with an unfinished or dead job. Skips from name to name in the indexes, so the cost
+-- does not depend on the number of jobs.
 WITH RECURSIVE names (queue) AS (
     SELECT ''
     UNION ALL
     SELECT (
         SELECT min(queue) FROM (
-            SELECT min(queue) AS queue FROM jobs WHERE phase = 2 AND queue > names.queue
+            SELECT min(queue) AS queue FROM jobs WHERE phase = {READY} AND queue > names.queue
             UNION ALL
             SELECT min(queue) FROM jobs
-            WHERE phase = 3 AND due_at IS NOT NULL AND queue > names.queue
+            WHERE phase = {DELAYED} AND due_at IS NOT NULL AND queue > names.queue
             UNION ALL
             SELECT min(queue) FROM jobs
-            WHERE phase = 4 AND due_at IS NOT NULL AND queue > names.queue
+            WHERE phase = {RUNNING} AND due_at IS NOT NULL AND queue > names.queue
             UNION ALL
-            SELECT min(queue) FROM jobs WHERE phase <= 1 AND phase = 0 AND queue > names.queue
+            SELECT min(queue) FROM jobs WHERE phase <= {DEAD} AND phase = {WAITING} AND queue > names.queue
             UNION ALL
-            SELECT min(queue) FROM jobs WHERE phase <= 1 AND phase = -1 AND queue > names.queue
+            SELECT min(queue) FROM jobs WHERE phase <= {DEAD} AND phase = {HELD} AND queue > names.queue
             UNION ALL
-            SELECT min(queue) FROM jobs WHERE phase <= 1 AND phase = 1 AND queue > names.queue
+            SELECT min(queue) FROM jobs WHERE phase <= {DEAD} AND phase = {DEAD} AND queue > names.queue
         )
     )
     FROM names WHERE names.queue IS NOT NULL
@@ -111,33 +111,33 @@ WITH RECURSIVE names (queue) AS (
 SELECT queue FROM names WHERE queue <> '';
 
 -- name: ready
--- The ready jobs of a queue, by priority: how many, and since when the oldest is visible.
+-- A queue's ready jobs by priority: their count and earliest `visible_at`.
 SELECT priority, count(*), min(visible_at) FROM jobs
-WHERE phase = 2 AND queue = ? GROUP BY priority;
+WHERE phase = {READY} AND queue = ? GROUP BY priority;
 
 -- name: due
--- The same for jobs that have become visible, but were not made ready yet.
+-- Like `ready`, for delayed jobs that are due but have not been promoted yet.
 SELECT priority, count(*), min(visible_at) FROM jobs
-WHERE phase = 3 AND queue = ? AND due_at IS NOT NULL AND due_at <= ? GROUP BY priority;
+WHERE phase = {DELAYED} AND queue = ? AND due_at IS NOT NULL AND due_at <= ? GROUP BY priority;
 
 -- name: delayed
--- How many jobs of a queue are visible later.
+-- Count a queue's delayed jobs that are not due yet.
 SELECT count(*) FROM jobs
-WHERE phase = 3 AND queue = ? AND due_at IS NOT NULL AND due_at > ?;
+WHERE phase = {DELAYED} AND queue = ? AND due_at IS NOT NULL AND due_at > ?;
 
 -- name: parked
--- How many of those wait for a worker that can run them. (Parked jobs are the fewer: the plus signs
--- keep SQLite from going through the delayed ones.)
+-- Count a queue's parked jobs. The plus signs make SQLite use the small index of parked jobs rather
+-- than that of delayed jobs.
 SELECT count(*) FROM jobs
-WHERE park_until IS NOT NULL AND +phase = 3 AND +queue = ? AND due_at > ?;
+WHERE park_until IS NOT NULL AND +phase = {DELAYED} AND +queue = ? AND due_at > ?;
 
 -- name: running
 -- How many jobs of a queue are leased.
-SELECT count(*) FROM jobs WHERE phase = 4 AND queue = ? AND due_at IS NOT NULL;
+SELECT count(*) FROM jobs WHERE phase = {RUNNING} AND queue = ? AND due_at IS NOT NULL;
 
--- name: resting
--- How many jobs of a queue are held (-1), wait for others (0), or are dead (1).
-SELECT count(*) FROM jobs WHERE queue = ? AND phase <= 1 AND phase = ?;
+-- name: count_in_phase
+-- Count a queue's jobs in the held, waiting or dead phase.
+SELECT count(*) FROM jobs WHERE queue = ? AND phase <= {DEAD} AND phase = ?;
 
 -- name: scan_floor
 -- The position that lies a number of jobs below another.
@@ -161,15 +161,15 @@ jobs.workflow IS NOT NULL;
 
 -- name: scan_running
 -- The source of a scan for the leased jobs of a queue.
-jobs INDEXED BY jobs_timed WHERE phase = 4 AND due_at IS NOT NULL AND queue = ?;
+jobs INDEXED BY jobs_timed WHERE phase = {RUNNING} AND due_at IS NOT NULL AND queue = ?;
 
 -- name: scan_dead
 -- The source of a scan for the dead letters of a queue.
-jobs INDEXED BY jobs_resting WHERE phase <= 1 AND phase = 1 AND queue = ?;
+jobs INDEXED BY jobs_resting WHERE phase <= {DEAD} AND phase = {DEAD} AND queue = ?;
 
 -- name: scan_waiting
 -- The source of a scan for the jobs of a queue that wait for others.
-jobs INDEXED BY jobs_resting WHERE phase <= 1 AND phase = 0 AND queue = ?;
+jobs INDEXED BY jobs_resting WHERE phase <= {DEAD} AND phase = {WAITING} AND queue = ?;
 
 -- name: scan_all
 -- The source of any other scan.

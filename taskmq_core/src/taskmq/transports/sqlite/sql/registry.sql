@@ -1,5 +1,5 @@
 -- name: register
--- The newest description of a worker; not that of a predecessor, held up on its way.
+-- Store a worker's record. A delayed heartbeat from an earlier run is ignored.
 INSERT INTO workers (id, record) VALUES (?, ?)
 ON CONFLICT (id) DO UPDATE SET record = excluded.record
 WHERE json_extract(workers.record, '$.started_at') <= json_extract(excluded.record, '$.started_at')
@@ -7,7 +7,7 @@ WHERE json_extract(workers.record, '$.started_at') <= json_extract(excluded.reco
       <= json_extract(excluded.record, '$.heartbeat_at');
 
 -- name: deregister
--- A worker left.
+-- Delete a worker's record.
 DELETE FROM workers WHERE id = ?;
 
 -- name: workers
@@ -15,29 +15,29 @@ DELETE FROM workers WHERE id = ?;
 SELECT record FROM workers ORDER BY id;
 
 -- name: entry
--- What one worker said of itself.
+-- One worker's record.
 SELECT record FROM workers WHERE id = ?;
 
--- name: silent
--- Whether there is a worker that was not heard since an instant.
+-- name: any_stale_worker
+-- Whether any worker has sent no heartbeat since the given time.
 SELECT EXISTS (SELECT 1 FROM workers WHERE json_extract(record, '$.heartbeat_at') <= ?);
 
--- name: forget
--- Drop the workers that were not heard since an instant.
+-- name: delete_stale_workers
+-- Delete the workers that have sent no heartbeat since the given time.
 DELETE FROM workers WHERE json_extract(record, '$.heartbeat_at') <= ?;
 
 -- name: holder
--- Who has a named lease at an instant.
+-- The owner of a named lease at the given time.
 SELECT owner FROM leases WHERE name = ? AND expires_at > ?;
 
 -- name: acquire
--- Take or renew a named lease, unless somebody else has it.
+-- Acquire or renew a named lease, unless another owner holds it.
 INSERT INTO leases (name, owner, expires_at) VALUES (?, ?, ?)
 ON CONFLICT (name) DO UPDATE SET owner = excluded.owner, expires_at = excluded.expires_at
 WHERE leases.owner = excluded.owner OR leases.expires_at <= ?;
 
 -- name: surrender
--- Give a named lease up.
+-- Release a named lease.
 DELETE FROM leases WHERE name = ? AND owner = ? AND expires_at > ?;
 
 -- name: next_lease_end
@@ -45,7 +45,7 @@ DELETE FROM leases WHERE name = ? AND owner = ? AND expires_at > ?;
 SELECT min(expires_at) FROM leases;
 
 -- name: retire_leases
--- Forget named leases that have ended.
+-- Delete expired named leases.
 DELETE FROM leases WHERE name IN (
     SELECT name FROM leases WHERE expires_at <= ? ORDER BY expires_at LIMIT ?
 );
