@@ -12,6 +12,7 @@ from taskmq.model.limits import Limit
 from taskmq.records import Failure, Held, HistoryEntry, JobFilter, JobRecord, QueueStats
 from taskmq.states import JobState
 from taskmq.transport import Delivery, LeaseStatus
+from taskmq.transports._sql_constants import DEAD, substitute
 
 from .database import Database, Rows
 from .wire import numbers, texts
@@ -22,40 +23,41 @@ ASKED = (LeaseStatus.HELD, LeaseStatus.CANCEL_REQUESTED, LeaseStatus.TERMINATE_R
 """Column ``cancel_requested`` is a position in this."""
 STATES = {state.value: state for state in JobState}
 
-RECORD = """
+RECORD = substitute("""
 SELECT
     id, task, queue, state, priority::int, attempt, deliveries, reclaims, max_deliveries,
     enqueued_at, visible_at, envelope, expires_at, started_at, finished_at,
     lease_until, worker, result_codec, result, failure, dead_reason,
     parked_reason, parked_at, cancel_requested > 0, pending, workflow,
     CASE WHEN history IS NOT NULL THEN '[' || array_to_string(history, ',') || ']' END,
-    limits, CASE WHEN phase = -1 THEN substr(gate, 6) END,
-    CASE WHEN phase = -1 THEN (
+    limits, CASE WHEN phase = {HELD} THEN substr(gate, 6) END,
+    CASE WHEN phase = {HELD} THEN (
         SELECT count(*) FROM taskmq.jobs AS holder
         WHERE holder.gate = 'runs ' || substr(job.gate, 6)
     ) END,
     revoked_by, revoked_at, delegated_to
 FROM taskmq.jobs AS job
-"""
+""")
 
-STATS = """
+STATS = substitute("""
 SELECT queue, 'ready', priority::int, count(*), min(visible_at), 0 FROM taskmq.jobs
-WHERE phase = 2 {only} GROUP BY queue, priority
+WHERE phase = {READY} {only} GROUP BY queue, priority
 UNION ALL
 SELECT queue, 'ready', priority::int, count(*), min(visible_at), 0 FROM taskmq.jobs
-WHERE phase = 3 AND visible_at <= taskmq.instant(%(now)s::float8)
+WHERE phase = {DELAYED} AND visible_at <= taskmq.instant(%(now)s::float8)
 {only} GROUP BY queue, priority
 UNION ALL
 SELECT queue, 'delayed', 0, count(*), NULL, count(park_until) FROM taskmq.jobs
-WHERE phase = 3 AND visible_at > taskmq.instant(%(now)s::float8)
+WHERE phase = {DELAYED} AND visible_at > taskmq.instant(%(now)s::float8)
 {only} GROUP BY queue
 UNION ALL
-SELECT queue, 'running', 0, sum(held), NULL, 0 FROM taskmq.handouts WHERE true {only} GROUP BY queue
+SELECT queue, 'running', 0, sum(held), NULL, 0 FROM taskmq.handouts
+WHERE true {only} GROUP BY queue
 UNION ALL
-SELECT queue, CASE phase WHEN -1 THEN 'held' WHEN 0 THEN 'waiting' ELSE 'dead' END, 0, count(*),
-    NULL, 0
-FROM taskmq.jobs WHERE phase <= 1 {only} GROUP BY queue, phase
-"""
+SELECT queue, CASE phase WHEN {HELD} THEN 'held' WHEN {WAITING} THEN 'waiting' ELSE 'dead' END, 0,
+    count(*), NULL, 0
+FROM taskmq.jobs WHERE phase <= {DEAD} {only} GROUP BY queue, phase
+""")
 
 MEMBERS = "SELECT members.seq FROM taskmq.members WHERE members.workflow = %s"
 PLACE = "(SELECT jobs.seq FROM taskmq.jobs WHERE jobs.id = %s)"
@@ -109,7 +111,7 @@ def _conditions(wanted: JobFilter) -> Iterator[tuple[str, Sequence[object]]]:
     if wanted.after is not None:
         yield f"seq > {PLACE}", (wanted.after,)
     if wanted.dead is not None:
-        yield ("phase = 1 AND phase <= 1" if wanted.dead else "phase <> 1"), ()
+        yield (f"phase = {DEAD} AND phase <= {DEAD}" if wanted.dead else f"phase <> {DEAD}"), ()
     if wanted.revoked is not None:
         yield f"revoked_at IS {'NOT ' if wanted.revoked else ''}NULL", ()
     if wanted.parked is not None:

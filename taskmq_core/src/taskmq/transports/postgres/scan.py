@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from taskmq.model.scans import WINDOW, JobScan, ScanPage, page_of
 from taskmq.states import JobState
+from taskmq.transports._sql_constants import DEAD, WAITING
 
 from .database import Database
 from .query import get
@@ -13,8 +14,8 @@ __all__ = ["scan"]
 TOP = 2**63 - 1
 FLOOR = "SELECT seq FROM taskmq.jobs WHERE seq < %s::bigint ORDER BY seq DESC LIMIT 1 OFFSET %s"
 INDEXED: dict[JobState | None, str] = {
-    JobState.FAILED: "phase <= 1 AND phase = 1",
-    JobState.WAITING: "phase <= 1 AND phase = 0",
+    JobState.FAILED: f"phase <= {DEAD} AND phase = {DEAD}",
+    JobState.WAITING: f"phase <= {DEAD} AND phase = {WAITING}",
     JobState.RUNNING: "seq = ANY (ARRAY(SELECT unnest(seqs) FROM taskmq.handouts))",
 }
 """States that an index serves, without a window."""

@@ -16,6 +16,7 @@ from psycopg import sql
 
 from taskmq.errors import SchemaMismatch
 from taskmq.transports._files import read_text
+from taskmq.transports._sql_constants import substitute
 
 from .errors import translate
 from .options import Options
@@ -25,7 +26,7 @@ __all__ = ["VERSION", "check", "for_schema", "migrate", "migrate_schema"]
 PACKAGE = __package__
 FUNCTIONS = (
     "base", "rows", "dependencies", "gates", "fair",
-    "enqueue", "workflows", "settle", "tidy", "queue_head", "claim", "exchange", "reserve",
+    "enqueue", "workflows", "settle", "sweep", "queue_head", "claim", "exchange", "reserve",
     "upkeep",
 )  # fmt: skip
 OLDEST_USER = 1
@@ -34,6 +35,7 @@ NAME = re.compile(r"\btaskmq\.|'taskmq'")
 DEFINITION = re.compile(
     r"^CREATE OR REPLACE FUNCTION taskmq\.(\w+)\(.*?\$\$(.*?)\$\$", re.MULTILINE | re.DOTALL
 )
+LOCK_SCHEMA = substitute("SELECT pg_advisory_xact_lock(hashtext(%s), {SCHEMA_LOCK})")
 
 MIGRATIONS = {1: "0001_tables.sql"}
 """By the version that they make."""
@@ -78,12 +80,12 @@ def migrate(connection: psycopg.Connection[tuple[int, int]], options: Options) -
     ran: list[str] = []
     with connection.transaction():
         connection.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
-        connection.execute("SELECT pg_advisory_xact_lock(hashtext(%s), 3)", (name,))
+        connection.execute(LOCK_SCHEMA, (name,))
         found = _found(connection, name)
         if found is not None and found[0] >= VERSION:
             ran = _stale_functions(connection, name) if found[0] == VERSION else []
             for file in ran:
-                connection.execute(for_schema(read_text(PACKAGE, f"sql/{file}"), name))
+                connection.execute(for_schema(_read_functions(file), name))
             return ran
         if found is None:
             if not _exists(connection, name):
@@ -102,7 +104,7 @@ def migrate(connection: psycopg.Connection[tuple[int, int]], options: Options) -
                 connection.execute(for_schema(script, name))
                 ran.append(file)
         for file in FUNCTIONS:
-            connection.execute(for_schema(read_text(PACKAGE, f"sql/functions/{file}.sql"), name))
+            connection.execute(for_schema(_read_functions(f"functions/{file}.sql"), name))
         connection.execute(
             for_schema("UPDATE taskmq.meta SET version = %s, oldest_user = %s", name),
             (VERSION, OLDEST_USER),
@@ -135,6 +137,10 @@ def migrate_schema(
         raise translate(error, options) from error
 
 
+def _read_functions(file: str) -> str:
+    return substitute(read_text(PACKAGE, f"sql/{file}"))
+
+
 def _stale_functions(connection: psycopg.Connection[Any], schema: str) -> list[str]:
     """The files with a function that is missing in the schema, or stored with another body."""
     query = "SELECT proname::text, prosrc FROM pg_proc WHERE pronamespace = %s::regnamespace"
@@ -144,7 +150,7 @@ def _stale_functions(connection: psycopg.Connection[Any], schema: str) -> list[s
         for file in (f"functions/{name}.sql" for name in FUNCTIONS)
         if any(
             (name, for_schema(body, schema)) not in stored
-            for name, body in DEFINITION.findall(read_text(PACKAGE, f"sql/{file}"))
+            for name, body in DEFINITION.findall(_read_functions(file))
         )
     ]
 

@@ -1,4 +1,7 @@
--- Who may run beside whom, and who is told.
+-- Advisory locks, notifications and small helpers.
+--
+-- Upper-case names in braces are constants from taskmq.transports._sql_constants, substituted when
+-- the functions are installed.
 --
 -- The statistics of a queue are often wrong: it was empty at the last vacuum and has a million rows
 -- now. To a planner that expects no rows, reading a whole index costs no more than one look-up. So the
@@ -10,62 +13,65 @@
 -- whole partial index instead.
 -- tests/integration/transports/postgres/test_stale_statistics.py counts the rows that are read.
 
--- The time: what the caller says it is, or else the server's own.
+-- The caller's time if given, otherwise the server's.
 CREATE OR REPLACE FUNCTION taskmq.instant(p_now double precision)
 RETURNS double precision LANGUAGE sql STABLE AS $$
     SELECT coalesce(p_now, extract(epoch FROM clock_timestamp())::double precision)
 $$;
 
--- Whether jobs have to be handed out one after the other: some have limits or turns.
+-- Whether exchanges must run one at a time, because an unfinished job has limits or a fair turn.
 CREATE OR REPLACE FUNCTION taskmq.is_strict() RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     RETURN EXISTS (
         SELECT 1 FROM taskmq.jobs
-        WHERE (limits IS NOT NULL OR rank > 0) AND phase IN (-1, 0, 2, 3, 4));
+        WHERE (limits IS NOT NULL OR rank > 0) AND phase IN ({HELD}, {WAITING}, {READY}, {DELAYED}, {RUNNING}));
 END $$;
 
--- Let this transaction run beside others like it, or alone if that is needed; whether it is alone.
--- A transaction that began beside others cannot become one that is alone: it begins anew (TQ000).
-CREATE OR REPLACE FUNCTION taskmq.enter(p_alone boolean) RETURNS boolean LANGUAGE plpgsql AS $$
+-- Take the store's advisory lock: exclusive if `p_alone` or if jobs need it, otherwise shared.
+-- Returns whether it is exclusive. If the need only shows once the shared lock is held, raise
+-- TQ000, on which the client restarts the transaction with the exclusive lock.
+CREATE OR REPLACE FUNCTION taskmq.lock_store(p_alone boolean) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     IF p_alone OR taskmq.is_strict() THEN
-        PERFORM pg_advisory_xact_lock(hashtext('taskmq'), 0);
+        PERFORM pg_advisory_xact_lock(hashtext('taskmq'), {STORE_LOCK});
         RETURN true;
     END IF;
-    PERFORM pg_advisory_xact_lock_shared(hashtext('taskmq'), 0);
+    PERFORM pg_advisory_xact_lock_shared(hashtext('taskmq'), {STORE_LOCK});
     IF taskmq.is_strict() THEN
-        RAISE EXCEPTION 'taskmq: once more, alone' USING ERRCODE = 'TQ000';
+        RAISE EXCEPTION 'taskmq: retry with the exclusive lock' USING ERRCODE = 'TQ000';
     END IF;
     RETURN false;
 END $$;
 
--- Be alone from here on, in a transaction that began beside others; where somebody else is at work it
--- begins anew. For steps that lock jobs in no order: dependents of dependents.
-CREATE OR REPLACE FUNCTION taskmq.need_alone() RETURNS void LANGUAGE plpgsql AS $$
+-- Take the exclusive advisory lock; restart the transaction (TQ000) if another one holds the lock.
+-- Needed by steps that lock jobs in no fixed order, such as updates of indirect dependents.
+CREATE OR REPLACE FUNCTION taskmq.require_exclusive_lock() RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
-    IF NOT pg_try_advisory_xact_lock(hashtext('taskmq'), 0) THEN
-        RAISE EXCEPTION 'taskmq: once more, alone' USING ERRCODE = 'TQ000';
+    IF NOT pg_try_advisory_xact_lock(hashtext('taskmq'), {STORE_LOCK}) THEN
+        RAISE EXCEPTION 'taskmq: retry with the exclusive lock' USING ERRCODE = 'TQ000';
     END IF;
 END $$;
 
--- Tell whoever listens. Listeners hold locks 1 (queues) and 2 (jobs) while they live: where such a
--- lock is free nobody listens. Names that do not fit into a notification are left out: it means all.
+-- Send one NOTIFY for the changed queues and one for the ended jobs. Listeners hold an advisory
+-- lock for each channel, so a channel whose lock is free is skipped. If the names exceed the
+-- payload limit, the payload is empty, which means "all". `p_kind` is 'r' if jobs were only
+-- reserved, otherwise 'w'.
 CREATE OR REPLACE FUNCTION taskmq.announce(p_kind text, p_queues text[], p_ended text[])
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     v_text text;
 BEGIN
-    IF cardinality(p_queues) > 0 AND NOT pg_try_advisory_xact_lock(hashtext('taskmq'), 1) THEN
+    IF cardinality(p_queues) > 0 AND NOT pg_try_advisory_xact_lock(hashtext('taskmq'), {QUEUE_LISTENERS_LOCK}) THEN
         SELECT p_kind || json_agg(DISTINCT name)::text INTO v_text FROM unnest(p_queues) AS name;
-        PERFORM pg_notify('taskmq' || '.queues', CASE WHEN octet_length(v_text) < 7900 THEN v_text ELSE '' END);
+        PERFORM pg_notify('taskmq' || '.queues', CASE WHEN octet_length(v_text) < {MAX_NOTIFY_BYTES} THEN v_text ELSE '' END);
     END IF;
-    IF cardinality(p_ended) > 0 AND NOT pg_try_advisory_xact_lock(hashtext('taskmq'), 2) THEN
+    IF cardinality(p_ended) > 0 AND NOT pg_try_advisory_xact_lock(hashtext('taskmq'), {JOB_LISTENERS_LOCK}) THEN
         v_text := array_to_json(p_ended)::text;
-        PERFORM pg_notify('taskmq' || '.jobs', CASE WHEN octet_length(v_text) < 7900 THEN v_text ELSE '' END);
+        PERFORM pg_notify('taskmq' || '.jobs', CASE WHEN octet_length(v_text) < {MAX_NOTIFY_BYTES} THEN v_text ELSE '' END);
     END IF;
 END $$;
 
--- One of the byte strings that were sent as one.
+-- Extract one byte string from a concatenation.
 CREATE OR REPLACE FUNCTION taskmq.slice(p_blob bytea, p_end integer, p_length integer)
 RETURNS bytea LANGUAGE sql IMMUTABLE AS $$
     SELECT substring(p_blob FROM p_end - p_length + 1 FOR p_length)

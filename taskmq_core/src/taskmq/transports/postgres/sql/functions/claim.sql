@@ -1,7 +1,8 @@
--- What can be handed out, and taking it: beside others, or alone where limits and turns decide.
+-- Find ready jobs and lease them: under the shared lock, or under the exclusive lock if limits or
+-- fair turns apply.
 
--- What there is to do for some queues: for each the highest ready priority; the earliest future
--- visibility, lease end and expiry of all. Four look-ups in an index for each queue.
+-- The highest ready priority of each queue, and the earliest delayed job, lease end and expiry over
+-- all of them. Four index lookups per queue.
 CREATE OR REPLACE FUNCTION taskmq.survey(
     p_queues text[], p_now double precision, OUT tops integer[], OUT visible_at double precision,
     OUT lease_until double precision, OUT expires_at double precision
@@ -22,7 +23,7 @@ END $$;
 
 -- The highest ready priorities of some queues; NULL where the quota is used up. Call `survey` first: it
 -- renews the scan hints.
-CREATE OR REPLACE FUNCTION taskmq.tops(p_queues text[], p_left integer[], p_now double precision)
+CREATE OR REPLACE FUNCTION taskmq.top_priorities(p_queues text[], p_left integer[], p_now double precision)
 RETURNS integer[] LANGUAGE plpgsql AS $$
 DECLARE
     v_tops integer[] := array_fill(NULL::integer, ARRAY[cardinality(p_queues)]);
@@ -33,20 +34,20 @@ BEGIN
             v_tops[i] := (taskmq.hinted_queue_head(p_queues[i], p_now, taskmq.scan_hints()->p_queues[i])).top;
         ELSE
             v_tops[i] := (SELECT priority FROM taskmq.jobs
-                WHERE phase = 2 AND queue = p_queues[i] ORDER BY priority DESC LIMIT 1);
+                WHERE phase = {READY} AND queue = p_queues[i] ORDER BY priority DESC LIMIT 1);
         END IF;
     END LOOP;
     RETURN v_tops;
 END $$;
 
 -- How many of the first `p_count` ready jobs fit a batch that has `bytes` so far, and its size with
--- them. The job that fills the batch is included. The bound is taskmq.transport.MAX_BATCH_BYTES.
-CREATE OR REPLACE FUNCTION taskmq.fitting(
+-- them. The job that fills the batch is included.
+CREATE OR REPLACE FUNCTION taskmq.fit_batch(
     p_queue text, p_level integer, p_count integer, INOUT bytes bigint, OUT count integer,
     OUT is_full boolean
 ) LANGUAGE plpgsql AS $$
 DECLARE
-    v_most CONSTANT bigint := 4194304;
+    v_max_bytes CONSTANT bigint := {MAX_BATCH_BYTES};
     v_sizes integer[];
     v_total bigint;
     v_size integer;
@@ -54,15 +55,15 @@ BEGIN
     IF p_level IS NULL THEN
         SELECT array_agg(size), sum(size) INTO v_sizes, v_total FROM (
             SELECT octet_length(envelope) AS size FROM taskmq.jobs
-            WHERE phase = 2 AND queue = p_queue ORDER BY priority DESC, rank, seq LIMIT p_count) AS head;
+            WHERE phase = {READY} AND queue = p_queue ORDER BY priority DESC, rank, seq LIMIT p_count) AS head;
     ELSE
         SELECT array_agg(size), sum(size) INTO v_sizes, v_total FROM (
             SELECT octet_length(envelope) AS size FROM taskmq.jobs
-            WHERE phase = 2 AND queue = p_queue AND priority = p_level
+            WHERE phase = {READY} AND queue = p_queue AND priority = p_level
             AND (rank, seq) >= (0, (SELECT taskmq.scan_floor(p_queue, p_level)))
             ORDER BY rank, seq LIMIT p_count) AS head;
     END IF;
-    is_full := bytes + coalesce(v_total, 0) >= v_most;
+    is_full := bytes + coalesce(v_total, 0) >= v_max_bytes;
     IF NOT is_full THEN
         bytes := bytes + coalesce(v_total, 0);
         count := p_count;
@@ -70,14 +71,14 @@ BEGIN
     END IF;
     count := 0;
     FOREACH v_size IN ARRAY coalesce(v_sizes, '{}') LOOP
-        EXIT WHEN bytes >= v_most;
+        EXIT WHEN bytes >= v_max_bytes;
         bytes := bytes + v_size;
         count := count + 1;
     END LOOP;
 END $$;
 
--- List jobs that have just been leased, and give them as the worker gets them.
-CREATE OR REPLACE FUNCTION taskmq.handed(p_seqs bigint[])
+-- Record the reservation batches of jobs that were just leased, and return their deliveries.
+CREATE OR REPLACE FUNCTION taskmq.record_deliveries(p_seqs bigint[])
 RETURNS SETOF taskmq.answer LANGUAGE plpgsql AS $$
 BEGIN
     INSERT INTO taskmq.handouts (id, due_at, held, queue, worker, seqs)
@@ -90,8 +91,9 @@ BEGIN
         ORDER BY n;
 END $$;
 
--- Lease the first ready jobs of a queue, of one priority or (NULL) any, beside others who do so.
--- A row that is locked stays where it is: it need not be looked up again for its change.
+-- Lease the first ready jobs of a queue, of one priority or (NULL) any, under the shared lock. A
+-- locked row keeps its ctid, so the update needs no second index lookup. `p_stopped`: paused
+-- workflows.
 CREATE OR REPLACE FUNCTION taskmq.claim(
     p_queue text, p_level integer, p_count integer, p_now double precision,
     p_lease_until double precision, p_worker text, p_handout bigint, p_stopped text[]
@@ -101,13 +103,13 @@ BEGIN
         RETURN QUERY
             WITH leased AS (
                 UPDATE taskmq.jobs SET
-                    phase = 4, state = 'RUNNING', settled_as = NULL,
-                    token = greatest(token, seq << 20) + 1, handout = p_handout,
+                    phase = {RUNNING}, state = 'RUNNING', settled_as = NULL,
+                    token = greatest(token, seq << {DELIVERY_BITS}) + 1, handout = p_handout,
                     deliveries = deliveries + 1, lease_until = p_lease_until, started_at = p_now,
                     worker = p_worker
                 WHERE ctid = ANY (ARRAY(
                     SELECT ctid FROM taskmq.jobs
-                    WHERE phase = 2 AND queue = p_queue
+                    WHERE phase = {READY} AND queue = p_queue
                     AND (expires_at IS NULL OR expires_at > p_now) AND limits IS NULL AND rank = 0
                     AND (p_stopped IS NULL OR workflow IS NULL OR workflow <> ALL (p_stopped))
                     ORDER BY priority DESC, rank, seq LIMIT p_count FOR UPDATE SKIP LOCKED))
@@ -125,13 +127,13 @@ BEGIN
         RETURN QUERY
             WITH leased AS (
                 UPDATE taskmq.jobs SET
-                    phase = 4, state = 'RUNNING', settled_as = NULL,
-                    token = greatest(token, seq << 20) + 1, handout = p_handout,
+                    phase = {RUNNING}, state = 'RUNNING', settled_as = NULL,
+                    token = greatest(token, seq << {DELIVERY_BITS}) + 1, handout = p_handout,
                     deliveries = deliveries + 1, lease_until = p_lease_until, started_at = p_now,
                     worker = p_worker
                 WHERE ctid = ANY (ARRAY(
                     SELECT ctid FROM taskmq.jobs
-                    WHERE phase = 2 AND queue = p_queue AND priority = p_level
+                    WHERE phase = {READY} AND queue = p_queue AND priority = p_level
                     AND (rank, seq) >= (0, (SELECT taskmq.scan_floor(p_queue, p_level))) AND rank <= 0
                     AND (expires_at IS NULL OR expires_at > p_now) AND limits IS NULL
                     AND (p_stopped IS NULL OR workflow IS NULL OR workflow <> ALL (p_stopped))
@@ -149,9 +151,9 @@ BEGIN
     END IF;
 END $$;
 
--- Hold the jobs of paused workflows that are among the first ready ones of a queue, so that nobody
--- has to step over them again; how many are held.
-CREATE OR REPLACE FUNCTION taskmq.stop(
+-- Hold the jobs of paused workflows at the head of a queue, so that later claims need not skip
+-- them. Adds their number to `held`.
+CREATE OR REPLACE FUNCTION taskmq.hold_paused_jobs(
     p_queue text, p_level integer, p_stopped text[], INOUT held integer
 ) LANGUAGE plpgsql AS $$
 DECLARE
@@ -161,22 +163,22 @@ BEGIN
     LOOP
         v_seqs := ARRAY(
             SELECT seq FROM taskmq.jobs
-            WHERE phase = 2 AND queue = p_queue AND (p_level IS NULL OR priority = p_level)
+            WHERE phase = {READY} AND queue = p_queue AND (p_level IS NULL OR priority = p_level)
             ORDER BY priority DESC, rank, seq LIMIT 200);
-        UPDATE taskmq.jobs SET phase = -1, gate = 'held workflow:' || workflow
+        UPDATE taskmq.jobs SET phase = {HELD}, gate = 'held workflow:' || workflow
         WHERE seq = ANY (ARRAY(
             SELECT seq FROM taskmq.jobs
-            WHERE seq = ANY (v_seqs) AND phase + 0 = 2 AND workflow = ANY (p_stopped)
+            WHERE seq = ANY (v_seqs) AND phase + 0 = {READY} AND workflow = ANY (p_stopped)
             AND limits IS NULL AND rank = 0 FOR UPDATE SKIP LOCKED));
         GET DIAGNOSTICS v_count = ROW_COUNT;
         held := held + v_count;
-        EXIT WHEN v_count = 0 OR held >= 5000;
+        EXIT WHEN v_count = 0 OR held >= {MAX_HELD};
     END LOOP;
 END $$;
 
--- The same, alone: jobs with limits ask their gates, and are held where they may not pass; those
--- with turns are served. Also the lanes that have to be seen to, and how many are held.
-CREATE OR REPLACE FUNCTION taskmq.claim_alone(
+-- Like `claim`, under the exclusive lock: jobs with limits are admitted or held, and fair turns are
+-- charged. Also returns the lanes to refill and the number of jobs held.
+CREATE OR REPLACE FUNCTION taskmq.claim_exclusive(
     p_queue text, p_level integer, p_count integer, p_now double precision,
     p_lease_until double precision, p_worker text, p_handout bigint,
     p_stopped text[], INOUT lanes taskmq.lane[], INOUT held integer, OUT seqs bigint[]
@@ -185,19 +187,19 @@ DECLARE
     r record;
     v_gate text;
     v_is_stale boolean := true;
-    v_filled taskmq.lane[] := '{}';  -- of rates: as many represent them as may pass
+    v_filled taskmq.lane[] := '{}';  -- rate lanes that already have all their representatives
 BEGIN
     seqs := '{}';
     WHILE v_is_stale LOOP
         v_is_stale := false;
         FOR r IN
             SELECT seq, priority, limits, rank, workflow FROM taskmq.jobs
-            WHERE phase = 2 AND queue = p_queue AND (p_level IS NULL OR priority = p_level)
+            WHERE phase = {READY} AND queue = p_queue AND (p_level IS NULL OR priority = p_level)
             AND (expires_at IS NULL OR expires_at > p_now)
             ORDER BY priority DESC, rank, seq
         LOOP
-            -- Some 50 ms of holding in one exchange: then others may come in between.
-            EXIT WHEN v_is_stale OR cardinality(seqs) >= p_count OR held >= 5000;
+            -- Stop after about 50 ms of holding jobs, so that other transactions get the lock.
+            EXIT WHEN v_is_stale OR cardinality(seqs) >= p_count OR held >= {MAX_HELD};
             v_gate := NULL;
             IF r.workflow = ANY (p_stopped) THEN
                 lanes := lanes || taskmq.lanes_of(r.limits, p_queue, r.priority);
@@ -207,30 +209,30 @@ BEGIN
                 v_gate := taskmq.admit(r.limits, p_now);
             END IF;
             IF v_gate IS NOT NULL THEN
-                UPDATE taskmq.jobs SET phase = -1, gate = 'held ' || v_gate WHERE seq = r.seq;
+                UPDATE taskmq.jobs SET phase = {HELD}, gate = 'held ' || v_gate WHERE seq = r.seq;
                 held := held + 1;
             ELSE
                 UPDATE taskmq.jobs SET
-                    phase = 4, state = 'RUNNING', settled_as = NULL, handout = p_handout,
-                    token = greatest(token, seq << 20) + 1, deliveries = deliveries + 1,
+                    phase = {RUNNING}, state = 'RUNNING', settled_as = NULL, handout = p_handout,
+                    token = greatest(token, seq << {DELIVERY_BITS}) + 1, deliveries = deliveries + 1,
                     lease_until = p_lease_until, started_at = p_now, worker = p_worker,
                     gate = CASE WHEN limits IS NOT NULL THEN 'runs ' || taskmq.concurrency_gate(limits) END
                 WHERE seq = r.seq;
                 IF r.rank > 0 THEN
-                    PERFORM taskmq.serve(r.seq);
+                    PERFORM taskmq.charge_turn(r.seq);
                 END IF;
                 seqs := seqs || r.seq;
             END IF;
             IF r.limits IS NOT NULL THEN
                 SELECT * INTO v_filled, v_is_stale
-                FROM taskmq.press_on(r.limits, p_queue, r.priority, v_gate, p_now, v_filled);
+                FROM taskmq.refill_urgent(r.limits, p_queue, r.priority, v_gate, p_now, v_filled);
             END IF;
         END LOOP;
     END LOOP;
 END $$;
 
--- Lease the first of some named jobs, in the order of the names, beside others or alone. Of the
--- queues, only those count whose place in `p_tops` is not NULL; `p_left_of` are their quotas.
+-- Lease the named jobs, in the given order, under either lock. Only queues whose entry in `p_tops`
+-- is not NULL are used. `left_of` has their remaining quotas.
 CREATE OR REPLACE FUNCTION taskmq.claim_named(
     p_names text[], p_queues text[], p_tops integer[], p_count integer, p_now double precision,
     p_lease_until double precision, p_worker text, p_handouts bigint[], p_stopped text[], p_alone boolean,
@@ -241,7 +243,7 @@ DECLARE
     v_gate text;
     v_is_stale boolean := true;
     v_filled taskmq.lane[] := '{}';
-    v_room bigint := 4194304;  -- taskmq.transport.MAX_BATCH_BYTES
+    v_room bigint := {MAX_BATCH_BYTES};
 BEGIN
     seqs := '{}';
     WHILE v_is_stale LOOP
@@ -251,10 +253,10 @@ BEGIN
                 octet_length(j.envelope) AS size
             FROM (SELECT name, min(n) AS n FROM unnest(p_names) WITH ORDINALITY AS g (name, n) GROUP BY name) AS named
             JOIN taskmq.jobs AS j ON j.id = ANY (ARRAY[named.name])
-            WHERE j.phase + 0 = 2 AND j.queue = ANY (p_queues) AND (j.expires_at IS NULL OR j.expires_at > p_now)
+            WHERE j.phase + 0 = {READY} AND j.queue = ANY (p_queues) AND (j.expires_at IS NULL OR j.expires_at > p_now)
             ORDER BY named.n FOR UPDATE OF j SKIP LOCKED
         LOOP
-            EXIT WHEN v_is_stale OR cardinality(seqs) >= p_count OR held >= 5000 OR v_room <= 0;
+            EXIT WHEN v_is_stale OR cardinality(seqs) >= p_count OR held >= {MAX_HELD} OR v_room <= 0;
             CONTINUE WHEN p_tops[r.i] IS NULL OR left_of[r.i] < 1;
             CONTINUE WHEN NOT p_alone AND (r.limits IS NOT NULL OR r.rank > 0);
             v_gate := NULL;
@@ -266,17 +268,17 @@ BEGIN
                 v_gate := taskmq.admit(r.limits, p_now);
             END IF;
             IF v_gate IS NOT NULL THEN
-                UPDATE taskmq.jobs SET phase = -1, gate = 'held ' || v_gate WHERE seq = r.seq;
+                UPDATE taskmq.jobs SET phase = {HELD}, gate = 'held ' || v_gate WHERE seq = r.seq;
                 held := held + 1;
             ELSE
                 UPDATE taskmq.jobs SET
-                    phase = 4, state = 'RUNNING', settled_as = NULL, handout = p_handouts[r.i],
-                    token = greatest(token, seq << 20) + 1, deliveries = deliveries + 1,
+                    phase = {RUNNING}, state = 'RUNNING', settled_as = NULL, handout = p_handouts[r.i],
+                    token = greatest(token, seq << {DELIVERY_BITS}) + 1, deliveries = deliveries + 1,
                     lease_until = p_lease_until, started_at = p_now, worker = p_worker,
                     gate = CASE WHEN limits IS NOT NULL THEN 'runs ' || taskmq.concurrency_gate(limits) END
                 WHERE seq = r.seq;
                 IF r.rank > 0 THEN
-                    PERFORM taskmq.serve(r.seq);
+                    PERFORM taskmq.charge_turn(r.seq);
                 END IF;
                 seqs := seqs || r.seq;
                 v_room := v_room - r.size;
@@ -284,7 +286,7 @@ BEGIN
             END IF;
             IF r.limits IS NOT NULL THEN
                 SELECT * INTO v_filled, v_is_stale
-                FROM taskmq.press_on(r.limits, r.queue, r.priority, v_gate, p_now, v_filled);
+                FROM taskmq.refill_urgent(r.limits, r.queue, r.priority, v_gate, p_now, v_filled);
             END IF;
         END LOOP;
     END LOOP;

@@ -1,10 +1,10 @@
--- Storing a batch of jobs: all of them, or none.
+-- Store a batch of jobs atomically.
 --
--- Jobs of a batch mostly differ in their ids and envelopes only. What else a row needs is its shape,
--- a JSON object in the list `p_shapes`; `p_shape` says which one each job has (NULL: all the first). The
--- envelopes are one byte string, and `p_ends` where each of them ends.
+-- Most jobs of a batch differ only in id and envelope. The other columns form a "shape", a JSON
+-- object in the list `p_shapes`. `p_shape` has each job's shape number (NULL: all have the first).
+-- `p_data` is the concatenated envelopes, and `p_ends` has their end offsets.
 
--- The shapes of a batch, numbered, with where their jobs stand.
+-- The numbered shapes of a batch, with the initial phase of their jobs.
 CREATE OR REPLACE FUNCTION taskmq.shapes(p_shapes json, p_now double precision) RETURNS TABLE (
     number bigint, phase smallint, visible_at double precision, queue text,
     priority smallint, task text, expires_at double precision, result_ttl double precision,
@@ -12,7 +12,7 @@ CREATE OR REPLACE FUNCTION taskmq.shapes(p_shapes json, p_now double precision) 
     limits text, fail_fast boolean, run_if text
 ) LANGUAGE sql STABLE AS $$
     SELECT
-        ordinality, CASE WHEN s.eta > p_now THEN 3::smallint ELSE 2::smallint END,
+        ordinality, CASE WHEN s.eta > p_now THEN {DELAYED}::smallint ELSE {READY}::smallint END,
         greatest(p_now, s.eta), s.queue, s.priority, s.task,
         s.expires_at, s.result_ttl, s.keep_result, s.on_receipt, s.max_deliveries, s.workflow, s.key,
         s.limits, s.fail_fast, s.run_if
@@ -46,10 +46,9 @@ CREATE OR REPLACE FUNCTION taskmq.new_rows(
     ORDER BY job.n
 $$;
 
--- Jobs that need nothing but a place. The ids that are new; NULL if all are.
--- All of them nearly always are: whether one is stored already is found out by its failure. To ask
--- first, row by row, is a fifth of the work of storing them. And nearly always all have the same shape:
--- then no row has to be joined to its own, nor sorted after that.
+-- Insert the rows of a batch. Returns the ids that were new, or NULL if all were. Duplicates are
+-- rare, so it inserts first and handles a unique violation: checking each row would add a fifth to
+-- the cost. A batch with one shape, the usual case, needs no join or sort.
 CREATE OR REPLACE FUNCTION taskmq.insert_jobs(
     p_now double precision, p_ids text[], p_shape integer[], p_shapes json, p_ends integer[],
     p_data bytea
@@ -101,8 +100,8 @@ BEGIN
     RETURN v_created;
 END $$;
 
--- One plain job, which is what programs store most: the same for a third of the work, in one statement.
--- NULL if it was not stored: its id is, or its line has turns.
+-- Fast path for one plain job, the most common call: one statement, at a third of the cost. Returns
+-- NULL without storing it if the id exists or its line uses fair scheduling.
 CREATE OR REPLACE FUNCTION taskmq.enqueue_one(
     p_now double precision, p_id text, p_queue text, p_priority smallint, p_task text,
     p_eta double precision, p_expires_at double precision, p_result_ttl double precision,
@@ -119,7 +118,7 @@ BEGIN
         on_receipt, max_deliveries, task, enqueued_at, workflow, envelope
     )
     SELECT
-        p_id, CASE WHEN v_later THEN 3 ELSE 2 END, 'QUEUED', p_queue, p_priority,
+        p_id, CASE WHEN v_later THEN {DELAYED} ELSE {READY} END, 'QUEUED', p_queue, p_priority,
         CASE WHEN v_later THEN p_eta ELSE v_now END, p_expires_at, p_result_ttl, p_keep_result,
         p_on_receipt, p_max_deliveries, p_task, v_now, p_workflow, p_envelope
     WHERE NOT EXISTS (
@@ -132,13 +131,14 @@ BEGIN
     IF p_workflow IS NOT NULL THEN
         INSERT INTO taskmq.members (workflow, seq) VALUES (p_workflow, v_seq);
     END IF;
-    IF NOT pg_try_advisory_xact_lock(hashtext('taskmq'), 1) THEN
+    IF NOT pg_try_advisory_xact_lock(hashtext('taskmq'), {QUEUE_LISTENERS_LOCK}) THEN
         PERFORM taskmq.announce('w', ARRAY[p_queue], NULL);
     END IF;
     RETURN true;
 END $$;
 
--- A batch of plain jobs.
+-- Store a batch of plain jobs. Returns the new ids (NULL: all), or 'linked' without storing
+-- anything if a line uses fair scheduling: the client then calls `enqueue_linked`.
 CREATE OR REPLACE FUNCTION taskmq.enqueue(
     p_now double precision, p_ids text[], p_shape integer[], p_shapes json, p_ends integer[],
     p_data bytea
@@ -158,11 +158,11 @@ BEGIN
     RETURN array_to_json(v_created)::text;
 END $$;
 
--- A batch with keys, dependencies, limits, turns, or for a queue with a capacity. `p_links` has an
--- object for each job; NULL if none has a key, a turn or a capacity. `p_children` are the places in
--- the batch of what waits for others, each beside one of the ids in `p_parents`; NULL if nothing does.
--- The answer: for each its id and whether it is new (NULL: all are), or why none was stored.
--- Without `p_alone` (in a caller's transaction) nobody is kept waiting until its end.
+-- Store a batch with keys, dependencies, limits, fairness or a queue capacity. `p_links` has an
+-- object for each job, or is NULL if none has a key, a fair key or a capacity. `p_children`
+-- (positions in the batch) and `p_parents` (ids) are parallel arrays of dependency edges, or NULL.
+-- Returns each job's id and whether it is new (NULL: all are), or the reason why the batch was
+-- refused. `p_alone` is NULL in a caller's transaction, where the advisory lock is not taken.
 CREATE OR REPLACE FUNCTION taskmq.enqueue_linked(
     p_now double precision, p_ids text[], p_shape integer[], p_shapes json, p_ends integer[],
     p_data bytea, p_links json, p_children integer[], p_parents text[], p_alone boolean
@@ -173,10 +173,10 @@ DECLARE
     v_detail text;
 BEGIN
     IF p_alone IS NOT NULL THEN
-        PERFORM taskmq.enter(p_alone);
+        PERFORM taskmq.lock_store(p_alone);
     END IF;
     BEGIN
-        RETURN taskmq.accept(
+        RETURN taskmq.store_batch(
             coalesce(p_now, extract(epoch FROM clock_timestamp())), p_ids, p_shape, p_shapes, p_ends,
             p_data, p_links, p_children, p_parents, p_alone IS NOT NULL
         );
@@ -186,24 +186,26 @@ BEGIN
     END;
 END $$;
 
-CREATE OR REPLACE FUNCTION taskmq.accept(
+-- The body of `enqueue_linked`. Raises TQ001 for a key conflict, TQ002 for an unknown dependency and
+-- TQ003 for a full queue. `p_has_lock` is false in a caller's transaction.
+CREATE OR REPLACE FUNCTION taskmq.store_batch(
     p_now double precision, p_ids text[], p_shape integer[], p_shapes json, p_ends integer[],
-    p_data bytea, p_links json, p_children integer[], p_parents text[], p_place boolean
+    p_data bytea, p_links json, p_children integer[], p_parents text[], p_has_lock boolean
 ) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     v_new integer[];  -- positions in the batch
     v_new_ids text[];
-    v_same jsonb := '{}';  -- by position: the job that a key stands for
-    v_children integer[] := p_children;  -- of those that are new
+    v_duplicates jsonb := '{}';  -- by position: the job that already has the key
+    v_children integer[] := p_children;  -- only of new jobs
     v_parents text[] := p_parents;
     v_stored text[];
     v_lost text[];
     v_ended text[] := '{}';
     v_queues text[] := '{}';
-    v_waiting integer[];  -- positions of those that wait for others
-    v_seqs bigint[];  -- their places in the store
+    v_waiting integer[];  -- positions of jobs with dependencies
+    v_seqs bigint[];  -- their `seq` values
     v_lanes taskmq.lane[] := '{}';
-    -- What no job of the batch has is not looked for in each.
+    -- Skip the per-job checks for features that the batch does not use.
     v_any_key CONSTANT boolean := coalesce(strpos(p_links::text, '"key"') > 0, false);
     v_any_capacity CONSTANT boolean := coalesce(strpos(p_links::text, '"capacity"') > 0, false);
     v_any_turn CONSTANT boolean :=
@@ -219,7 +221,7 @@ BEGIN
         FROM (SELECT id, min(n)::integer AS n FROM unnest(p_ids) WITH ORDINALITY AS g (id, n) GROUP BY id) AS given
         WHERE NOT EXISTS (SELECT 1 FROM taskmq.jobs WHERE jobs.id = given.id OFFSET 0);
     ELSE
-        -- Nothing else can stand in the way: who can be stored is new.
+        -- Without keys or capacities, a job is new if its insert succeeds.
         v_new_ids := coalesce(taskmq.insert_jobs(p_now, p_ids, p_shape, p_shapes, p_ends, p_data), p_ids);
         v_new := ARRAY(SELECT n::integer FROM generate_series(1, cardinality(v_new_ids)) AS n);
         IF cardinality(v_new_ids) < cardinality(p_ids) THEN
@@ -240,7 +242,7 @@ BEGIN
         ON CONFLICT (key) DO UPDATE SET
             job_id = excluded.job_id, fingerprint = excluded.fingerprint,
             expires_at = excluded.expires_at
-        -- A key whose time is over at once holds within its batch all the same.
+        -- A key with a TTL of 0 still deduplicates within its batch.
         WHERE held.expires_at <= p_now AND NOT held.job_id = ANY (v_new_ids);
         CONTINUE WHEN FOUND;
         SELECT * INTO k FROM taskmq.keys WHERE key = r.link->>'key';
@@ -248,16 +250,16 @@ BEGIN
             RAISE EXCEPTION 'taskmq: key in use' USING ERRCODE = 'TQ001',
                 DETAIL = json_build_array(r.id, k.job_id)::text;
         END IF;
-        v_same := v_same || jsonb_build_object(r.n, k.job_id);
+        v_duplicates := v_duplicates || jsonb_build_object(r.n, k.job_id);
         v_new := array_remove(v_new, r.n);
         v_new_ids := array_remove(v_new_ids, r.id);
     END LOOP;
     IF coalesce(cardinality(v_new), 0) = 0 THEN
-        RETURN (SELECT json_agg(json_build_array(coalesce(v_same->>n::text, id), false) ORDER BY n)
+        RETURN (SELECT json_agg(json_build_array(coalesce(v_duplicates->>n::text, id), false) ORDER BY n)
                 FROM unnest(p_ids) WITH ORDINALITY AS g (id, n));
     END IF;
 
-    -- Dependencies must be known. Their rows are locked: none of them ends before this is stored.
+    -- Dependencies must exist. Lock their rows, so that none ends before this batch is stored.
     IF p_children IS NOT NULL THEN
         IF cardinality(v_new) < cardinality(p_ids) THEN
             SELECT array_agg(child), array_agg(parent) INTO v_children, v_parents
@@ -282,7 +284,7 @@ BEGIN
         END IF;
     END IF;
 
-    -- Room.
+    -- Enforce queue capacities.
     FOR r IN
         SELECT
             s.queue,
@@ -307,11 +309,11 @@ BEGIN
     END LOOP;
     IF cardinality(v_ended) > 0 THEN
         SELECT * INTO v_queues, v_ended, v_lanes
-        FROM taskmq.lose(v_ended, p_now, v_queues, v_ended, v_lanes, NOT p_place);
+        FROM taskmq.handle_lost_jobs(v_ended, p_now, v_queues, v_ended, v_lanes, NOT p_has_lock);
         v_queues := v_queues || (taskmq.refill(v_lanes, p_now)).ready;
     END IF;
 
-    -- The jobs themselves, and what they wait for.
+    -- Store the jobs and their dependency edges.
     IF NOT v_any_key AND NOT v_any_capacity THEN
         NULL;  -- they are stored already
     ELSIF cardinality(v_new) = cardinality(p_ids) THEN
@@ -342,17 +344,17 @@ BEGIN
         WITH added AS (
             INSERT INTO taskmq.edges (parent, child, met)
             SELECT parent, seq, CASE WHEN v_stored IS NOT NULL AND 'SUCCEEDED' = (
-                SELECT state FROM taskmq.jobs WHERE jobs.id = parent) THEN 1 ELSE 0 END
+                SELECT state FROM taskmq.jobs WHERE jobs.id = parent) THEN {EDGE_MET} ELSE {EDGE_UNMET} END
             FROM unnest(v_children, v_parents) AS e (child, parent)
             JOIN unnest(v_waiting, v_seqs) AS w (place, seq) ON place = child
             RETURNING child, met
         ), counted AS (
-            SELECT child, count(*) AS number, count(*) FILTER (WHERE met = 0) AS unmet
+            SELECT child, count(*) AS number, count(*) FILTER (WHERE met = {EDGE_UNMET}) AS unmet
             FROM added GROUP BY child
         )
         UPDATE taskmq.jobs SET
             dependencies = number, pending = unmet,
-            phase = CASE WHEN unmet > 0 THEN 0 WHEN run_if = 'failed' THEN 5 ELSE phase END,
+            phase = CASE WHEN unmet > 0 THEN {WAITING} WHEN run_if = 'failed' THEN {FINISHED} ELSE phase END,
             state = CASE WHEN unmet > 0 THEN 'WAITING' WHEN run_if = 'failed' THEN 'SKIPPED' ELSE state END,
             purge_at = CASE WHEN unmet = 0 AND run_if = 'failed' THEN p_now + result_ttl END,
             finished_at = CASE WHEN unmet = 0 AND run_if = 'failed' THEN p_now END
@@ -370,14 +372,14 @@ BEGIN
             WHERE v_stored IS NOT NULL AND id = ANY (v_stored)
             AND state IN ('FAILED', 'EXPIRED', 'REVOKED', 'SKIPPED')
             UNION ALL
-            SELECT id FROM taskmq.jobs WHERE seq = ANY (v_seqs) AND phase = 5
+            SELECT id FROM taskmq.jobs WHERE seq = ANY (v_seqs) AND phase = {FINISHED}
         );
         IF cardinality(v_lost) > 0 THEN
-            SELECT * INTO v_queues, v_ended FROM taskmq.spread(v_lost, p_now, v_queues, v_ended);
+            SELECT * INTO v_queues, v_ended FROM taskmq.propagate_failure(v_lost, p_now, v_queues, v_ended);
         END IF;
     END IF;
 
-    -- Turns and gates.
+    -- Assign fair turns and apply limits.
     FOR r IN
         SELECT jobs.seq, jobs.queue, jobs.priority, link
         FROM unnest(v_new, v_new_ids) AS g (n, id)
@@ -389,27 +391,27 @@ BEGIN
         ) OR EXISTS (SELECT 1 FROM json_array_elements(p_links) AS o WHERE o->>'fair_key' IS NOT NULL))
         ORDER BY n
     LOOP
-        IF p_place THEN
-            PERFORM taskmq.need_alone();
+        IF p_has_lock THEN
+            PERFORM taskmq.require_exclusive_lock();
         END IF;
-        PERFORM taskmq.take_turn(
+        PERFORM taskmq.assign_turn(
             r.seq, r.queue, r.priority, r.link->>'fair_key',
             (r.link->>'fair_weight')::double precision
         );
     END LOOP;
     IF NOT v_any_limit THEN
-        NULL;  -- no gate has to be asked
-    ELSIF p_place THEN
-        PERFORM taskmq.place(
+        NULL;  -- no job has limits
+    ELSIF p_has_lock THEN
+        PERFORM taskmq.apply_limits(
             ARRAY(SELECT seq FROM taskmq.jobs WHERE id = ANY (v_new_ids) AND dependencies = 0), p_now
         );
     ELSE
-        -- The gates are asked when it is reserved.
+        -- The limits are checked when the job is reserved.
         UPDATE taskmq.jobs SET gate = 'next ' || (
             SELECT taskmq.gate_of(value)
             FROM json_array_elements(limits::json) WITH ORDINALITY AS e (value, n) ORDER BY n DESC LIMIT 1
         )
-        WHERE id = ANY (v_new_ids) AND limits IS NOT NULL AND phase + 0 = 2 AND dependencies = 0;
+        WHERE id = ANY (v_new_ids) AND limits IS NOT NULL AND phase + 0 = {READY} AND dependencies = 0;
     END IF;
     PERFORM taskmq.announce(
         'w', v_queues || ARRAY(SELECT value->>'queue' FROM json_array_elements(p_shapes)), v_ended
@@ -418,15 +420,15 @@ BEGIN
         RETURN NULL;
     END IF;
     RETURN (
-        SELECT json_agg(json_build_array(coalesce(v_same->>n::text, id), new IS NOT NULL) ORDER BY n)
+        SELECT json_agg(json_build_array(coalesce(v_duplicates->>n::text, id), new IS NOT NULL) ORDER BY n)
         FROM unnest(p_ids) WITH ORDINALITY AS g (id, n)
         LEFT JOIN unnest(v_new) AS new ON new = n
     );
 END $$;
 
--- See to it that new jobs fit into a queue: refuse them (TQ003), or make dead letters of ready jobs,
--- those of the lowest priority first, then the oldest. In a transaction of the caller's others are at
--- work: what one of them is just taking is not dropped, and leaves the queue that way.
+-- Make room in a queue: refuse the new jobs (TQ003), or dead-letter ready jobs, lowest priority
+-- first, then oldest first. In a caller's transaction workers run concurrently. A job that one of
+-- them is reserving is skipped, since it leaves the queue anyway.
 CREATE OR REPLACE FUNCTION taskmq.make_room(
     p_queue text, p_capacity integer, p_may_drop boolean, p_coming integer, p_now double precision,
     INOUT ended text[], INOUT lanes taskmq.lane[]
@@ -438,12 +440,12 @@ DECLARE
     v_depth integer;
     v_excess integer;
 BEGIN
-    UPDATE taskmq.jobs SET phase = 2
-    WHERE phase = 3 AND queue = p_queue AND visible_at <= p_now;
-    v_ready := (SELECT count(*) FROM taskmq.jobs WHERE phase = 2 AND queue = p_queue);
+    UPDATE taskmq.jobs SET phase = {READY}
+    WHERE phase = {DELAYED} AND queue = p_queue AND visible_at <= p_now;
+    v_ready := (SELECT count(*) FROM taskmq.jobs WHERE phase = {READY} AND queue = p_queue);
     v_depth := v_ready
-        + (SELECT count(*) FROM taskmq.jobs WHERE phase = 3 AND queue = p_queue)
-        + (SELECT count(*) FROM taskmq.jobs WHERE phase = -1 AND phase <= 1 AND queue = p_queue);
+        + (SELECT count(*) FROM taskmq.jobs WHERE phase = {DELAYED} AND queue = p_queue)
+        + (SELECT count(*) FROM taskmq.jobs WHERE phase = {HELD} AND phase <= {DEAD} AND queue = p_queue);
     v_excess := v_depth + p_coming - p_capacity;
     IF v_excess > (CASE WHEN p_may_drop THEN v_ready ELSE 0 END) THEN
         RAISE EXCEPTION 'taskmq: queue full' USING ERRCODE = 'TQ003',
@@ -452,15 +454,15 @@ BEGIN
         RETURN;
     END IF;
     SELECT array_agg(seq) INTO v_seqs FROM (
-        SELECT seq FROM taskmq.jobs WHERE phase = 2 AND queue = p_queue
+        SELECT seq FROM taskmq.jobs WHERE phase = {READY} AND queue = p_queue
         ORDER BY priority, rank, seq LIMIT v_excess FOR UPDATE SKIP LOCKED
     ) AS lowest;
-    PERFORM taskmq.forfeit(v_seqs);
+    PERFORM taskmq.refund_turns(v_seqs);
     FOR r IN SELECT * FROM taskmq.jobs WHERE seq = ANY (v_seqs) ORDER BY seq LOOP
         IF r.limits IS NOT NULL THEN
-            lanes := lanes || taskmq.leave(r.limits, r.queue, r.priority);
+            lanes := lanes || taskmq.lanes_to_refill(r.limits, r.queue, r.priority);
         END IF;
         ended := ended || r.id;
-        PERFORM taskmq.save(taskmq.given_up(r, 'queue_full', p_now, NULL, '"queue_full"'));
+        PERFORM taskmq.save(taskmq.dead_letter(r, 'queue_full', p_now, NULL, '"queue_full"'));
     END LOOP;
 END $$;

@@ -1,6 +1,7 @@
 -- One exchange of a worker.
 
--- Settle the finished and reserve the next, as one step. See taskmq.transport.Reserver.exchange.
+-- Settle finished deliveries and reserve new ones, atomically. See
+-- taskmq.transport.Reserver.exchange.
 CREATE OR REPLACE FUNCTION taskmq.exchange(
     p_now double precision, p_alone boolean,
     p_ids text[], p_tokens bigint[], p_codecs text[], p_ends integer[], p_blob bytea,
@@ -11,10 +12,10 @@ CREATE OR REPLACE FUNCTION taskmq.exchange(
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off
 SET enable_hashjoin = off SET enable_mergejoin = off SET jit = off AS $$
 DECLARE
-    v_tidy_limit CONSTANT integer := 5000;
-    v_alone boolean;
-    v_stopped text[];  -- workflows that are paused; NULL: none
-    v_changed text[] := '{}';  -- queues with something to reserve, or an earlier time to look
+    v_sweep_limit CONSTANT integer := 5000;
+    v_is_exclusive boolean;
+    v_paused_workflows text[];  -- workflows that are paused; NULL: none
+    v_changed text[] := '{}';  -- queues with a new ready job or an earlier deadline
     v_ended text[] := '{}';
     v_lanes taskmq.lane[] := '{}';
     v_acked integer[];
@@ -38,7 +39,7 @@ DECLARE
     v_served double precision[];
     v_present double precision := coalesce((p_turns->>'present')::double precision, 0);
     v_taken integer[];
-    v_turned integer[] := '{}';  -- those that have had turns
+    v_served_queues integer[] := '{}';  -- queues that were served
     v_turns json;
     v_seqs bigint[];
     v_got integer;
@@ -50,7 +51,7 @@ DECLARE
     v_left integer := p_limit;
     v_until double precision;
     v_gated boolean := false;
-    v_taken_back integer;
+    v_reclaimed integer;
     v_ready text[];
     v_later text[];
     v_readied json;
@@ -70,7 +71,7 @@ BEGIN
             );
         END IF;
         IF p_ids IS NULL AND p_others IS NULL THEN
-            -- Look first: a worker that finds nothing does not write, nor wait for one who does.
+            -- Check first, so that an idle worker neither writes nor waits for the lock.
             SELECT * INTO v_tops, v_visible_at, v_lease_end, v_expires_at FROM taskmq.survey(p_queues, p_now);
             SELECT max(top) INTO v_top FROM unnest(v_tops, v_left_of) AS t (top, quota)
             WHERE coalesce(quota, 1) > 0;
@@ -85,12 +86,12 @@ BEGIN
         END IF;
     END IF;
 
-    v_alone := taskmq.enter(p_alone);
+    v_is_exclusive := taskmq.lock_store(p_alone);
     IF v_own_clock THEN
-        p_now := extract(epoch FROM clock_timestamp());  -- it may have waited
+        p_now := extract(epoch FROM clock_timestamp());  -- taking the lock may have blocked
     END IF;
     IF p_queues IS NOT NULL THEN
-        v_stopped := (SELECT array_agg(workflow) FROM taskmq.paused_workflows);
+        v_paused_workflows := (SELECT array_agg(workflow) FROM taskmq.paused_workflows);
     END IF;
     IF p_ids IS NOT NULL THEN
         SELECT * INTO v_changed, v_ended, v_lanes, v_acked, v_freed FROM taskmq.succeed(
@@ -101,7 +102,7 @@ BEGIN
             p_now, p_others, p_others_blob, v_changed, v_ended, v_lanes);
         v_freed := v_freed || v_some_freed;
     END IF;
-    PERFORM taskmq.let_off(v_freed);
+    PERFORM taskmq.release_reservations(v_freed);
     IF cardinality(v_lanes) > 0 THEN
         SELECT * INTO v_ready, v_later FROM taskmq.refill(v_lanes, p_now);
         v_changed := v_changed || v_ready || v_later;
@@ -121,10 +122,10 @@ BEGIN
     -- Housekeeping.
     SELECT * INTO v_tops, v_visible_at, v_lease_end, v_expires_at FROM taskmq.survey(p_queues, p_now);
     IF least(v_visible_at, v_lease_end, v_expires_at) <= p_now THEN
-        SELECT * INTO v_changed, v_ended, v_lanes, v_taken_back, v_dropped
-        FROM taskmq.reclaim_overdue(p_queues, p_now, v_tidy_limit, v_changed, v_ended, v_lanes);
+        SELECT * INTO v_changed, v_ended, v_lanes, v_reclaimed, v_dropped
+        FROM taskmq.reclaim_overdue(p_queues, p_now, v_sweep_limit, v_changed, v_ended, v_lanes);
         SELECT * INTO v_changed, v_ended, v_lanes, v_some
-        FROM taskmq.drop_expired(p_queues, p_now, v_tidy_limit, v_changed, v_ended, v_lanes);
+        FROM taskmq.drop_expired(p_queues, p_now, v_sweep_limit, v_changed, v_ended, v_lanes);
         v_dropped := v_dropped || v_some;
         IF cardinality(v_lanes) > 0 THEN
             SELECT * INTO v_ready, v_later FROM taskmq.refill(v_lanes, p_now);
@@ -133,14 +134,14 @@ BEGIN
         END IF;
         WITH due AS (
             SELECT seq FROM taskmq.jobs
-            WHERE phase = 3 AND queue = ANY (p_queues) AND visible_at <= p_now
-            ORDER BY visible_at LIMIT v_tidy_limit FOR UPDATE SKIP LOCKED
+            WHERE phase = {DELAYED} AND queue = ANY (p_queues) AND visible_at <= p_now
+            ORDER BY visible_at LIMIT v_sweep_limit FOR UPDATE SKIP LOCKED
         )
-        UPDATE taskmq.jobs SET phase = 2 WHERE seq = ANY (ARRAY(SELECT seq FROM due));
+        UPDATE taskmq.jobs SET phase = {READY} WHERE seq = ANY (ARRAY(SELECT seq FROM due));
         SELECT * INTO v_tops, v_visible_at, v_lease_end, v_expires_at FROM taskmq.survey(p_queues, p_now);
     END IF;
 
-    -- Lease jobs, level by level.
+    -- Lease jobs, one priority at a time.
     v_until := p_now + p_lease;
     IF v_left_of IS NOT NULL THEN
         v_tops := ARRAY(
@@ -150,7 +151,7 @@ BEGIN
     END IF;
     <<rounds>>
     LOOP
-        WHILE v_left > 0 AND v_held < 5000 AND NOT v_is_full LOOP
+        WHILE v_left > 0 AND v_held < {MAX_HELD} AND NOT v_is_full LOOP
             IF cardinality(v_tops) = 1 THEN
                 v_top := v_tops[1];
             ELSE
@@ -162,14 +163,14 @@ BEGIN
                 v_handouts := v_handouts || v_new_handouts;
                 SELECT * INTO v_left_of, v_lanes, v_held, v_seqs FROM taskmq.claim_named(
                     p_jobs, p_queues, v_tops, v_left, p_now, v_until, p_worker, v_new_handouts,
-                    v_stopped, v_alone,
+                    v_paused_workflows, v_is_exclusive,
                     coalesce(v_left_of, array_fill(NULL::integer, ARRAY[cardinality(p_queues)])),
                     v_lanes, v_held);
                 v_gated := v_gated OR cardinality(v_lanes) > 0;
-                RETURN QUERY SELECT * FROM taskmq.handed(v_seqs);
+                RETURN QUERY SELECT * FROM taskmq.record_deliveries(v_seqs);
                 v_all := v_all + cardinality(v_seqs);
                 v_left := v_left - cardinality(v_seqs);
-                v_tops := taskmq.tops(p_queues, v_left_of, p_now);
+                v_tops := taskmq.top_priorities(p_queues, v_left_of, p_now);
                 EXIT;
             END IF;
             v_by_level := cardinality(p_queues) > 1
@@ -187,7 +188,7 @@ BEGIN
                         FROM json_array_elements_text(p_turns->'served') WITH ORDINALITY AS s (at, n) ORDER BY n
                     ))) WITH ORDINALITY AS s (at, n) ORDER BY n
                 );
-                -- No other queue can have a turn among the next: what those have is not counted.
+                -- Only these queues can be served within the limit, so only their jobs are counted.
                 v_level := ARRAY(
                     SELECT n FROM unnest(v_tops, v_served, p_queues) WITH ORDINALITY AS t (top, at, name, n)
                     WHERE top = v_top ORDER BY at, name COLLATE "C" LIMIT v_left
@@ -196,7 +197,7 @@ BEGIN
                 FOREACH i IN ARRAY v_level LOOP
                     v_available[i] := (SELECT count(*) FROM (
                         SELECT 1 FROM taskmq.jobs
-                        WHERE phase = 2 AND queue = p_queues[i] AND priority = v_top
+                        WHERE phase = {READY} AND queue = p_queues[i] AND priority = v_top
                         AND (rank, seq) >= (0, (SELECT taskmq.scan_floor(p_queues[i], v_top)))
                         LIMIT least(v_left, v_left_of[i])) AS found);
                 END LOOP;
@@ -209,7 +210,7 @@ BEGIN
                             THEN
                                 v_best := i;
                             END IF;
-                            EXIT WHEN v_taken[i] = 0;  -- those behind it are not before it, either
+                            EXIT WHEN v_taken[i] = 0;  -- sorted, so no later queue can come first
                         END IF;
                     END LOOP;
                     EXIT WHEN v_best IS NULL;
@@ -218,50 +219,50 @@ BEGIN
                     v_taken[v_best] := v_taken[v_best] + 1;
                 END LOOP;
                 v_level := ARRAY(SELECT n FROM unnest(v_level) AS l (n) WHERE v_taken[n] > 0 ORDER BY n);  -- as in p_queues
-                v_turned := v_turned || v_level;
+                v_served_queues := v_served_queues || v_level;
                 v_turns := (
                     SELECT json_build_object('present', v_present, 'served', json_object_agg(p_queues[n], v_served[n]))
-                    FROM (SELECT DISTINCT n FROM unnest(v_turned) AS l (n)) AS each HAVING count(*) > 0
+                    FROM (SELECT DISTINCT n FROM unnest(v_served_queues) AS l (n)) AS each HAVING count(*) > 0
                 );
             END IF;
             FOREACH i IN ARRAY v_level LOOP
                 CONTINUE WHEN v_taken[i] < 1 OR v_is_full;
                 IF p_limit > 1 THEN
-                    SELECT * INTO v_bytes, v_got, v_is_full FROM taskmq.fitting(
+                    SELECT * INTO v_bytes, v_got, v_is_full FROM taskmq.fit_batch(
                         p_queues[i], CASE WHEN v_by_level THEN v_top END, v_taken[i], v_bytes);
                     v_taken[i] := v_got;
                 END IF;
                 v_handout := nextval('taskmq.handouts_id_seq');
                 v_handouts := v_handouts || v_handout;
-                IF v_alone THEN
-                    SELECT * INTO v_lanes, v_held, v_seqs FROM taskmq.claim_alone(
+                IF v_is_exclusive THEN
+                    SELECT * INTO v_lanes, v_held, v_seqs FROM taskmq.claim_exclusive(
                         p_queues[i], CASE WHEN v_by_level THEN v_top END, v_taken[i],
-                        p_now, v_until, p_worker, v_handout, v_stopped, v_lanes, v_held);
-                    RETURN QUERY SELECT * FROM taskmq.handed(v_seqs);
+                        p_now, v_until, p_worker, v_handout, v_paused_workflows, v_lanes, v_held);
+                    RETURN QUERY SELECT * FROM taskmq.record_deliveries(v_seqs);
                     v_got := cardinality(v_seqs);
                     v_gated := v_gated OR cardinality(v_lanes) > 0;
                 ELSE
-                    IF v_stopped IS NOT NULL THEN
-                        v_held := taskmq.stop(
+                    IF v_paused_workflows IS NOT NULL THEN
+                        v_held := taskmq.hold_paused_jobs(
                             p_queues[i], CASE WHEN v_by_level THEN v_top END,
-                            v_stopped, v_held);
+                            v_paused_workflows, v_held);
                     END IF;
                     RETURN QUERY SELECT * FROM taskmq.claim(
                         p_queues[i], CASE WHEN v_by_level THEN v_top END, v_taken[i],
-                        p_now, v_until, p_worker, v_handout, v_stopped);
+                        p_now, v_until, p_worker, v_handout, v_paused_workflows);
                     GET DIAGNOSTICS v_got = ROW_COUNT;
                 END IF;
                 v_all := v_all + v_got;
                 v_left := v_left - v_got;
                 v_left_of[i] := v_left_of[i] - v_got;
             END LOOP;
-            IF NOT v_by_level AND v_left > 0 AND v_held < 5000 AND NOT v_is_full
+            IF NOT v_by_level AND v_left > 0 AND v_held < {MAX_HELD} AND NOT v_is_full
                 AND coalesce(v_left_of[1] > 0, true)
             THEN
-                v_tops := ARRAY[NULL]::integer[];  -- the one queue gave all it had
+                v_tops := ARRAY[NULL]::integer[];  -- the only queue is drained
                 EXIT;
             END IF;
-            v_tops := taskmq.tops(p_queues, v_left_of, p_now);
+            v_tops := taskmq.top_priorities(p_queues, v_left_of, p_now);
             IF v_all + v_held = v_before THEN
                 EXIT WHEN NOT v_by_level OR cardinality(p_queues) > 1;
                 v_use_hint := false;  -- the top priority's jobs are locked: scan the whole queue
@@ -272,19 +273,19 @@ BEGIN
         v_lanes := '{}';
         v_changed := v_changed || v_ready || v_later;
         EXIT WHEN cardinality(v_ready) = 0;
-        v_tops := taskmq.tops(p_queues, v_left_of, p_now);
-        EXIT WHEN v_left < 1 OR v_held >= 5000 OR v_is_full;
+        v_tops := taskmq.top_priorities(p_queues, v_left_of, p_now);
+        EXIT WHEN v_left < 1 OR v_held >= {MAX_HELD} OR v_is_full;
     END LOOP;
 
     IF EXISTS (SELECT 1 FROM taskmq.edges) THEN
         v_seqs := ARRAY(SELECT unnest(seqs) FROM taskmq.handouts WHERE id = ANY (v_handouts));
         RETURN QUERY
-            SELECT 'input', (SELECT jobs.id FROM taskmq.jobs WHERE jobs.seq = handed.child), NULL,
+            SELECT 'input', (SELECT jobs.id FROM taskmq.jobs WHERE jobs.seq = input.child), NULL,
                 NULL::integer, NULL::bigint, NULL::integer, NULL::integer, NULL::integer,
-                NULL::integer, NULL::double precision, string_agg(handed.data, NULL),
+                NULL::integer, NULL::double precision, string_agg(input.data, NULL),
                 json_build_array(
-                    array_agg(handed.parent), array_agg(handed.codec),
-                    array_agg(octet_length(handed.data))
+                    array_agg(input.parent), array_agg(input.codec),
+                    array_agg(octet_length(input.data))
                 )::text
             FROM (
                 SELECT edges.child, edges.parent,
@@ -295,8 +296,8 @@ BEGIN
                     SELECT j.result_codec AS codec, j.result AS data
                     FROM taskmq.jobs AS j WHERE j.id = edges.parent OFFSET 0
                 ) AS own ON true
-            ) AS handed
-            GROUP BY handed.child;
+            ) AS input
+            GROUP BY input.child;
     END IF;
     IF EXISTS (SELECT 1 FROM taskmq.losses) THEN
         RETURN QUERY
@@ -306,14 +307,14 @@ BEGIN
             FROM taskmq.edges_of(v_seqs) AS edges
             JOIN taskmq.jobs ON jobs.seq = ANY (ARRAY[edges.child])
             JOIN taskmq.losses ON losses.parent = ANY (ARRAY[edges.parent])
-            WHERE edges.met = 2;
+            WHERE edges.met = {EDGE_LOST};
     END IF;
     IF v_gated THEN
         SELECT visible_at, lease_until, expires_at INTO v_visible_at, v_lease_end, v_expires_at
         FROM taskmq.survey(p_queues, p_now);
     END IF;
     v_next_due := least(v_visible_at, v_lease_end, CASE WHEN v_all > 0 THEN v_until END);
-    IF v_held >= 5000 OR v_is_full OR least(v_visible_at, v_lease_end, v_expires_at) <= p_now THEN
+    IF v_held >= {MAX_HELD} OR v_is_full OR least(v_visible_at, v_lease_end, v_expires_at) <= p_now THEN
         v_next_due := p_now;
     END IF;
     SELECT max(top) INTO v_top FROM unnest(v_tops) AS t (top);

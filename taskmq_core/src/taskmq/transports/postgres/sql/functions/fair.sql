@@ -1,7 +1,7 @@
--- Whose turn it is: the rules of taskmq.transports._fair.
+-- Fair scheduling within a line (one priority of one queue). See taskmq.transports._fair.
 
--- Give a new job its turn; in a line that has none and needs none, nothing happens.
-CREATE OR REPLACE FUNCTION taskmq.take_turn(
+-- Assign a rank to a new job. Does nothing if neither the job nor its line uses fair scheduling.
+CREATE OR REPLACE FUNCTION taskmq.assign_turn(
     p_seq bigint, p_queue text, p_priority integer, p_key text, p_weight double precision
 ) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
@@ -33,8 +33,8 @@ BEGIN
     UPDATE taskmq.jobs SET rank = v_rank WHERE seq = p_seq;
 END $$;
 
--- A job with a turn is handed out.
-CREATE OR REPLACE FUNCTION taskmq.serve(p_seq bigint) RETURNS void LANGUAGE plpgsql AS $$
+-- Advance the line's virtual time and charge the key when a job is reserved.
+CREATE OR REPLACE FUNCTION taskmq.charge_turn(p_seq bigint) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     t taskmq.turns;
 BEGIN
@@ -53,8 +53,8 @@ BEGIN
     END IF;
 END $$;
 
--- Jobs never ran: their keys have nothing to pay for.
-CREATE OR REPLACE FUNCTION taskmq.forfeit(p_seqs bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+-- Do not charge the keys of these jobs, which never ran.
+CREATE OR REPLACE FUNCTION taskmq.refund_turns(p_seqs bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
     IF EXISTS (SELECT 1 FROM taskmq.turns) THEN
         UPDATE taskmq.turns SET key = NULL WHERE seq = ANY (p_seqs);

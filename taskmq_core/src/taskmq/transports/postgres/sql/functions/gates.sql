@@ -1,11 +1,11 @@
--- Who may pass, who waits, and who comes next: the rules of taskmq.transports._gates. Whoever calls
--- these is alone in the store.
+-- Concurrency and rate limits (gates): the rules of taskmq.transports._gates. Callers hold the
+-- exclusive lock.
 
 CREATE OR REPLACE FUNCTION taskmq.gate_of(p_limit json) RETURNS text LANGUAGE sql IMMUTABLE AS $$
     SELECT (p_limit->>'kind') || ':' || (p_limit->>'key')
 $$;
 
--- The gate that a job with these limits runs behind.
+-- The concurrency gate among these limits, if any.
 CREATE OR REPLACE FUNCTION taskmq.concurrency_gate(p_limits text) RETURNS text LANGUAGE sql AS $$
     SELECT taskmq.gate_of(value) FROM json_array_elements(p_limits::json) WITH ORDINALITY AS e (value, n)
     WHERE value->>'kind' = 'concurrency' ORDER BY n LIMIT 1
@@ -16,15 +16,15 @@ RETURNS double precision LANGUAGE sql IMMUTABLE AS $$
     SELECT (p_limit->>'per')::double precision / coalesce((p_limit->>'amount')::integer, 1)
 $$;
 
--- When a rate gate lets the next job pass.
+-- When a rate gate admits the next job.
 CREATE OR REPLACE FUNCTION taskmq.opens_at(p_limit json) RETURNS double precision LANGUAGE plpgsql AS $$
 BEGIN
     RETURN coalesce((SELECT until FROM taskmq.rates WHERE gate = taskmq.gate_of(p_limit)), 0)
         - (coalesce((p_limit->>'burst')::integer, 1) - 1) * taskmq.rate_interval(p_limit);
 END $$;
 
--- How many jobs a gate would let pass now.
-CREATE OR REPLACE FUNCTION taskmq.room(p_limit json, p_now double precision)
+-- How many jobs a gate would admit now.
+CREATE OR REPLACE FUNCTION taskmq.free_slots(p_limit json, p_now double precision)
 RETURNS integer LANGUAGE plpgsql AS $$
 DECLARE
     v_early double precision;
@@ -44,7 +44,7 @@ BEGIN
     );
 END $$;
 
--- Let a job run (NULL), or name the gate that it has to be held at.
+-- Admit a job (NULL), or return the gate that must hold it.
 CREATE OR REPLACE FUNCTION taskmq.admit(p_limits text, p_now double precision)
 RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
@@ -52,7 +52,7 @@ DECLARE
     v_interval double precision;
 BEGIN
     FOR v_limit IN SELECT value FROM json_array_elements(p_limits::json) WITH ORDINALITY AS e (value, n) ORDER BY n LOOP
-        IF taskmq.room(v_limit, p_now) < 1 THEN
+        IF taskmq.free_slots(v_limit, p_now) < 1 THEN
             RETURN taskmq.gate_of(v_limit);
         END IF;
     END LOOP;
@@ -64,16 +64,16 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- The lanes in which a job with these limits would stand.
+-- The lanes of a job with these limits.
 CREATE OR REPLACE FUNCTION taskmq.lanes_of(p_limits text, p_queue text, p_priority integer)
 RETURNS taskmq.lane[] LANGUAGE sql AS $$
     SELECT array_agg(ROW (taskmq.gate_of(value), p_queue, p_priority)::taskmq.lane)
     FROM json_array_elements(p_limits::json)
 $$;
 
--- A job runs no longer, or will not run: the lanes that have to be seen to. From one lane of a gate
--- to the next by index, however many jobs stand in it.
-CREATE OR REPLACE FUNCTION taskmq.leave(p_limits text, p_queue text, p_priority integer)
+-- The lanes to refill when a job stops running or will not run. Skips from lane to lane in the
+-- index, so the cost does not depend on the number of held jobs.
+CREATE OR REPLACE FUNCTION taskmq.lanes_to_refill(p_limits text, p_queue text, p_priority integer)
 RETURNS taskmq.lane[] LANGUAGE plpgsql AS $$
 DECLARE
     v_limit json;
@@ -102,8 +102,8 @@ BEGIN
     RETURN v_lanes;
 END $$;
 
--- A job that was let pass has not started. Those that wait for the rate in place of others wait no
--- longer than it keeps them now: their queues.
+-- Refund the rate used by a job that was admitted but never started, and bring the gate's delayed
+-- representatives forward. Returns their queues.
 CREATE OR REPLACE FUNCTION taskmq.refund(p_limits text) RETURNS text[] LANGUAGE plpgsql AS $$
 DECLARE
     v_limit json;
@@ -115,18 +115,19 @@ BEGIN
         UPDATE taskmq.rates SET until = until - taskmq.rate_interval(v_limit)
         WHERE gate = taskmq.gate_of(v_limit);
         v_at := taskmq.opens_at(v_limit);
-        WITH hastened AS (
+        WITH rescheduled AS (
             UPDATE taskmq.jobs SET visible_at = v_at
-            WHERE gate = 'next ' || taskmq.gate_of(v_limit) AND phase + 0 = 3 AND visible_at > v_at
+            WHERE gate = 'next ' || taskmq.gate_of(v_limit) AND phase + 0 = {DELAYED} AND visible_at > v_at
             RETURNING queue
         )
-        SELECT coalesce(array_agg(DISTINCT queue), '{}') INTO v_some FROM hastened;
+        SELECT coalesce(array_agg(DISTINCT queue), '{}') INTO v_some FROM rescheduled;
         v_queues := v_queues || v_some;
     END LOOP;
     RETURN v_queues;
 END $$;
 
--- See to some lanes: the queues in which a job was made ready, and those where one is delayed.
+-- Promote held jobs in these lanes. Returns the queues with a new ready job, and those with a new
+-- delayed job.
 CREATE OR REPLACE FUNCTION taskmq.refill(
     p_lanes taskmq.lane[], p_now double precision, OUT ready text[], OUT later text[]
 ) LANGUAGE plpgsql AS $$
@@ -149,7 +150,7 @@ BEGIN
         CONTINUE WHEN v_held IS NULL;
         SELECT value INTO v_limit FROM json_array_elements(v_held::json)
         WHERE taskmq.gate_of(value) = v_lane.gate LIMIT 1;
-        v_free := taskmq.room(v_limit, p_now);
+        v_free := taskmq.free_slots(v_limit, p_now);
         v_at := NULL;
         IF v_free = 0 AND v_limit->>'kind' = 'rate' THEN
             v_free := 1;
@@ -162,7 +163,7 @@ BEGIN
         );
         CONTINUE WHEN v_free < 1;
         UPDATE taskmq.jobs SET
-            phase = CASE WHEN v_at IS NULL THEN 2 ELSE 3 END,
+            phase = CASE WHEN v_at IS NULL THEN {READY} ELSE {DELAYED} END,
             gate = 'next ' || v_lane.gate,
             visible_at = coalesce(v_at, visible_at)
         WHERE seq = ANY (ARRAY(
@@ -179,36 +180,37 @@ BEGIN
     END LOOP;
 END $$;
 
--- A job has been held at a gate, or leased (NULL): see to the lanes somebody of which has to come
--- before all who are looked at next, and tell whether there is one. The job may have stood for a lane,
--- and stands elsewhere now; and where one was enough to wait for a rate, that may be open for several.
-CREATE OR REPLACE FUNCTION taskmq.press_on(
+-- After a job was held at `p_gate` or leased (NULL), refill the lanes whose held jobs may sort
+-- before the next candidate. `promoted`: whether one became ready. A held job may have represented
+-- another lane, and a rate gate that needed one representative while closed may now have room for
+-- several.
+CREATE OR REPLACE FUNCTION taskmq.refill_urgent(
     p_limits text, p_queue text, p_priority integer, p_gate text, p_now double precision,
     INOUT filled taskmq.lane[], OUT promoted boolean
 ) LANGUAGE plpgsql AS $$
 DECLARE
     v_limit json;
     v_lane taskmq.lane;
-    v_pressing taskmq.lane[] := '{}';
+    v_urgent taskmq.lane[] := '{}';
 BEGIN
     FOR v_limit IN SELECT value FROM json_array_elements(p_limits::json) LOOP
         v_lane := ROW (taskmq.gate_of(v_limit), p_queue, p_priority);
         CONTINUE WHEN p_gate IS NULL
             AND (v_limit->>'kind' <> 'rate' OR v_limit->>'burst' IS NULL OR v_lane = ANY (filled));
-        IF taskmq.room(v_limit, p_now) > 0 THEN
-            v_pressing := v_pressing || v_lane;
+        IF taskmq.free_slots(v_limit, p_now) > 0 THEN
+            v_urgent := v_urgent || v_lane;
         END IF;
     END LOOP;
     IF p_gate IS NULL THEN
-        filled := filled || v_pressing;
+        filled := filled || v_urgent;
     END IF;
-    promoted := cardinality(v_pressing) > 0
-        AND (SELECT cardinality(ready) > 0 FROM taskmq.refill(v_pressing, p_now));
+    promoted := cardinality(v_urgent) > 0
+        AND (SELECT cardinality(ready) > 0 FROM taskmq.refill(v_urgent, p_now));
 END $$;
 
--- Give new jobs their places: those that must wait are held, the others represent their lanes. Where
--- there are turns, a new job may come before others: such lanes are refilled.
-CREATE OR REPLACE FUNCTION taskmq.place(p_seqs bigint[], p_now double precision)
+-- Hold the new jobs that must wait, and make the others representatives of their lanes. With fair
+-- scheduling a new job may sort before others, so those lanes are refilled.
+CREATE OR REPLACE FUNCTION taskmq.apply_limits(p_seqs bigint[], p_now double precision)
 RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     r record;
@@ -217,7 +219,7 @@ DECLARE
     v_lanes text[];
     v_holder text;
     v_last text;
-    v_counts jsonb := '{}';  -- of each lane: how many of its jobs are not held
+    v_counts jsonb := '{}';  -- by lane: the number of jobs that are not held
     v_holding jsonb := '{}';  -- lanes that hold jobs
 BEGIN
     IF cardinality(p_seqs) = 0 THEN
@@ -225,7 +227,7 @@ BEGIN
     END IF;
     FOR r IN
         SELECT seq, queue, priority, limits FROM taskmq.jobs
-        WHERE seq = ANY (p_seqs) AND limits IS NOT NULL AND phase + 0 = 2 ORDER BY seq
+        WHERE seq = ANY (p_seqs) AND limits IS NOT NULL AND phase + 0 = {READY} ORDER BY seq
     LOOP
         v_holder := NULL;
         v_lanes := '{}';
@@ -246,7 +248,7 @@ BEGIN
                 END IF;
             END IF;
             IF v_holding ? v_lane OR (v_counts->>v_lane)::integer >= greatest(
-                taskmq.room(v_limit, p_now), CASE WHEN v_limit->>'kind' = 'rate' THEN 1 ELSE 0 END
+                taskmq.free_slots(v_limit, p_now), CASE WHEN v_limit->>'kind' = 'rate' THEN 1 ELSE 0 END
             ) THEN
                 v_holding := jsonb_set(v_holding, ARRAY[v_lane], 'true');
                 v_holder := v_last;
@@ -254,7 +256,7 @@ BEGIN
             END IF;
         END LOOP;
         IF v_holder IS NOT NULL THEN
-            UPDATE taskmq.jobs SET phase = -1, gate = 'held ' || v_holder WHERE seq = r.seq;
+            UPDATE taskmq.jobs SET phase = {HELD}, gate = 'held ' || v_holder WHERE seq = r.seq;
             CONTINUE;
         END IF;
         UPDATE taskmq.jobs SET gate = 'next ' || v_last WHERE seq = r.seq;
@@ -266,7 +268,7 @@ BEGIN
         PERFORM taskmq.refill(
             ARRAY(
                 SELECT ROW (substr(gate, 6), queue, priority)::taskmq.lane
-                FROM taskmq.jobs WHERE seq = ANY (p_seqs) AND phase + 0 = -1
+                FROM taskmq.jobs WHERE seq = ANY (p_seqs) AND phase + 0 = {HELD}
             ),
             p_now
         );

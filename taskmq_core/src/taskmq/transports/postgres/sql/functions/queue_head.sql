@@ -41,10 +41,10 @@ CREATE OR REPLACE FUNCTION taskmq.queue_deadlines(p_queue text)
 RETURNS double precision[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY[
-        (SELECT visible_at FROM taskmq.jobs WHERE phase = 3 AND queue = p_queue ORDER BY visible_at LIMIT 1),
+        (SELECT visible_at FROM taskmq.jobs WHERE phase = {DELAYED} AND queue = p_queue ORDER BY visible_at LIMIT 1),
         (SELECT due_at FROM taskmq.handouts WHERE queue = p_queue ORDER BY due_at LIMIT 1),
         (SELECT expires_at FROM taskmq.jobs
-            WHERE phase IN (-1, 0, 2, 3) AND queue = p_queue AND expires_at IS NOT NULL
+            WHERE phase IN ({HELD}, {WAITING}, {READY}, {DELAYED}) AND queue = p_queue AND expires_at IS NOT NULL
             ORDER BY expires_at LIMIT 1)];
 END $$;
 
@@ -60,7 +60,7 @@ DECLARE
 BEGIN
     FOR v_priority IN REVERSE 9 .. -9 LOOP
         SELECT rank, seq INTO v_first FROM taskmq.jobs
-        WHERE phase = 2 AND queue = p_queue AND priority = v_priority
+        WHERE phase = {READY} AND queue = p_queue AND priority = v_priority
         AND (rank, seq) >= (0, v_floors[v_priority]) ORDER BY rank, seq LIMIT 1;
         v_floors[v_priority] := CASE WHEN v_first.rank = 0 THEN v_first.seq ELSE v_next_seq END;
         IF FOUND THEN
@@ -103,7 +103,7 @@ BEGIN
     FOR attempt IN 1 .. CASE WHEN v_hint IS NULL THEN 2 ELSE 1 END LOOP
         v_reads := taskmq.index_reads();
         SELECT priority, CASE WHEN rank = 0 THEN seq ELSE 0 END INTO top, v_seq FROM taskmq.jobs
-        WHERE phase = 2 AND queue = p_queue ORDER BY priority DESC, rank, seq LIMIT 1;
+        WHERE phase = {READY} AND queue = p_queue ORDER BY priority DESC, rank, seq LIMIT 1;
         deadlines := taskmq.queue_deadlines(p_queue);
         v_reads := taskmq.index_reads() - v_reads;
         IF v_reads < v_slow_scan THEN

@@ -1,18 +1,18 @@
--- A worker that was asleep reserves: it settles nothing, and mostly gets the one job that woke it.
+-- Fast path for an idle worker that wakes up: it settles nothing, and usually reserves one job.
 
--- A row if claims are not only about what is ready: only `exchange` knows how then.
+-- Has a row if paused workflows, dependencies, limits or fair turns require the full `exchange`.
 CREATE OR REPLACE VIEW taskmq.special AS
 SELECT 1 AS found
 WHERE EXISTS (SELECT 1 FROM taskmq.paused_workflows)
 OR EXISTS (SELECT 1 FROM taskmq.edges)
 OR EXISTS (
     SELECT 1 FROM taskmq.jobs
-    WHERE (limits IS NOT NULL OR rank > 0) AND phase IN (-1, 0, 2, 3, 4));
+    WHERE (limits IS NOT NULL OR rank > 0) AND phase IN ({HELD}, {WAITING}, {READY}, {DELAYED}, {RUNNING}));
 
--- What `exchange` does for such a worker and one queue, in a tenth of the statements: nearly always
--- nothing is overdue, paused, limited, or was handed something. Where it is, `exchange` does all of it,
--- unless that shows only after the lock was taken: `exchange` may have to be alone, and whoever holds
--- the lock with others must not wait for that. Then nothing is leased, and the next look is due at once.
+-- Reserve from one queue, in a tenth of the statements of `exchange`. Falls back to `exchange` if
+-- anything is overdue, paused, limited or has dependencies. If that only shows after the shared
+-- lock was taken, it cannot fall back: `exchange` may need the exclusive lock, and waiting for it
+-- could deadlock. It then leases nothing and tells the worker to try again at once.
 CREATE OR REPLACE FUNCTION taskmq.reserve(
     p_now double precision, p_alone boolean, p_queue text, p_worker text, p_lease double precision,
     p_limit integer
@@ -37,10 +37,10 @@ BEGIN
         OR coalesce(least(v_next_due, v_head.deadlines[3]) <= v_now, false)
         OR v_top IS NOT NULL AND coalesce(taskmq.scan_hints() ? p_queue, false));
     IF v_is_plain AND v_top IS NOT NULL AND p_limit > 1 THEN
-        v_is_plain := NOT (taskmq.fitting(p_queue, NULL, p_limit, 0)).is_full;
+        v_is_plain := NOT (taskmq.fit_batch(p_queue, NULL, p_limit, 0)).is_full;
     END IF;
     IF NOT v_is_plain OR v_top IS NOT NULL AND p_limit > 0
-        AND NOT pg_try_advisory_xact_lock_shared(hashtext('taskmq'), 0)
+        AND NOT pg_try_advisory_xact_lock_shared(hashtext('taskmq'), {STORE_LOCK})
     THEN
         RETURN QUERY SELECT * FROM taskmq.exchange(
             p_now, p_alone, NULL, NULL, NULL, NULL, NULL, NULL, NULL,
@@ -52,13 +52,13 @@ BEGIN
         RETURN QUERY
             WITH leased AS (
                 UPDATE taskmq.jobs SET
-                    phase = 4, state = 'RUNNING', settled_as = NULL,
-                    token = greatest(token, seq << 20) + 1, handout = v_handout,
+                    phase = {RUNNING}, state = 'RUNNING', settled_as = NULL,
+                    token = greatest(token, seq << {DELIVERY_BITS}) + 1, handout = v_handout,
                     deliveries = deliveries + 1, lease_until = v_until, started_at = v_now,
                     worker = p_worker
                 WHERE ctid = ANY (ARRAY(
                     SELECT ctid FROM taskmq.jobs
-                    WHERE phase = 2 AND queue = p_queue
+                    WHERE phase = {READY} AND queue = p_queue
                     AND (expires_at IS NULL OR expires_at > v_now) AND limits IS NULL AND rank = 0
                     AND NOT EXISTS (SELECT 1 FROM taskmq.special)
                     ORDER BY priority DESC, rank, seq LIMIT p_limit FOR UPDATE SKIP LOCKED))
@@ -80,7 +80,7 @@ BEGIN
             v_next_due := v_now;
         END IF;
         v_top := CASE WHEN v_got = p_limit THEN (
-            SELECT priority FROM taskmq.jobs WHERE phase = 2 AND queue = p_queue
+            SELECT priority FROM taskmq.jobs WHERE phase = {READY} AND queue = p_queue
             ORDER BY priority DESC LIMIT 1) END;
     END IF;
     RETURN NEXT ('head', NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL, NULL,

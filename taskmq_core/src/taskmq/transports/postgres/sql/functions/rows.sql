@@ -1,11 +1,11 @@
--- What happens to one job. Each function takes its row and gives it back changed; `save` stores it.
+-- State changes of one job. Each function takes a row and returns it changed; `save` stores it.
 
--- In the end.
-CREATE OR REPLACE FUNCTION taskmq.ended(r taskmq.jobs, p_state text, p_now double precision)
+-- Move a job to a terminal state.
+CREATE OR REPLACE FUNCTION taskmq.finish_job(r taskmq.jobs, p_state text, p_now double precision)
 RETURNS taskmq.jobs LANGUAGE plpgsql AS $$
 BEGIN
     r.state := p_state;
-    r.phase := CASE WHEN p_state = 'FAILED' THEN 1 ELSE 5 END;
+    r.phase := CASE WHEN p_state = 'FAILED' THEN {DEAD} ELSE {FINISHED} END;
     r.finished_at := p_now;
     r.lease_until := NULL;
     r.purge_at := CASE WHEN p_state <> 'FAILED' THEN p_now + r.result_ttl END;
@@ -16,24 +16,24 @@ BEGIN
     RETURN r;
 END $$;
 
--- Into the queue again, unless somebody asked it to stop.
-CREATE OR REPLACE FUNCTION taskmq.queued(
+-- Return a job to its queue, or revoke it if cancellation was requested.
+CREATE OR REPLACE FUNCTION taskmq.requeue_job(
     r taskmq.jobs, p_state text, p_visible_at double precision, p_now double precision
 ) RETURNS taskmq.jobs LANGUAGE plpgsql AS $$
 BEGIN
     IF r.cancel_requested > 0 THEN
-        RETURN taskmq.ended(r, 'REVOKED', p_now);
+        RETURN taskmq.finish_job(r, 'REVOKED', p_now);
     END IF;
     r.state := p_state;
     r.visible_at := p_visible_at;
-    r.phase := CASE WHEN p_visible_at <= p_now THEN 2 ELSE 3 END;
+    r.phase := CASE WHEN p_visible_at <= p_now THEN {READY} ELSE {DELAYED} END;
     r.lease_until := NULL;
     r.gate := NULL;
     RETURN r;
 END $$;
 
--- Enter into the history how the attempt ended; the newest 20 entries are kept.
-CREATE OR REPLACE FUNCTION taskmq.noted(
+-- Append the end of the current attempt to the history, keeping the newest 20 entries.
+CREATE OR REPLACE FUNCTION taskmq.add_history(
     r taskmq.jobs, p_event text, p_now double precision, p_detail text
 ) RETURNS taskmq.jobs LANGUAGE plpgsql AS $$
 BEGIN
@@ -45,34 +45,34 @@ BEGIN
     RETURN r;
 END $$;
 
--- Into the dead letters. The text for its history is JSON.
-CREATE OR REPLACE FUNCTION taskmq.given_up(
+-- Dead-letter a job. `p_detail` is JSON.
+CREATE OR REPLACE FUNCTION taskmq.dead_letter(
     r taskmq.jobs, p_reason text, p_now double precision, p_failure text, p_detail text
 ) RETURNS taskmq.jobs LANGUAGE plpgsql AS $$
 BEGIN
-    r := taskmq.noted(r, 'dead', p_now, p_detail);
+    r := taskmq.add_history(r, 'dead', p_now, p_detail);
     r.dead_reason := p_reason;
     r.failure := coalesce(p_failure, r.failure);
-    RETURN taskmq.ended(r, 'FAILED', p_now);
+    RETURN taskmq.finish_job(r, 'FAILED', p_now);
 END $$;
 
--- A delivery came to nothing: run the job again, or make it a dead letter.
-CREATE OR REPLACE FUNCTION taskmq.lost(
-    r taskmq.jobs, p_event text, p_now double precision, p_visible_at double precision, p_why text
+-- Handle a lost delivery: requeue the job, or dead-letter it.
+CREATE OR REPLACE FUNCTION taskmq.lose_delivery(
+    r taskmq.jobs, p_event text, p_now double precision, p_visible_at double precision, p_reason_json text
 ) RETURNS taskmq.jobs LANGUAGE plpgsql AS $$
 BEGIN
     r.reclaims := r.reclaims + 1;
     IF r.cancel_requested > 0 THEN
-        RETURN taskmq.ended(r, 'REVOKED', p_now);
+        RETURN taskmq.finish_job(r, 'REVOKED', p_now);
     ELSIF r.on_receipt OR r.reclaims >= r.max_deliveries THEN
-        RETURN taskmq.given_up(r, 'worker_lost', p_now, NULL, '"worker_lost"');
+        RETURN taskmq.dead_letter(r, 'worker_lost', p_now, NULL, '"worker_lost"');
     END IF;
-    r := taskmq.noted(r, p_event, p_now, p_why);
-    RETURN taskmq.queued(r, 'QUEUED', p_visible_at, p_now);
+    r := taskmq.add_history(r, p_event, p_now, p_reason_json);
+    RETURN taskmq.requeue_job(r, 'QUEUED', p_visible_at, p_now);
 END $$;
 
--- Another envelope, with all that comes from it and may change.
-CREATE OR REPLACE FUNCTION taskmq.replaced(r taskmq.jobs, p_new json, p_envelope bytea)
+-- Replace a job's envelope and the columns derived from it.
+CREATE OR REPLACE FUNCTION taskmq.replace_envelope(r taskmq.jobs, p_new json, p_envelope bytea)
 RETURNS taskmq.jobs LANGUAGE plpgsql AS $$
 BEGIN
     IF (r.queue, r.priority) IS DISTINCT FROM (p_new->>'queue', (p_new->>'priority')::smallint) THEN
@@ -111,13 +111,14 @@ BEGIN
     WHERE seq = r.seq;
 END $$;
 
--- Jobs run no longer, each of one of these handouts. To be called when all of them are locked.
-CREATE OR REPLACE FUNCTION taskmq.let_off(p_handouts bigint[]) RETURNS void LANGUAGE plpgsql AS $$
+-- Decrement each reservation batch's count, and delete empty batches. `p_handouts` has one batch id
+-- (a row of `handouts`) for each job that stopped running. Lock all those jobs first.
+CREATE OR REPLACE FUNCTION taskmq.release_reservations(p_handouts bigint[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     r record;
     v_held integer;
 BEGIN
-    IF p_handouts[1] = ALL (p_handouts) THEN  -- as nearly always, and all that there was
+    IF p_handouts[1] = ALL (p_handouts) THEN  -- the usual case: one whole batch
         DELETE FROM taskmq.handouts WHERE id = p_handouts[1] AND held = cardinality(p_handouts);
         IF FOUND THEN
             RETURN;
@@ -133,7 +134,7 @@ BEGIN
     END LOOP;
 END $$;
 
--- Delete jobs, with all that belongs to them.
+-- Delete jobs and their related rows. Results that dependents still need are copied to `inputs`.
 CREATE OR REPLACE FUNCTION taskmq.remove(p_seqs bigint[]) RETURNS integer LANGUAGE plpgsql AS $$
 DECLARE
     v_count integer;
@@ -142,17 +143,17 @@ BEGIN
         INSERT INTO taskmq.inputs (parent, codec, data)
         SELECT id, result_codec, result FROM taskmq.jobs
         WHERE seq = ANY (p_seqs) AND result_codec IS NOT NULL
-        AND (SELECT true FROM taskmq.edges WHERE edges.parent = jobs.id AND edges.met = 1 LIMIT 1)
+        AND (SELECT true FROM taskmq.edges WHERE edges.parent = jobs.id AND edges.met = {EDGE_MET} LIMIT 1)
         ON CONFLICT (parent) DO NOTHING;
     END IF;
     WITH gone AS (
         DELETE FROM taskmq.jobs WHERE seq = ANY (p_seqs) RETURNING workflow, seq
-    ), left_ AS (
+    ), deleted_members AS (
         DELETE FROM taskmq.members USING gone
         WHERE members.workflow = ANY (ARRAY[gone.workflow]) AND members.seq = gone.seq
     )
     SELECT count(*) INTO v_count FROM gone;
-    PERFORM taskmq.let_go(p_seqs);
+    PERFORM taskmq.delete_inputs(p_seqs);
     IF EXISTS (SELECT 1 FROM taskmq.turns) THEN
         DELETE FROM taskmq.turns WHERE seq = ANY (p_seqs);
     END IF;

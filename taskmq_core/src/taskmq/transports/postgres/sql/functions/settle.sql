@@ -1,8 +1,8 @@
--- What workers say of their deliveries. A delivery is named by its job's id and its token, whose
--- upper bits are the job's place in the store. Outcomes: 0 done, 1 repeated, 2 lease lost.
+-- Apply settlements and extend leases. A delivery is identified by its job's id and its token,
+-- whose upper bits are the job's `seq`.
 
--- Successes, all at once. The results are one byte string; a codec of NULL means none. What they were
--- handed out in is in `freed`, to be let off.
+-- Apply acks in bulk. The results are concatenated in `p_blob`; a NULL codec means no result.
+-- `freed` has the jobs' reservation batches, for `release_reservations`.
 CREATE OR REPLACE FUNCTION taskmq.succeed(
     p_now double precision, p_ids text[], p_tokens bigint[], p_codecs text[], p_ends integer[],
     p_blob bytea, INOUT queues text[], INOUT ended text[], INOUT lanes taskmq.lane[],
@@ -11,17 +11,18 @@ CREATE OR REPLACE FUNCTION taskmq.succeed(
 DECLARE
     v_done integer[];
     v_limited text[];
-    v_forgotten bigint[];
+    v_without_ttl bigint[];
     v_dependent bigint[];
     v_names text[];
     v_parents text[];
-    v_unkept integer[];
+    v_unstored_results integer[];
     r record;
 BEGIN
     WITH done AS (
         UPDATE taskmq.jobs SET
-            -- What is handed out in order is not among that any more.
-            phase = CASE WHEN limits IS NULL AND rank = 0 THEN 4 ELSE 5 END,
+            -- Keeping the phase avoids index updates. A job with limits or a turn must leave the
+            -- `jobs_in_order` index, so its phase does change.
+            phase = CASE WHEN limits IS NULL AND rank = 0 THEN {RUNNING} ELSE {FINISHED} END,
             state = 'SUCCEEDED', settled_as = 'ack', finished_at = p_now,
             lease_until = NULL, failure = NULL, gate = NULL, parked_reason = NULL,
             parked_at = NULL, park_until = NULL, envelope = '',
@@ -30,7 +31,7 @@ BEGIN
                 THEN substring(p_blob FROM given.start + 1 FOR given.stop - given.start) END
         FROM unnest(p_ids, p_tokens, p_codecs, p_ends, array_prepend(0, p_ends[:cardinality(p_ends) - 1]))
             WITH ORDINALITY AS given (id, token, codec, stop, start, n)
-        WHERE jobs.seq = ANY (ARRAY[given.token >> 20]) AND jobs.token = given.token
+        WHERE jobs.seq = ANY (ARRAY[given.token >> {DELIVERY_BITS}]) AND jobs.token = given.token
         AND jobs.id || '' = given.id AND jobs.state = 'RUNNING'
         RETURNING given.n::integer AS n, jobs.seq, jobs.limits, jobs.queue, jobs.priority, jobs.result_ttl,
             jobs.dependencies, jobs.keep_result, jobs.handout
@@ -44,19 +45,19 @@ BEGIN
         array_agg(seq) FILTER (WHERE dependencies > 0),
         array_agg(json_build_array(limits, queue, priority)::text) FILTER (WHERE limits IS NOT NULL),
         array_agg(n) FILTER (WHERE NOT keep_result)
-    INTO v_done, freed, v_forgotten, v_dependent, v_limited, v_unkept
+    INTO v_done, freed, v_without_ttl, v_dependent, v_limited, v_unstored_results
     FROM done;
     IF cardinality(v_done) = cardinality(p_ids) THEN
         outcomes := NULL;  -- all done
     ELSE
         SELECT array_agg(CASE
-            WHEN g.n = ANY (v_done) THEN 0
-            WHEN jobs.state <> 'RUNNING' AND jobs.settled_as = 'ack' THEN 1
-            ELSE 2
+            WHEN g.n = ANY (v_done) THEN {SETTLED}
+            WHEN jobs.state <> 'RUNNING' AND jobs.settled_as = 'ack' THEN {REPEATED}
+            ELSE {LEASE_LOST}
         END ORDER BY g.n) INTO outcomes
         FROM unnest(p_ids, p_tokens) WITH ORDINALITY AS g (id, token, n)
         LEFT JOIN taskmq.jobs
-            ON jobs.seq = ANY (ARRAY[g.token >> 20]) AND jobs.token = g.token AND jobs.id || '' = g.id;
+            ON jobs.seq = ANY (ARRAY[g.token >> {DELIVERY_BITS}]) AND jobs.token = g.token AND jobs.id || '' = g.id;
     END IF;
     IF v_done IS NULL THEN
         RETURN;
@@ -65,34 +66,34 @@ BEGIN
                ELSE ARRAY(SELECT p_ids[n] FROM unnest(v_done) AS n) END;
     ended := ended || v_names;
     IF v_dependent IS NOT NULL THEN
-        PERFORM taskmq.let_go(v_dependent);
+        PERFORM taskmq.delete_inputs(v_dependent);
     END IF;
     IF EXISTS (SELECT 1 FROM taskmq.edges) THEN
-        IF v_unkept IS NOT NULL THEN
+        IF v_unstored_results IS NOT NULL THEN
             SELECT array_agg(DISTINCT parent) INTO v_parents FROM taskmq.edges
-            WHERE met = 0 AND parent = ANY (v_names);
+            WHERE met = {EDGE_UNMET} AND parent = ANY (v_names);
             INSERT INTO taskmq.inputs (parent, codec, data)
             SELECT p_ids[n], p_codecs[n], substring(
                 p_blob FROM 1 + CASE WHEN n > 1 THEN p_ends[n - 1] ELSE 0 END
                 FOR p_ends[n] - CASE WHEN n > 1 THEN p_ends[n - 1] ELSE 0 END
             )
-            FROM unnest(v_unkept) AS n
+            FROM unnest(v_unstored_results) AS n
             WHERE p_ids[n] = ANY (v_parents) AND p_codecs[n] IS NOT NULL
             ON CONFLICT (parent) DO NOTHING;
         END IF;
-        SELECT * INTO queues, ended FROM taskmq.feed(v_names, p_now, queues, ended);
+        SELECT * INTO queues, ended FROM taskmq.propagate_success(v_names, p_now, queues, ended);
     END IF;
-    IF v_forgotten IS NOT NULL THEN
-        PERFORM taskmq.remove(v_forgotten);
+    IF v_without_ttl IS NOT NULL THEN
+        PERFORM taskmq.remove(v_without_ttl);
     END IF;
     IF v_limited IS NOT NULL THEN
         FOR r IN SELECT x::json AS x FROM unnest(v_limited) AS x LOOP
-            lanes := lanes || taskmq.leave(r.x->>0, r.x->>1, (r.x->>2)::integer);
+            lanes := lanes || taskmq.lanes_to_refill(r.x->>0, r.x->>1, (r.x->>2)::integer);
         END LOOP;
     END IF;
 END $$;
 
--- Put a job behind all others in the store's order, with a new turn if it has one.
+-- Move a job to the end of the store order, with a new turn if it has one.
 CREATE OR REPLACE FUNCTION taskmq.move_to_end(r taskmq.jobs) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     v_seq CONSTANT bigint := nextval('taskmq.jobs_seq_seq');
@@ -107,11 +108,11 @@ BEGIN
     END IF;
     IF r.rank > 0 THEN
         DELETE FROM taskmq.turns WHERE seq = r.seq RETURNING * INTO t;
-        PERFORM taskmq.take_turn(v_seq, r.queue, r.priority, t.key, 1048576.0 / t.length);
+        PERFORM taskmq.assign_turn(v_seq, r.queue, r.priority, t.key, 1048576.0 / t.length);
     END IF;
 END $$;
 
--- Everything else, one by one. `blob` has the envelopes that replace others.
+-- Apply all other settlements, one by one. `p_blob` has their results and envelopes.
 CREATE OR REPLACE FUNCTION taskmq.settle_others(
     p_now double precision, p_settlements json, p_blob bytea, INOUT queues text[],
     INOUT ended text[], INOUT lanes taskmq.lane[], OUT outcomes integer[], OUT freed bigint[]
@@ -121,25 +122,25 @@ DECLARE
     r taskmq.jobs;
     v_kind text;
     v_lost text[] := '{}';
-    v_delegating json[] := '{}';  -- when all others are settled
+    v_delegating json[] := '{}';  -- processed after all others
     v_one record;
 BEGIN
     outcomes := '{}';
     freed := '{}';
     FOR s IN SELECT value FROM json_array_elements(p_settlements) WITH ORDINALITY AS e (value, n) ORDER BY n LOOP
         v_kind := s->>'kind';
-        -- By id: a job that has moved to the end is no longer at the place that its token names.
+        -- Look up by id: a job that moved to the end no longer has the `seq` in its token.
         SELECT * INTO r FROM taskmq.jobs
         WHERE id = s->>'id' AND token = (s->>'token')::bigint FOR UPDATE;
         IF NOT FOUND OR r.state <> 'RUNNING' THEN
-            outcomes := outcomes || CASE WHEN r.settled_as = v_kind THEN 1 ELSE 2 END;
+            outcomes := outcomes || CASE WHEN r.settled_as = v_kind THEN {REPEATED} ELSE {LEASE_LOST} END;
             CONTINUE;
         END IF;
-        outcomes := outcomes || 0;
+        outcomes := outcomes || {SETTLED};
         IF v_kind = 'ack' THEN
-            IF cardinality(v_lost) > 0 THEN  -- which may revoke this one
+            IF cardinality(v_lost) > 0 THEN  -- a fail-fast failure may revoke this job
                 SELECT * INTO queues, ended, lanes
-                FROM taskmq.lose(v_lost, p_now, queues, ended || v_lost, lanes);
+                FROM taskmq.handle_lost_jobs(v_lost, p_now, queues, ended || v_lost, lanes);
                 v_lost := '{}';
             END IF;
             IF s->'batch' IS NOT NULL THEN
@@ -158,7 +159,7 @@ BEGIN
             CONTINUE;
         END IF;
         IF r.limits IS NOT NULL THEN
-            lanes := lanes || taskmq.leave(r.limits, r.queue, r.priority);
+            lanes := lanes || taskmq.lanes_to_refill(r.limits, r.queue, r.priority);
         END IF;
         r.settled_as := v_kind;
         freed := freed || r.handout;
@@ -168,23 +169,23 @@ BEGIN
             r.park_until := NULL;
         END IF;
         IF s->'envelope' IS NOT NULL THEN
-            r := taskmq.replaced(r, s->'envelope', substring(
+            r := taskmq.replace_envelope(r, s->'envelope', substring(
                 p_blob FROM (s->>'start')::integer + 1 FOR (s->>'length')::integer
             ));
             IF r.limits IS NOT NULL THEN
-                lanes := lanes || taskmq.leave(r.limits, r.queue, r.priority);
+                lanes := lanes || taskmq.lanes_to_refill(r.limits, r.queue, r.priority);
             END IF;
         END IF;
         CASE v_kind
             WHEN 'retry' THEN
-                r := taskmq.noted(r, 'retry', p_now, s->>'detail');
+                r := taskmq.add_history(r, 'retry', p_now, s->>'detail');
                 r.failure := s->>'failure';
                 r.attempt := r.attempt + 1;
-                r := taskmq.queued(r, 'RETRYING', p_now + (s->>'delay')::double precision, p_now);
+                r := taskmq.requeue_job(r, 'RETRYING', p_now + (s->>'delay')::double precision, p_now);
             WHEN 'nack' THEN
-                r := taskmq.lost(r, 'nack', p_now, p_now + (s->>'delay')::double precision, s->>'detail');
+                r := taskmq.lose_delivery(r, 'nack', p_now, p_now + (s->>'delay')::double precision, s->>'detail');
             WHEN 'dead' THEN
-                r := taskmq.given_up(r, s->>'reason', p_now, s->>'failure', s->>'detail');
+                r := taskmq.dead_letter(r, s->>'reason', p_now, s->>'failure', s->>'detail');
             WHEN 'defer' THEN
                 r.deliveries := r.deliveries - 1;
                 IF s->>'park' IS NOT NULL THEN
@@ -192,20 +193,20 @@ BEGIN
                     r.parked_at := coalesce(r.parked_at, p_now);
                     r.park_until := r.parked_at + (s->>'park_ttl')::double precision;
                 END IF;
-                r := taskmq.queued(r, 'QUEUED', p_now + (s->>'delay')::double precision, p_now);
+                r := taskmq.requeue_job(r, 'QUEUED', p_now + (s->>'delay')::double precision, p_now);
             WHEN 'release' THEN
                 r.deliveries := r.deliveries - 1;
                 r.yields := r.yields + 1;
-                r := taskmq.queued(r, 'QUEUED', r.visible_at, p_now);
+                r := taskmq.requeue_job(r, 'QUEUED', r.visible_at, p_now);
                 IF r.limits IS NOT NULL AND r.state = 'QUEUED' THEN
-                    lanes := lanes || taskmq.leave(r.limits, r.queue, r.priority);
+                    lanes := lanes || taskmq.lanes_to_refill(r.limits, r.queue, r.priority);
                     queues := queues || taskmq.refund(r.limits);
                 END IF;
             WHEN 'delegate' THEN
                 IF r.cancel_requested > 0 THEN
-                    r := taskmq.ended(r, 'REVOKED', p_now);
+                    r := taskmq.finish_job(r, 'REVOKED', p_now);
                 ELSE
-                    r.phase := 0;
+                    r.phase := {WAITING};
                     r.state := 'WAITING';
                     r.lease_until := NULL;
                     r.gate := NULL;
@@ -213,15 +214,15 @@ BEGIN
                     v_delegating := v_delegating || s;
                 END IF;
             WHEN 'expire' THEN
-                r := taskmq.ended(r, 'EXPIRED', p_now);
+                r := taskmq.finish_job(r, 'EXPIRED', p_now);
             WHEN 'revoke' THEN
-                r := taskmq.ended(r, 'REVOKED', p_now);
+                r := taskmq.finish_job(r, 'REVOKED', p_now);
         END CASE;
         PERFORM taskmq.save(r);
-        IF r.phase IN (2, 3) AND (v_kind = 'retry' OR (s->>'behind')::boolean) THEN
+        IF r.phase IN ({READY}, {DELAYED}) AND (v_kind = 'retry' OR (s->>'behind')::boolean) THEN
             PERFORM taskmq.move_to_end(r);
         END IF;
-        IF r.phase IN (1, 5) THEN
+        IF r.phase IN ({DEAD}, {FINISHED}) THEN
             v_lost := v_lost || r.id;
         ELSE
             queues := queues || r.queue;
@@ -229,16 +230,16 @@ BEGIN
     END LOOP;
     IF cardinality(v_lost) > 0 THEN
         SELECT * INTO queues, ended, lanes
-        FROM taskmq.lose(v_lost, p_now, queues, ended || v_lost, lanes);
+        FROM taskmq.handle_lost_jobs(v_lost, p_now, queues, ended || v_lost, lanes);
     END IF;
     FOREACH s IN ARRAY v_delegating LOOP
         SELECT * INTO queues, ended FROM taskmq.delegate(
-            (s->>'token')::bigint >> 20, s->>'to', p_now, s->'batch', taskmq.batch_of(s, p_blob),
+            (s->>'token')::bigint >> {DELIVERY_BITS}, s->>'to', p_now, s->'batch', taskmq.batch_of(s, p_blob),
             queues, ended);
     END LOOP;
 END $$;
 
--- Let leases end later: the id, the token and `cancel_requested` of those that are held.
+-- Extend leases. Returns the id, token and `cancel_requested` of each that is still held.
 CREATE OR REPLACE FUNCTION taskmq.extend(
     p_now double precision, p_lease double precision, p_ids text[], p_tokens bigint[]
 ) RETURNS TABLE (id text, token bigint, asked integer) LANGUAGE plpgsql
@@ -255,7 +256,7 @@ BEGIN
         SELECT jobs.seq, jobs.handout
         FROM (SELECT DISTINCT * FROM unnest(p_ids, p_tokens)) AS g (id, token)
         JOIN taskmq.jobs
-            ON jobs.seq = ANY (ARRAY[g.token >> 20]) AND jobs.token = g.token AND jobs.id || '' = g.id
+            ON jobs.seq = ANY (ARRAY[g.token >> {DELIVERY_BITS}]) AND jobs.token = g.token AND jobs.id || '' = g.id
             AND jobs.state = 'RUNNING'
         ORDER BY jobs.seq + 0 FOR UPDATE OF jobs
     )
@@ -272,5 +273,5 @@ BEGIN
             WHERE jobs.seq = ANY (r.seqs)
             RETURNING jobs.id, jobs.token, jobs.cancel_requested::integer;
     END LOOP;
-    PERFORM taskmq.let_off(v_freed);
+    PERFORM taskmq.release_reservations(v_freed);
 END $$;

@@ -1,6 +1,6 @@
--- Housekeeping that no worker waits for, and what people do to jobs that nobody runs.
+-- Periodic maintenance and administrative operations.
 
--- At most so many jobs of each kind. The report, as JSON.
+-- Run maintenance on at most `p_limit` jobs of each kind. Returns the report as JSON.
 CREATE OR REPLACE FUNCTION taskmq.maintain(p_now double precision, p_alone boolean, p_limit integer)
 RETURNS text LANGUAGE plpgsql
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off
@@ -13,7 +13,7 @@ DECLARE
     v_reclaimed integer;
     v_dropped json[];
     v_expired json[];
-    v_forsaken json[] := '{}';
+    v_parked_too_long json[] := '{}';
     v_lost text[] := '{}';
     v_seqs bigint[];
     v_purged integer := 0;
@@ -22,28 +22,28 @@ DECLARE
     v_ready text[];
     v_later text[];
 BEGIN
-    PERFORM taskmq.enter(p_alone);
+    PERFORM taskmq.lock_store(p_alone);
     p_now := coalesce(p_now, extract(epoch FROM clock_timestamp()));
     SELECT * INTO v_changed, v_ended, v_lanes, v_reclaimed, v_dropped
     FROM taskmq.reclaim_overdue(NULL, p_now, p_limit, v_changed, v_ended, v_lanes);
     SELECT * INTO v_changed, v_ended, v_lanes, v_expired
     FROM taskmq.drop_expired(NULL, p_now, p_limit, v_changed, v_ended, v_lanes);
     FOR r IN
-        SELECT * FROM taskmq.jobs WHERE park_until <= p_now AND phase IN (-1, 2, 3)
+        SELECT * FROM taskmq.jobs WHERE park_until <= p_now AND phase IN ({HELD}, {READY}, {DELAYED})
         ORDER BY park_until LIMIT p_limit FOR UPDATE SKIP LOCKED
     LOOP
         IF r.limits IS NOT NULL THEN
-            v_lanes := v_lanes || taskmq.leave(r.limits, r.queue, r.priority);
+            v_lanes := v_lanes || taskmq.lanes_to_refill(r.limits, r.queue, r.priority);
         END IF;
         v_lost := v_lost || r.id;
-        r := taskmq.given_up(r, coalesce(r.parked_reason, 'parked'), p_now, NULL,
+        r := taskmq.dead_letter(r, coalesce(r.parked_reason, 'parked'), p_now, NULL,
             to_json(coalesce(r.parked_reason, 'parked'))::text);
-        v_forsaken := v_forsaken || json_build_array(r.id, r.task, r.queue, r.dead_reason);
+        v_parked_too_long := v_parked_too_long || json_build_array(r.id, r.task, r.queue, r.dead_reason);
         PERFORM taskmq.save(r);
     END LOOP;
     IF cardinality(v_lost) > 0 THEN
         SELECT * INTO v_changed, v_ended, v_lanes
-        FROM taskmq.lose(v_lost, p_now, v_changed, v_ended || v_lost, v_lanes);
+        FROM taskmq.handle_lost_jobs(v_lost, p_now, v_changed, v_ended || v_lost, v_lanes);
     END IF;
     IF cardinality(v_lanes) > 0 THEN
         SELECT * INTO v_ready, v_later FROM taskmq.refill(v_lanes, p_now);
@@ -54,7 +54,7 @@ BEGIN
         ORDER BY purge_at LIMIT p_limit FOR UPDATE SKIP LOCKED
     )
     SELECT coalesce(array_agg(seq), '{}') INTO v_seqs FROM over;
-    v_seqs := v_seqs || taskmq.outdated(p_now, p_limit - cardinality(v_seqs));
+    v_seqs := v_seqs || taskmq.take_past_retention(p_now, p_limit - cardinality(v_seqs));
     IF cardinality(v_seqs) > 0 THEN
         v_purged := taskmq.remove(v_seqs);
     END IF;
@@ -81,15 +81,15 @@ BEGIN
     PERFORM taskmq.announce('w', v_changed, v_ended);
     RETURN json_build_object(
         'reclaimed', v_reclaimed, 'expired', cardinality(v_expired), 'purged', v_purged,
-        'dead', cardinality(v_forsaken)
+        'dead', cardinality(v_parked_too_long)
             + (SELECT count(*) FROM unnest(v_dropped) AS d WHERE d->>3 <> 'revoked'),
         'keys_purged', v_keys,
-        'workers_forgotten', v_workers, 'dropped', v_dropped || v_expired || v_forsaken
+        'workers_forgotten', v_workers, 'dropped', v_dropped || v_expired || v_parked_too_long
     )::text;
 END $$;
 
--- Jobs that have succeeded and are kept no longer, locked and taken out of their lists.
-CREATE OR REPLACE FUNCTION taskmq.outdated(p_now double precision, p_limit integer)
+-- Lock the succeeded jobs whose retention has ended, and remove them from the `finished` lists.
+CREATE OR REPLACE FUNCTION taskmq.take_past_retention(p_now double precision, p_limit integer)
 RETURNS bigint[] LANGUAGE plpgsql AS $$
 DECLARE
     f record;
@@ -119,7 +119,7 @@ BEGIN
     RETURN v_all;
 END $$;
 
--- Take jobs out, or ask them to stop. The ids of those that were open.
+-- Revoke unstarted jobs, and ask running jobs to stop. Returns the ids that were unfinished.
 CREATE OR REPLACE FUNCTION taskmq.revoke(p_now double precision, p_ids text[], p_how integer, p_by text)
 RETURNS text[] LANGUAGE plpgsql
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off
@@ -130,8 +130,8 @@ DECLARE
     v_ended text[];
     v_lanes taskmq.lane[];
 BEGIN
-    PERFORM taskmq.enter(true);
-    SELECT * INTO v_queues, v_ended, v_lanes, v_open FROM taskmq.take_out(
+    PERFORM taskmq.lock_store(true);
+    SELECT * INTO v_queues, v_ended, v_lanes, v_open FROM taskmq.revoke_jobs(
         coalesce(p_now, extract(epoch FROM clock_timestamp())), p_ids, p_how, p_by, '{}', '{}', '{}');
     IF cardinality(v_lanes) > 0 THEN
         v_queues := v_queues || (taskmq.refill(
@@ -141,20 +141,20 @@ BEGIN
     RETURN v_open;
 END $$;
 
--- Delete those of these jobs that are in one of some states; how many there were.
+-- Delete the given jobs that are in one of these states. Returns their number.
 CREATE OR REPLACE FUNCTION taskmq.delete_in(p_ids text[], p_states text[])
 RETURNS integer LANGUAGE plpgsql
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off
 SET enable_hashjoin = off SET enable_mergejoin = off SET jit = off AS $$
 BEGIN
-    PERFORM taskmq.enter(true);
+    PERFORM taskmq.lock_store(true);
     PERFORM taskmq.announce('w', NULL, p_ids);
     RETURN taskmq.remove(ARRAY(
         SELECT seq FROM taskmq.jobs WHERE id = ANY (p_ids) AND state = ANY (p_states)
         ORDER BY seq + 0 FOR UPDATE));
 END $$;
 
--- Delete what waits in a queue, and free its keys; how many there were.
+-- Delete a queue's ready, delayed and held jobs, and release their keys. Returns their number.
 CREATE OR REPLACE FUNCTION taskmq.purge(p_now double precision, p_queue text)
 RETURNS integer LANGUAGE plpgsql
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off
@@ -164,10 +164,10 @@ DECLARE
     v_ids text[];
     v_queues text[];
 BEGIN
-    PERFORM taskmq.enter(true);
+    PERFORM taskmq.lock_store(true);
     p_now := coalesce(p_now, extract(epoch FROM clock_timestamp()));
     WITH found AS (
-        SELECT seq, id FROM taskmq.jobs WHERE queue = p_queue AND phase IN (-1, 2, 3)
+        SELECT seq, id FROM taskmq.jobs WHERE queue = p_queue AND phase IN ({HELD}, {READY}, {DELAYED})
         ORDER BY seq FOR UPDATE
     )
     SELECT array_agg(seq), array_agg(id) INTO v_seqs, v_ids FROM found;
@@ -177,12 +177,12 @@ BEGIN
     DELETE FROM taskmq.keys WHERE key = ANY (ARRAY(
         SELECT key FROM taskmq.jobs WHERE seq = ANY (v_seqs)
     )) AND job_id = ANY (v_ids);
-    SELECT * INTO v_queues, v_ids FROM taskmq.spread(v_ids, p_now, '{}', v_ids);
+    SELECT * INTO v_queues, v_ids FROM taskmq.propagate_failure(v_ids, p_now, '{}', v_ids);
     PERFORM taskmq.announce('w', v_queues, v_ids);
     RETURN taskmq.remove(v_seqs);
 END $$;
 
--- Queue dead letters again. `p_new` has the envelope of some, by job id. The ids of those.
+-- Requeue dead letters. `p_new` has replacement envelopes by job id. Returns the replayed ids.
 CREATE OR REPLACE FUNCTION taskmq.replay(
     p_now double precision, p_ids text[], p_new json, p_blob bytea
 ) RETURNS text[] LANGUAGE plpgsql
@@ -194,17 +194,17 @@ DECLARE
     v_replayed text[] := '{}';
     v_queues text[] := '{}';
 BEGIN
-    PERFORM taskmq.enter(true);
+    PERFORM taskmq.lock_store(true);
     p_now := coalesce(p_now, extract(epoch FROM clock_timestamp()));
     FOR r IN
-        SELECT * FROM taskmq.jobs WHERE id = ANY (p_ids) AND phase + 0 = 1 ORDER BY seq + 0 FOR UPDATE
+        SELECT * FROM taskmq.jobs WHERE id = ANY (p_ids) AND phase + 0 = {DEAD} ORDER BY seq + 0 FOR UPDATE
     LOOP
         v_new := p_new->r.id;
         IF v_new IS NOT NULL THEN
-            r := taskmq.replaced(r, v_new, substring(
+            r := taskmq.replace_envelope(r, v_new, substring(
                 p_blob FROM (v_new->>'start')::integer + 1 FOR (v_new->>'length')::integer));
         END IF;
-        r := taskmq.noted(r, 'replay', p_now, '""');
+        r := taskmq.add_history(r, 'replay', p_now, '""');
         r.attempt := 1;
         r.deliveries := 0;
         r.reclaims := 0;
@@ -217,19 +217,19 @@ BEGIN
         r.cancel_requested := 0;
         r.revoked_by := NULL;
         r.revoked_at := NULL;
-        r := taskmq.queued(r, 'QUEUED', p_now, p_now);
+        r := taskmq.requeue_job(r, 'QUEUED', p_now, p_now);
         PERFORM taskmq.save(r);
         v_replayed := v_replayed || r.id;
         v_queues := v_queues || r.queue;
     END LOOP;
     IF cardinality(v_replayed) > 0 THEN
-        PERFORM taskmq.restore(v_replayed);
+        PERFORM taskmq.restore_dependents(v_replayed);
         PERFORM taskmq.announce('w', v_queues, NULL);
     END IF;
     RETURN v_replayed;
 END $$;
 
--- Parked jobs of these tasks, which are visible later, are visible now; how many.
+-- Make the parked jobs of these tasks visible now. Returns their number.
 CREATE OR REPLACE FUNCTION taskmq.unpark(p_now double precision, p_tasks text[])
 RETURNS integer LANGUAGE plpgsql
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off
@@ -242,8 +242,8 @@ BEGIN
         RETURN 0;
     END IF;
     WITH moved AS (
-        UPDATE taskmq.jobs SET phase = 2, visible_at = p_now
-        WHERE park_until IS NOT NULL AND phase + 0 = 3 AND visible_at > p_now AND task = ANY (p_tasks)
+        UPDATE taskmq.jobs SET phase = {READY}, visible_at = p_now
+        WHERE park_until IS NOT NULL AND phase + 0 = {DELAYED} AND visible_at > p_now AND task = ANY (p_tasks)
         RETURNING queue
     )
     SELECT array_agg(queue) INTO v_queues FROM moved;
@@ -251,7 +251,7 @@ BEGIN
     RETURN coalesce(cardinality(v_queues), 0);
 END $$;
 
--- Take back what a worker holds whose process has ended, if the registry still has this entry.
+-- Reclaim the jobs of a dead worker, if the registry still has this entry.
 CREATE OR REPLACE FUNCTION taskmq.reclaim_from(p_now double precision, p_worker text, p_record text)
 RETURNS text LANGUAGE plpgsql
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off
@@ -265,13 +265,13 @@ DECLARE
     v_ready text[];
     v_later text[];
 BEGIN
-    PERFORM taskmq.enter(true);
+    PERFORM taskmq.lock_store(true);
     p_now := coalesce(p_now, extract(epoch FROM clock_timestamp()));
     DELETE FROM taskmq.workers WHERE id = p_worker AND record = p_record;
     IF NOT FOUND THEN
         RETURN json_build_object('taken', 0, 'dropped', '[]'::json)::text;
     END IF;
-    SELECT * INTO v_changed, v_ended, v_lanes, v_taken, v_dropped FROM taskmq.take_back(
+    SELECT * INTO v_changed, v_ended, v_lanes, v_taken, v_dropped FROM taskmq.reclaim_jobs(
         ARRAY(
             SELECT jobs.seq
             FROM taskmq.handouts
@@ -285,7 +285,7 @@ BEGIN
     RETURN json_build_object('taken', v_taken, 'dropped', v_dropped)::text;
 END $$;
 
--- End a pause, and wake whoever listens to the queue.
+-- Resume a queue, and wake its listeners.
 CREATE OR REPLACE FUNCTION taskmq.resume(p_queue text) RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     DELETE FROM taskmq.paused WHERE queue = p_queue;
@@ -296,13 +296,13 @@ BEGIN
     RETURN true;
 END $$;
 
--- Let nobody reserve a job of a workflow. Alone: whoever reserves has to see it, and once it is
--- committed nobody reserves who has not.
+-- Pause a workflow. The exclusive lock ensures that every reservation after the commit sees the
+-- pause.
 CREATE OR REPLACE FUNCTION taskmq.pause_workflow(
     p_now double precision, p_workflow text, p_by text, p_reason text
 ) RETURNS boolean LANGUAGE plpgsql SET enable_seqscan = off AS $$
 BEGIN
-    PERFORM taskmq.enter(true);
+    PERFORM taskmq.lock_store(true);
     INSERT INTO taskmq.paused_workflows (workflow, by, paused_at, reason)
     SELECT p_workflow, p_by, taskmq.instant(p_now), p_reason
     WHERE EXISTS (SELECT 1 FROM taskmq.members WHERE workflow = p_workflow)
@@ -310,19 +310,20 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- End a pause, and give what it held its places back. Alone, lest somebody hold more meanwhile.
+-- Resume a workflow and release its held jobs. The exclusive lock keeps more from being held
+-- meanwhile.
 CREATE OR REPLACE FUNCTION taskmq.resume_workflow(p_workflow text)
 RETURNS boolean LANGUAGE plpgsql SET enable_seqscan = off AS $$
 DECLARE
     v_queues text[];
 BEGIN
-    PERFORM taskmq.enter(true);
+    PERFORM taskmq.lock_store(true);
     DELETE FROM taskmq.paused_workflows WHERE workflow = p_workflow;
     IF NOT FOUND THEN
         RETURN false;
     END IF;
     WITH opened AS (
-        UPDATE taskmq.jobs SET phase = 2, gate = NULL WHERE gate = 'held workflow:' || p_workflow
+        UPDATE taskmq.jobs SET phase = {READY}, gate = NULL WHERE gate = 'held workflow:' || p_workflow
         RETURNING queue
     )
     SELECT array_agg(DISTINCT queue) INTO v_queues FROM opened;
@@ -330,8 +331,8 @@ BEGIN
     RETURN true;
 END $$;
 
--- Write documents, each only where the stored one has the revision that is expected (NULL: there is
--- none); which were written. Data of NULL deletes.
+-- Write each document if it has the expected revision (NULL: it must not exist). NULL data deletes
+-- it. Returns whether each was written.
 CREATE OR REPLACE FUNCTION taskmq.write_documents(
     p_kinds text[], p_names text[], p_data bytea[], p_revisions text[], p_expected text[]
 ) RETURNS boolean[] LANGUAGE plpgsql AS $$
@@ -339,8 +340,8 @@ DECLARE
     v_written boolean[] := '{}';
     v_kinds text[] := '{}';
 BEGIN
-    -- One after the other: two who write the same documents in another order wait for each other.
-    PERFORM pg_advisory_xact_lock(hashtext('taskmq'), 5);
+    -- Serialize writers, which could otherwise deadlock by writing documents in different orders.
+    PERFORM pg_advisory_xact_lock(hashtext('taskmq'), {DOCUMENT_WRITERS_LOCK});
     FOR i IN 1 .. cardinality(p_kinds) LOOP
         IF p_data[i] IS NULL AND p_expected[i] IS NULL THEN
             v_written := v_written || NOT EXISTS (
@@ -361,7 +362,7 @@ BEGIN
             v_kinds := v_kinds || p_kinds[i];
         END IF;
     END LOOP;
-    IF cardinality(v_kinds) > 0 AND NOT pg_try_advisory_xact_lock(hashtext('taskmq'), 4) THEN
+    IF cardinality(v_kinds) > 0 AND NOT pg_try_advisory_xact_lock(hashtext('taskmq'), {DOCUMENT_LISTENERS_LOCK}) THEN
         PERFORM pg_notify('taskmq' || '.kinds', (SELECT json_agg(DISTINCT kind)::text FROM unnest(v_kinds) AS kind));
     END IF;
     RETURN v_written;

@@ -1,8 +1,7 @@
--- What settlements do to workflows: jobs that are added to them, and jobs that delegate. A batch is an
--- object with the values of `accept`, apart from the envelopes. Whoever calls these is alone in the
--- store, or will be.
+-- Settlements that spawn jobs or delegate. A batch is a JSON object with the arguments of
+-- `store_batch`, except the envelopes. These functions take the exclusive lock.
 
--- The envelopes of the jobs that come with a settlement, behind what it has itself.
+-- The envelopes of a settlement's spawned jobs, which follow its own data in the blob.
 CREATE OR REPLACE FUNCTION taskmq.batch_of(p_settlement json, p_blob bytea)
 RETURNS bytea LANGUAGE sql IMMUTABLE AS $$
     SELECT substring(
@@ -11,18 +10,18 @@ RETURNS bytea LANGUAGE sql IMMUTABLE AS $$
 $$;
 
 -- Store the jobs of a settlement. Without hash joins, matching the arrays of a batch is quadratic.
-CREATE OR REPLACE FUNCTION taskmq.accept_batch(p_now double precision, p_batch json, p_data bytea)
+CREATE OR REPLACE FUNCTION taskmq.store_spawned(p_now double precision, p_batch json, p_data bytea)
 RETURNS void LANGUAGE plpgsql SET enable_hashjoin = on AS $$
 BEGIN
-    PERFORM taskmq.need_alone();
-    PERFORM taskmq.accept(
+    PERFORM taskmq.require_exclusive_lock();
+    PERFORM taskmq.store_batch(
         p_now, (p_batch->>'ids')::text[], (p_batch->>'shape')::integer[], (p_batch->>'shapes')::json,
         (p_batch->>'ends')::integer[], p_data, (p_batch->>'links')::json,
         (p_batch->>'children')::integer[], (p_batch->>'parents')::text[], true);
 END $$;
 
--- Some jobs have just begun to wait for these, which may have ended before, or are not there.
-CREATE OR REPLACE FUNCTION taskmq.tell(
+-- Process new edges to these jobs, which may already have ended or may not exist.
+CREATE OR REPLACE FUNCTION taskmq.resolve_new_edges(
     p_parents text[], p_now double precision, INOUT queues text[], INOUT ended text[]
 ) LANGUAGE plpgsql AS $$
 DECLARE
@@ -33,21 +32,21 @@ BEGIN
         array_agg(given.id) FILTER (WHERE state IS DISTINCT FROM 'SUCCEEDED')
     INTO v_succeeded, v_lost
     FROM unnest(p_parents) AS given (id) LEFT JOIN taskmq.jobs ON jobs.id = ANY (ARRAY[given.id])
-    WHERE phase IS NULL OR phase IN (1, 5) OR state = 'SUCCEEDED';
+    WHERE phase IS NULL OR phase IN ({DEAD}, {FINISHED}) OR state = 'SUCCEEDED';
     IF v_succeeded IS NOT NULL THEN
         INSERT INTO taskmq.inputs (parent, codec, data)
         SELECT id, result_codec, result FROM taskmq.jobs
         WHERE id = ANY (v_succeeded) AND result_codec IS NOT NULL
         ON CONFLICT (parent) DO NOTHING;
-        SELECT * INTO queues, ended FROM taskmq.feed(v_succeeded, p_now, queues, ended);
+        SELECT * INTO queues, ended FROM taskmq.propagate_success(v_succeeded, p_now, queues, ended);
     END IF;
     IF v_lost IS NOT NULL THEN
-        SELECT * INTO queues, ended FROM taskmq.spread(v_lost, p_now, queues, ended);
+        SELECT * INTO queues, ended FROM taskmq.propagate_failure(v_lost, p_now, queues, ended);
     END IF;
 END $$;
 
--- Store jobs; whoever waits for the one that spawned them waits for them, too, and so do those that wait
--- for one that has delegated to it, which itself does not.
+-- Store spawned jobs, and make the spawner's dependents wait for them too. If a dependent has
+-- delegated to the spawner, that dependent's own dependents wait instead.
 CREATE OR REPLACE FUNCTION taskmq.spawn(
     p_id text, p_now double precision, p_batch json, p_data bytea, INOUT queues text[],
     INOUT ended text[]
@@ -55,27 +54,27 @@ CREATE OR REPLACE FUNCTION taskmq.spawn(
 DECLARE
     v_spawned text[] := (p_batch->>'ids')::text[];
 BEGIN
-    PERFORM taskmq.accept_batch(p_now, p_batch, p_data);
+    PERFORM taskmq.store_spawned(p_now, p_batch, p_data);
     WITH RECURSIVE spawners (id) AS (
         SELECT p_id COLLATE "C"
         UNION
         SELECT jobs.id
         FROM spawners
         CROSS JOIN LATERAL (
-            SELECT child FROM taskmq.edges WHERE parent = spawners.id AND met = 0 OFFSET 0
+            SELECT child FROM taskmq.edges WHERE parent = spawners.id AND met = {EDGE_UNMET} OFFSET 0
         ) AS edges
         JOIN taskmq.jobs
-            ON jobs.seq = ANY (ARRAY[edges.child]) AND jobs.phase + 0 = 0
+            ON jobs.seq = ANY (ARRAY[edges.child]) AND jobs.phase + 0 = {WAITING}
             AND jobs.delegated_to = spawners.id
     ), joined AS (
         INSERT INTO taskmq.edges (parent, child, met)
-        SELECT DISTINCT spawned.id, edges.child, 0
+        SELECT DISTINCT spawned.id, edges.child, {EDGE_UNMET}
         FROM spawners
         CROSS JOIN LATERAL (
-            SELECT child FROM taskmq.edges WHERE parent = spawners.id AND met = 0 OFFSET 0
+            SELECT child FROM taskmq.edges WHERE parent = spawners.id AND met = {EDGE_UNMET} OFFSET 0
         ) AS edges
         JOIN taskmq.jobs
-            ON jobs.seq = ANY (ARRAY[edges.child]) AND jobs.phase + 0 = 0
+            ON jobs.seq = ANY (ARRAY[edges.child]) AND jobs.phase + 0 = {WAITING}
             AND jobs.delegated_to IS DISTINCT FROM spawners.id
         JOIN taskmq.jobs AS spawned ON spawned.id = ANY (v_spawned)
         ON CONFLICT DO NOTHING
@@ -85,20 +84,20 @@ BEGIN
     FROM (SELECT child, count(*) AS number FROM joined GROUP BY child) AS counted
     WHERE seq = ANY (ARRAY[child]);
     IF FOUND THEN
-        SELECT * INTO queues, ended FROM taskmq.tell(v_spawned, p_now, queues, ended);
+        SELECT * INTO queues, ended FROM taskmq.resolve_new_edges(v_spawned, p_now, queues, ended);
     END IF;
 END $$;
 
--- Store jobs, and let a job, which is WAITING already, wait for one of them.
+-- Store jobs, and make a job that is already WAITING depend on one of them.
 CREATE OR REPLACE FUNCTION taskmq.delegate(
     p_seq bigint, p_to text, p_now double precision, p_batch json, p_data bytea,
     INOUT queues text[], INOUT ended text[]
 ) LANGUAGE plpgsql AS $$
 BEGIN
-    PERFORM taskmq.accept_batch(p_now, p_batch, p_data);
-    PERFORM taskmq.let_go(ARRAY[p_seq]);
+    PERFORM taskmq.store_spawned(p_now, p_batch, p_data);
+    PERFORM taskmq.delete_inputs(ARRAY[p_seq]);
     UPDATE taskmq.jobs SET pending = 1, dependencies = 1, run_if = NULL, delegated_to = p_to
     WHERE seq = p_seq;
-    INSERT INTO taskmq.edges (parent, child, met) VALUES (p_to, p_seq, 0);
-    SELECT * INTO queues, ended FROM taskmq.tell(ARRAY[p_to], p_now, queues, ended);
+    INSERT INTO taskmq.edges (parent, child, met) VALUES (p_to, p_seq, {EDGE_UNMET});
+    SELECT * INTO queues, ended FROM taskmq.resolve_new_edges(ARRAY[p_to], p_now, queues, ended);
 END $$;

@@ -1,8 +1,8 @@
--- The housekeeping that comes before handing out deliveries.
+-- Process expired leases and expired jobs, before reserving and during maintenance.
 
--- Take back running jobs. What ended so, as [id, task, queue, reason].
-CREATE OR REPLACE FUNCTION taskmq.take_back(
-    p_seqs bigint[], p_now double precision, p_why text, INOUT queues text[], INOUT ended text[],
+-- Reclaim running jobs. `dropped` has [id, task, queue, reason] for each that this ends.
+CREATE OR REPLACE FUNCTION taskmq.reclaim_jobs(
+    p_seqs bigint[], p_now double precision, p_reason_json text, INOUT queues text[], INOUT ended text[],
     INOUT lanes taskmq.lane[], OUT taken integer, OUT dropped json[]
 ) LANGUAGE plpgsql AS $$
 DECLARE
@@ -19,11 +19,11 @@ BEGIN
         r.parked_at := NULL;
         r.park_until := NULL;
         IF r.limits IS NOT NULL THEN
-            lanes := lanes || taskmq.leave(r.limits, r.queue, r.priority);
+            lanes := lanes || taskmq.lanes_to_refill(r.limits, r.queue, r.priority);
         END IF;
-        r := taskmq.lost(r, 'reclaim', p_now, least(p_now, r.lease_until), p_why);
+        r := taskmq.lose_delivery(r, 'reclaim', p_now, least(p_now, r.lease_until), p_reason_json);
         PERFORM taskmq.save(r);
-        IF r.phase IN (1, 5) THEN
+        IF r.phase IN ({DEAD}, {FINISHED}) THEN
             dropped := dropped
                 || json_build_array(r.id, r.task, r.queue, coalesce(r.dead_reason, 'revoked'));
             v_lost := v_lost || r.id;
@@ -31,14 +31,14 @@ BEGIN
             queues := queues || r.queue;
         END IF;
     END LOOP;
-    PERFORM taskmq.let_off(v_freed);
+    PERFORM taskmq.release_reservations(v_freed);
     IF cardinality(v_lost) > 0 THEN
         SELECT * INTO queues, ended, lanes
-        FROM taskmq.lose(v_lost, p_now, queues, ended || v_lost, lanes);
+        FROM taskmq.handle_lost_jobs(v_lost, p_now, queues, ended || v_lost, lanes);
     END IF;
 END $$;
 
--- Take back jobs of some queues (NULL: all) whose lease has ended.
+-- Reclaim the jobs of these queues (NULL: all) whose lease has ended.
 CREATE OR REPLACE FUNCTION taskmq.reclaim_overdue(
     p_queues text[], p_now double precision, p_limit integer, INOUT queues text[],
     INOUT ended text[], INOUT lanes taskmq.lane[], OUT taken integer, OUT dropped json[]
@@ -60,11 +60,11 @@ BEGIN
     dropped := '{}';
     IF v_seqs IS NOT NULL THEN
         SELECT * INTO queues, ended, lanes, taken, dropped
-        FROM taskmq.take_back(v_seqs, p_now, '"its lease ended"', queues, ended, lanes);
+        FROM taskmq.reclaim_jobs(v_seqs, p_now, '"its lease ended"', queues, ended, lanes);
     END IF;
 END $$;
 
--- End jobs of some queues (NULL: all) that nobody started in time.
+-- Expire the jobs of these queues (NULL: all) that did not start in time.
 CREATE OR REPLACE FUNCTION taskmq.drop_expired(
     p_queues text[], p_now double precision, p_limit integer, INOUT queues text[],
     INOUT ended text[], INOUT lanes taskmq.lane[], OUT dropped json[]
@@ -77,24 +77,24 @@ BEGIN
     dropped := '{}';
     FOR r IN
         SELECT seq, id, task, queue, priority, limits, phase FROM taskmq.jobs
-        WHERE phase IN (-1, 0, 2, 3) AND expires_at IS NOT NULL AND expires_at <= p_now
+        WHERE phase IN ({HELD}, {WAITING}, {READY}, {DELAYED}) AND expires_at IS NOT NULL AND expires_at <= p_now
         AND (p_queues IS NULL OR queue = ANY (p_queues))
         ORDER BY expires_at LIMIT p_limit FOR UPDATE SKIP LOCKED
     LOOP
         v_seqs := v_seqs || r.seq;
         v_ids := v_ids || r.id;
         dropped := dropped || json_build_array(r.id, r.task, r.queue, 'expired');
-        IF r.limits IS NOT NULL AND r.phase <> 0 THEN
-            lanes := lanes || taskmq.leave(r.limits, r.queue, r.priority);
+        IF r.limits IS NOT NULL AND r.phase <> {WAITING} THEN
+            lanes := lanes || taskmq.lanes_to_refill(r.limits, r.queue, r.priority);
         END IF;
     END LOOP;
     IF cardinality(v_seqs) > 0 THEN
         UPDATE taskmq.jobs SET
-            phase = 5, state = 'EXPIRED', finished_at = p_now, purge_at = p_now + result_ttl,
+            phase = {FINISHED}, state = 'EXPIRED', finished_at = p_now, purge_at = p_now + result_ttl,
             gate = NULL, parked_reason = NULL, parked_at = NULL, park_until = NULL
         WHERE seq = ANY (v_seqs);
-        PERFORM taskmq.forfeit(v_seqs);
+        PERFORM taskmq.refund_turns(v_seqs);
         SELECT * INTO queues, ended, lanes
-        FROM taskmq.lose(v_ids, p_now, queues, ended || v_ids, lanes);
+        FROM taskmq.handle_lost_jobs(v_ids, p_now, queues, ended || v_ids, lanes);
     END IF;
 END $$;
