@@ -25,7 +25,7 @@ def health(path: Path, *options: str) -> tuple[int, str]:
 def test_probes_through_an_outage_and_a_loop_that_is_stuck(fleet: Any) -> None:
     path = fleet.folder / "probe"
     worker = fleet.start("--health-socket", str(path), "--stuck-after", "0.5")
-    assert health(path) == (0, "live: 0 jobs run, 0 are done\n")
+    assert health(path) == (0, "live: 0 jobs running, 0 processed\n")
     assert health(path, "--ready")[0] == 0
     assert ask(path, "live", PATIENCE)[0]
 
@@ -70,7 +70,7 @@ def messages_until(listener: socket.socket, last: str) -> list[dict[str, str]]:
 def test_a_service_manager_is_told(fleet: Any, manager: socket.socket, tmp_path: Path) -> None:
     environ = {"NOTIFY_SOCKET": str(tmp_path / "notify"), "WATCHDOG_USEC": "400000"}
     worker = fleet.start("--stuck-after", "0.5", "--shutdown-timeout", "5", **environ)
-    assert messages_until(manager, "READY")[-1]["STATUS"] == "0 jobs run, 0 are done"
+    assert messages_until(manager, "READY")[-1]["STATUS"] == "0 jobs running, 0 processed"
     began = time.monotonic()
     for _ in range(3):
         messages_until(manager, "WATCHDOG")

@@ -591,7 +591,8 @@ def test_that_a_job_started_is_told_before_how_it_ended(bench: MakeBench) -> Non
         def handle(self, events: Sequence[Event]) -> None:
             super().handle(events)
             if isinstance(events[-1], JobSucceeded):
-                assert select.select([b.pool._started._births.socket], [], [], PATIENCE)[0]
+                fork_server = b.pool._started._respawner.fork_server
+                assert select.select([fork_server.socket], [], [], PATIENCE)[0]
 
     sink = BusyUntilADeath()
     b.app.add_sink(sink)

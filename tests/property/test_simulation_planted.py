@@ -487,8 +487,8 @@ def lost_leases_are_ignored(patch: Patch) -> None:
 
 def outcomes_are_forgotten(patch: Patch) -> None:
     """It would renew the lease for ever of a job whose outcome it has dropped."""
-    patch.setattr(LeaseKeeper, "let_go", lambda keeper, settlements: None)
-    patch.setattr(Fetcher, "_keep", lambda fetcher, settlements: None)
+    patch.setattr(LeaseKeeper, "stop_renewing", lambda keeper, settlements: None)
+    patch.setattr(Fetcher, "_keep_for_retry", lambda fetcher, settlements: None)
 
 
 def acknowledged_before_it_ran(patch: Patch) -> None:

@@ -125,7 +125,7 @@ def test_as_many_coroutines_at_once_as_there_are_slots(bench: Bench) -> None:
 def test_jobs_that_never_wait_share_a_task_and_one_that_waits_has_its_own(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("taskmq.pools.aio.TURN", PATIENCE)  # however busy the machine is
+    monkeypatch.setattr("taskmq.pools.aio.TIME_SLICE", PATIENCE)  # however busy the machine is
 
     @bench.app.task
     async def own(seconds: float) -> int:

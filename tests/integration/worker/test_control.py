@@ -231,10 +231,10 @@ def test_pauses_are_read_only_while_something_waits_for_a_slot(run_worker: RunWo
     session: Any = run_worker(app).worker._session
     pauses = Pauses(app.transport, session.pool, session.keeper)
     assert backlog.begun.wait(PATIENCE)
-    pauses.look()
+    pauses.check()
     assert "paused" in reads
     backlog.go.set()
     assert [job.wait(PATIENCE) for job in backlog.jobs] == [JobState.SUCCEEDED] * 5
     reads.clear()
-    pauses.look()
+    pauses.check()
     assert "paused" not in reads

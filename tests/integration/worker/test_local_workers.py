@@ -59,7 +59,7 @@ def test_what_a_dead_neighbour_held_is_taken_back(
     bench: Bench, caplog: pytest.LogCaptureFixture
 ) -> None:
     bench.neighbour()
-    bench.neighbours.look()
+    bench.neighbours.check()
     assert bench.reclaimed()
     assert bench.noticed == [None]
     assert "worker other" in caplog.text
@@ -73,16 +73,16 @@ def test_a_neighbour_that_dies_between_two_reads_is_noticed(
     bench.neighbour()
     with monkeypatch.context() as patch:
         patch.setattr(module, "has_ended", lambda pid, mark: False)
-        bench.neighbours.look()
+        bench.neighbours.check()
         assert not bench.reclaimed()
-    bench.neighbours.look()
+    bench.neighbours.check()
     assert bench.reclaimed()
 
 
 def test_a_living_neighbour_is_left_alone(bench: Bench) -> None:
     record = bench.neighbour()
     bench.store.register(msgspec.structs.replace(record, pid=bench.me.pid))
-    bench.neighbours.look()
+    bench.neighbours.check()
     assert not bench.reclaimed()
 
 
@@ -102,13 +102,13 @@ ELSEWHERE: dict[str, Callable[[WorkerRecord], dict[str, object]]] = {
 @pytest.mark.parametrize("where", ELSEWHERE)
 def test_who_cannot_be_seen_from_here_is_left_alone(bench: Bench, where: str) -> None:
     bench.neighbour("other", **ELSEWHERE[where](bench.me))
-    bench.neighbours.look()
+    bench.neighbours.check()
     assert not bench.reclaimed()
 
 
 def test_a_successor_of_the_same_name_takes_over_before_it_registers(bench: Bench) -> None:
     bench.neighbour("me", started_at=1.0)
-    bench.neighbours.arrive()
+    bench.neighbours.check_at_startup()
     assert bench.reclaimed()
     bench.heartbeat.register()
     assert bench.store.workers()[0].process == bench.me.process
@@ -117,20 +117,20 @@ def test_a_successor_of_the_same_name_takes_over_before_it_registers(bench: Benc
 def test_two_that_share_a_name_are_anonymous_and_warned(
     bench: Bench, caplog: pytest.LogCaptureFixture
 ) -> None:
-    bench.neighbours.arrive()
+    bench.neighbours.check_at_startup()
     bench.heartbeat.register()
     later = bench.app.clock.now()
     # This process, so it is alive.
     namesake = msgspec.structs.replace(bench.me, started_at=1.0, heartbeat_at=later)
     bench.store.register(namesake)
-    bench.neighbours._read()
+    bench.neighbours._read_registry()
     bench.heartbeat.beat()
     (entry,) = bench.store.workers()
     assert entry.process is None
     assert "another worker is also named me" in caplog.text
-    bench.neighbours._read()  # its own anonymous entry does not frighten it
-    bench.neighbours._shared_until = 0.0
-    bench.neighbours._read()
+    bench.neighbours._read_registry()  # its own anonymous entry does not frighten it
+    bench.neighbours._duplicate_until = 0.0
+    bench.neighbours._read_registry()
     bench.heartbeat.beat()
     assert bench.store.workers()[0].process == bench.me.process
 
@@ -141,8 +141,8 @@ def test_a_store_that_does_not_answer_is_asked_again(
     bench.neighbour()
     with monkeypatch.context() as patch:
         patch.setattr(bench.store._database, "read", _unavailable)  # type: ignore[attr-defined]  # SQLite's
-        bench.neighbours.look()
-    bench.neighbours.look()
+        bench.neighbours.check()
+    bench.neighbours.check()
     assert bench.reclaimed()
 
 

@@ -87,7 +87,7 @@ def test_jobs_that_were_reserved_together_with_a_long_one_are_given_back(
     bench.wait_for(1, 2, 3)
     assert bench.started[-4] == 0
     released = [event for event in sink.events if isinstance(event, JobReleased)]
-    assert [event.reason for event in released] == ["the jobs before it take long"] * 3
+    assert [event.reason for event in released] == ["queued behind long-running jobs"] * 3
     assert first is not None
     bench.let_go(0)
 

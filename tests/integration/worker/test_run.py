@@ -106,7 +106,7 @@ def test_run_until_idle_gives_up_after_its_timeout() -> None:
         release.wait(PATIENCE)
 
     hang.delay()
-    with pytest.raises(TimeoutError, match="1 jobs run"):
+    with pytest.raises(TimeoutError, match="1 jobs are running"):
         Worker(app).run_until_idle(0.05)
     release.set()
 

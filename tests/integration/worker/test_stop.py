@@ -274,10 +274,10 @@ def test_a_pool_that_can_end_its_jobs_gives_them_back(run_worker: Start) -> None
     running.worker.stop()
     report = running.result()
     assert (report.interrupted, report.abandoned) == (2, 0)
-    assert "2 cut short, to run again" in str(report)
+    assert "2 interrupted, to run again" in str(report)
     assert {job.state for job in jobs} == {JobState.QUEUED}
     reasons = {event.reason for event in sink.events if isinstance(event, JobReleased)}
-    assert reasons == {"the worker stops, and it takes too long"}
+    assert reasons == {"the shutdown timeout expired"}
 
 
 def test_health_follows_the_life_of_a_worker(run_worker: Start) -> None:

@@ -17,9 +17,9 @@ from taskmq.events import JobStarted
 from taskmq.pools.processes import wire
 from taskmq.pools.processes.channel import Channel
 from taskmq.pools.processes.child_settings import spec_of
-from taskmq.pools.processes.child_state import is_given_up_when_lost
+from taskmq.pools.processes.child_state import is_at_most_once
 from taskmq.pools.processes.forkserver_client import describe_exit
-from taskmq.pools.processes.prefetch import MOST, RuntimeAverage
+from taskmq.pools.processes.prefetch import MAX_AHEAD, RuntimeAverage
 from taskmq.pools.processes.respawn_backoff import RespawnBackoff
 from taskmq.records import Failure
 from taskmq.transport import (
@@ -106,7 +106,7 @@ def test_a_token_is_taken_once() -> None:
     channel = Channel()
     channel.send([wire.Work(number, DELIVERY) for number in range(1, 6)])
     assert channel.unstarted() == 5
-    assert os.read(channel.far.tokens, 4) == (1).to_bytes(4, "little")
+    assert os.read(channel.child_fds.tokens, 4) == (1).to_bytes(4, "little")
     assert channel.take_back() == [2, 3, 4, 5]
     assert channel.take_back() == []
     assert channel.unstarted() == 0
@@ -132,18 +132,18 @@ def test_a_hard_limit_is_found_in_the_envelope_and_not_in_the_arguments() -> Non
 
 
 def test_only_a_job_that_may_run_once_is_given_up() -> None:
-    assert is_given_up_when_lost(sealed(ack="on_receipt").data)
-    assert not is_given_up_when_lost(sealed().data)
-    assert not is_given_up_when_lost(b"no envelope")
+    assert is_at_most_once(sealed(ack="on_receipt").data)
+    assert not is_at_most_once(sealed().data)
+    assert not is_at_most_once(b"no envelope")
 
 
 def test_short_jobs_are_sent_ahead_and_long_ones_are_not() -> None:
     measure = RuntimeAverage()
     assert measure.ahead() == 0
     measure.add(0.00001)
-    assert measure.ahead() == MOST
+    assert measure.ahead() == MAX_AHEAD
     measure.add(10.0)
-    assert measure.ahead() < MOST
+    assert measure.ahead() < MAX_AHEAD
     for _ in range(100):
         measure.add(10.0)
     assert measure.ahead() == 0

@@ -13,7 +13,7 @@ from taskmq import App, Config, Task
 from taskmq.errors import ConfigError
 from taskmq.execution.executor import Outcome
 from taskmq.pools import Pool, SoloPool, ThreadPool, make_pool
-from taskmq.pools.threads import CERTAIN, SHORT, UNCERTAIN, ShortJobDetector
+from taskmq.pools.threads import CONFIRMED_SCORE, MAX_TRIAL_INTERVAL, SHORT, ShortJobDetector
 from taskmq.transport import Ack, Delivery
 from taskmq.worker import Worker
 
@@ -180,9 +180,9 @@ def test_stop_says_whether_something_still_runs() -> None:
 
 def warmed_up(slots: int, execute: Callable[[Delivery], Outcome]) -> tuple[ThreadPool, Finished]:
     """A pool that has run so many short jobs that it expects more of them."""
-    pool, done = ThreadPool(slots), Finished(CERTAIN)
+    pool, done = ThreadPool(slots), Finished(CONFIRMED_SCORE)
     pool.start(execute, done)
-    for delivery in deliveries(CERTAIN):
+    for delivery in deliveries(CONFIRMED_SCORE):
         pool.submit([delivery])
     assert done.all.wait(PATIENCE)
     return pool, done
@@ -215,7 +215,7 @@ def test_short_jobs_do_not_wait_behind_a_long_one_while_slots_are_idle() -> None
     assert done.all.wait(PATIENCE / 2)
     release.set()
     assert pool.stop(PATIENCE)
-    assert done.ids[CERTAIN:] == ["0", "1", "2", "long"]
+    assert done.ids[CONFIRMED_SCORE:] == ["0", "1", "2", "long"]
 
 
 def test_when_jobs_turn_out_short_one_slot_is_enough() -> None:
@@ -265,13 +265,13 @@ def observed(brevity: ShortJobDetector, count: int, runtime: float, awake: int) 
 
 
 def test_slots_that_are_in_each_others_way_find_out_that_jobs_are_short() -> None:
-    assert observed(ShortJobDetector(), CERTAIN, SHORT * 4, awake=8)
-    assert not observed(ShortJobDetector(), 10 * CERTAIN, SHORT * 4, awake=1)
+    assert observed(ShortJobDetector(), CONFIRMED_SCORE, SHORT * 4, awake=8)
+    assert not observed(ShortJobDetector(), 10 * CONFIRMED_SCORE, SHORT * 4, awake=1)
 
 
 def test_one_job_that_was_held_up_changes_nothing() -> None:
     brevity = ShortJobDetector()
-    observed(brevity, 2 * CERTAIN, 0.0, awake=1)
+    observed(brevity, 2 * CONFIRMED_SCORE, 0.0, awake=1)
     assert observed(brevity, 1, 1.0, awake=1)
 
 
@@ -286,10 +286,10 @@ def test_the_next_trial_comes_later_where_jobs_wait_for_something_else() -> None
             brevity.observe(3 * SHORT, awake=8)
             together += 1
     assert alone < together / 500
-    observed(brevity, UNCERTAIN, 0.0, awake=8)
-    assert observed(brevity, CERTAIN, 0.0, awake=1)
+    observed(brevity, MAX_TRIAL_INTERVAL, 0.0, awake=8)
+    assert observed(brevity, CONFIRMED_SCORE, 0.0, awake=1)
     observed(brevity, 3, 1.0, awake=1)
-    assert observed(brevity, 2 * CERTAIN, 0.0, awake=8)  # it had been worth the trial
+    assert observed(brevity, 2 * CONFIRMED_SCORE, 0.0, awake=8)  # it had been worth the trial
 
 
 def test_slots_have_names() -> None:

@@ -78,7 +78,7 @@ def test_a_young_lease_costs_no_renewal() -> None:
 def test_what_was_let_go_is_not_renewed() -> None:
     bench = Bench()
     before = bench.lease_until()
-    bench.keeper.let_go([Ack(bench.deliveries[0])])
+    bench.keeper.stop_renewing([Ack(bench.deliveries[0])])
     bench.clock.advance(LEASE / 2)
     bench.keeper.renew()
     assert bench.lease_until() == before
@@ -165,7 +165,7 @@ def test_a_check_asks_nothing_about_short_jobs(monkeypatch: pytest.MonkeyPatch) 
     bench = Bench()
     monkeypatch.setattr(bench.transport, "check", None)  # calling it would raise
     bench.keeper.check()
-    bench.keeper.let_go([Ack(bench.deliveries[0])])
+    bench.keeper.stop_renewing([Ack(bench.deliveries[0])])
     bench.keeper.hold(bench.reserve(1))
     bench.keeper.check()
     assert bench.recalled == []
@@ -200,7 +200,7 @@ def test_a_settlement_that_overtakes_the_renewal_is_no_loss(
 
     def settle_first(deliveries: Sequence[Delivery], lease: float) -> object:
         acks = [Ack(delivery) for delivery in deliveries]
-        bench.keeper.let_go(acks)
+        bench.keeper.stop_renewing(acks)
         bench.transport.settle(acks)
         return extend(deliveries, lease)
 

@@ -75,9 +75,9 @@ class Bench:
         self.task = self.app.task(name="noop")(lambda number: None)
         self.sink = CollectingSink()
         self.pool, self.inbox = HandPool(slots), Inbox()
-        credit = Prefetch(slots, None)
+        prefetch = Prefetch(slots, None)
         if took is not None:
-            credit.observe(1, took)
+            prefetch.observe(1, took)
         keeper = LeaseKeeper(
             self.app.transport,
             lease=LEASE,
@@ -85,20 +85,20 @@ class Bench:
             running={},
             recall=self.inbox.recall,
         )
-        pace = Timing(monotonic=lambda: self.time)
+        timing = Timing(monotonic=lambda: self.time)
         self.fetcher = Fetcher(
-            self.app, worker="w", queues={"default": 1}, lease=LEASE, keeper=keeper, pace=pace
+            self.app, worker="w", queues={"default": 1}, lease=LEASE, keeper=keeper, timing=timing
         )
         parts = Parts(
             pool=self.pool,
             inbox=self.inbox,
-            credit=credit,
+            prefetch=prefetch,
             fetcher=self.fetcher,
-            wakeups=WakeupWatcher(self.app.transport, ["default"], self.inbox.notice),
+            wakeups=WakeupWatcher(self.app.transport, ["default"], self.inbox.signal_change),
             running={},
             turn=self.pool.turn,
             throttle=Throttle(self.app.tasks, {}, self.clock),
-            pace=pace,
+            timing=timing,
         )
         self.loop = Loop(self.app, parts, worker="w", shutdown_timeout=5.0)
 
@@ -109,7 +109,7 @@ class Bench:
             for number, priority in enumerate(priorities)
         ]
         jobs = self.app.submit_many(calls)
-        self.inbox.notice()
+        self.inbox.signal_change()
         return list(jobs)
 
     def finish(self, delivery: Delivery, runtime: float = 0.001) -> None:
@@ -185,7 +185,7 @@ def test_what_waits_gives_way_to_something_more_urgent_in_the_store() -> None:
     assert {job.state for job in jobs[1:]} == {JobState.QUEUED}
     assert {job.info["deliveries"] for job in jobs[1:]} == {0}
     released = [event for event in bench.sink.events if isinstance(event, JobReleased)]
-    assert {event.reason for event in released} == {"something more urgent waits"}
+    assert {event.reason for event in released} == {"a job with a higher priority is waiting"}
     assert {event.task for event in released} == {"noop"}
 
 
@@ -211,7 +211,7 @@ def test_jobs_behind_one_that_turns_out_long_are_released() -> None:
     bench.loop.step()
     assert len(bench.pool.waiting) == 0
     assert {job.state for job in jobs[1:]} == {JobState.QUEUED}
-    bench.inbox.notice()
+    bench.inbox.signal_change()
     bench.loop.step()
     assert len(bench.pool.waiting) == 0, "a stuck slot takes nothing back"
 
@@ -225,7 +225,7 @@ def test_what_the_watchdog_gave_back_after_the_last_look_is_looked_for() -> None
     releases = [Release(delivery) for delivery in bench.pool.withdraw()]
     assert not bench.loop.step(until_idle=True)  # nothing else is there
     bench.app.transport.settle(releases)
-    bench.inbox.give_back(releases)
+    bench.inbox.report_released(releases)
     assert not bench.loop.step(until_idle=True)
     assert len(bench.pool.waiting) == len(releases) == len(jobs) - 1
 
@@ -236,7 +236,7 @@ def test_recalled_deliveries_never_start(why: Recall) -> None:
     jobs = fill(bench, priority=0)
     bench.inbox.recall([(bench.pool.waiting[0], why), (bench.pool.running[0], why)])
     recalled, others = bench.pool.waiting[0], list(bench.pool.waiting)[1:]
-    bench.loop._give_back()
+    bench.loop._release_unwanted()
     assert list(bench.pool.waiting) == others
     assert bench.fetcher.unsent == [Release(recalled)]
     assert bench.loop.in_pool == 10
@@ -250,7 +250,7 @@ def test_what_is_revoked_unstarted_is_told_of_once_the_store_has_it() -> None:
     revoked = list(bench.pool.waiting)[:2]
     bench.app.transport.revoke([delivery.job_id for delivery in revoked])
     bench.inbox.recall([(delivery, Recall.REVOKED) for delivery in revoked])
-    bench.loop._give_back()
+    bench.loop._release_unwanted()
     assert bench.fetcher.unsent == [Revoke(delivery) for delivery in revoked]
     assert bench.sink.events == []
     bench.loop.step()
@@ -259,7 +259,7 @@ def test_what_is_revoked_unstarted_is_told_of_once_the_store_has_it() -> None:
         (delivery.job_id, "revoked") for delivery in revoked
     ]
     assert [job.state for job in jobs].count(JobState.REVOKED) == 2
-    assert bench.fetcher.tally.processed == 0
+    assert bench.fetcher.counts.processed == 0
 
 
 def test_a_late_settlement_is_refused_and_logged(caplog: pytest.LogCaptureFixture) -> None:
@@ -273,7 +273,7 @@ def test_a_late_settlement_is_refused_and_logged(caplog: pytest.LogCaptureFixtur
     bench.finish(bench.pool.running[0])
     bench.loop.step()
     assert jobs[0].state == JobState.RUNNING
-    assert bench.fetcher.tally.processed == 0
+    assert bench.fetcher.counts.processed == 0
     assert f"job {jobs[0].id}: Ack refused because its lease was lost" in caplog.text
 
 
@@ -299,7 +299,7 @@ def test_stopping_returns_what_waits_and_finishes_what_runs() -> None:
     bench.finish(bench.pool.running[0])
     assert bench.loop.step()
     assert jobs[0].state == JobState.SUCCEEDED
-    assert bench.loop.leave() == 0
+    assert bench.loop.finish() == 0
 
 
 def test_the_shutdown_timeout_ends_the_wait() -> None:
@@ -311,7 +311,7 @@ def test_the_shutdown_timeout_ends_the_wait() -> None:
     assert not bench.loop.step()
     bench.pass_time(5.0)
     assert bench.loop.step()
-    assert bench.loop.leave() == 1
+    assert bench.loop.finish() == 1
 
 
 def test_a_job_that_is_due_later_is_taken_when_its_time_has_come() -> None:

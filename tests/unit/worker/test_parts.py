@@ -43,7 +43,7 @@ def waiting(inbox: Inbox, enough: int) -> tuple[threading.Thread, list[bool]]:
     thread = threading.Thread(target=lambda: answers.append(inbox.wait(PATIENCE, enough)))
     thread.start()
     end = time.monotonic() + PATIENCE
-    while inbox._enough != enough and time.monotonic() < end:
+    while inbox._batch_size != enough and time.monotonic() < end:
         time.sleep(0)
     return thread, answers
 
@@ -90,10 +90,10 @@ def test_a_ring_before_the_wait_ends_it() -> None:
 
 def test_a_notice_is_taken_once() -> None:
     inbox = Inbox()
-    inbox.notice()
+    inbox.signal_change()
     assert inbox.wait(PATIENCE)
-    assert inbox.take_notice()
-    assert not inbox.take_notice()
+    assert inbox.take_change()
+    assert not inbox.take_change()
 
 
 def test_inbox_loses_nothing_under_contention() -> None:

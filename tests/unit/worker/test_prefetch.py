@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from taskmq.hooks import MOST_HELD
-from taskmq.worker.prefetch import GATHER, GATHER_ALL, HORIZON, Prefetch
+from taskmq.worker.prefetch import BATCH_WAIT, HORIZON, MAX_BATCH_WAIT, Prefetch
 
 
 def credit(slots: int = 8, prefetch: int | None = None, took: float | None = None) -> Prefetch:
@@ -79,25 +79,25 @@ def test_a_lone_outcome_is_never_waited_with() -> None:
 
 
 def test_nearly_all_short_ones_are_settled_together() -> None:
-    assert credit(slots=8, took=40e-6).batch(MOST_HELD) == (MOST_HELD - 7, GATHER_ALL)
-    assert credit(slots=8, took=40e-6).batch(MOST_HELD, stuck=6) == (MOST_HELD - 13, GATHER_ALL)
+    assert credit(slots=8, took=40e-6).batch(MOST_HELD) == (MOST_HELD - 7, MAX_BATCH_WAIT)
+    assert credit(slots=8, took=40e-6).batch(MOST_HELD, stuck=6) == (MOST_HELD - 13, MAX_BATCH_WAIT)
     assert credit(slots=500, took=10e-6).batch(100)[0] == 75
 
 
 def test_of_a_few_short_ones_none_waits_longer_than_the_others_need() -> None:
     enough, seconds = credit(took=10e-6).batch(4)
     assert enough == 3
-    assert seconds < GATHER / 5
+    assert seconds < BATCH_WAIT / 5
 
 
 def test_longer_ones_run_on_while_others_are_settled() -> None:
-    assert credit(slots=8, took=200e-6).batch(100) == (75, GATHER)
+    assert credit(slots=8, took=200e-6).batch(100) == (75, BATCH_WAIT)
 
 
 def test_whatever_runs_in_other_processes_runs_on() -> None:
-    children = Prefetch(8, None, beside=True)
+    children = Prefetch(8, None, has_children=True)
     children.observe(1, 10e-6)
-    assert children.batch(100) == (75, GATHER)
+    assert children.batch(100) == (75, BATCH_WAIT)
 
 
 durations = st.floats(0, 1e5, allow_nan=False)
@@ -141,7 +141,7 @@ def test_what_is_given_back_is_not_wanted_again(
 
 
 def test_children_with_a_backlog_are_settled_in_larger_batches():
-    children = Prefetch(2, None, beside=True)
+    children = Prefetch(2, None, has_children=True)
     children.observe(1, 0.001)
     assert children.batch(22) == (11, 0.005)
-    assert children.batch(2) == (1, GATHER)
+    assert children.batch(2) == (1, BATCH_WAIT)

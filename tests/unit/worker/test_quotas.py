@@ -15,8 +15,8 @@ DECLARED = {
 
 
 def test_only_queues_that_are_served_and_limited_have_a_quota() -> None:
-    assert Quotas(["q", "r", "undeclared"], DECLARED).left() == {"q": 2}
-    assert Quotas(["r"], DECLARED).left() == {}
+    assert Quotas(["q", "r", "undeclared"], DECLARED).remaining() == {"q": 2}
+    assert Quotas(["r"], DECLARED).remaining() == {}
 
 
 def test_what_is_held_is_taken_off_until_it_is_let_go() -> None:
@@ -26,6 +26,6 @@ def test_what_is_held_is_taken_off_until_it_is_let_go() -> None:
     deliveries = subject.reserve(limit=3, queues=["q", "r"])
     quotas = Quotas(["q", "r"], DECLARED)
     quotas.hold(deliveries)
-    assert quotas.left() == {"q": 0}
-    quotas.let_go(deliveries[:1])
-    assert quotas.left() == {"q": 1}
+    assert quotas.remaining() == {"q": 0}
+    quotas.release(deliveries[:1])
+    assert quotas.remaining() == {"q": 1}

@@ -6,7 +6,7 @@ from taskmq import App, Config, ConfigError, QueueConfig, Rate
 from taskmq.envelope import load
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, Defer, Release, Reservation
-from taskmq.worker.rate_limits import LONGEST, SHORTEST_PERIOD, Throttle
+from taskmq.worker.rate_limits import LONGEST_PERIOD, SHORTEST_PERIOD, Throttle
 
 ONE = Rate(1, per=2.0, burst=1)
 TICK = 0.05
@@ -48,7 +48,7 @@ class Bench:
     def turn(self, throttle):
         limit = 1 + throttle.extra
         deliveries = self.reserve(limit)
-        passed, surplus = throttle.sort(
+        passed, surplus = throttle.admit(
             deliveries, 1, self.clock.now(), is_drained=len(deliveries) < limit
         )
         deferred = throttle.defer_surplus(self.most_held)
@@ -83,7 +83,7 @@ def test_other_tasks_do_not_wait_behind_a_backlog():
     bench.add(bench.limited, range(3000))
     bench.add(bench.free, [-1])
     assert bench.run(TICK) == [0, -1]
-    assert max(bench.delays) <= LONGEST
+    assert max(bench.delays) <= LONGEST_PERIOD
 
 
 @pytest.mark.parametrize("rate", [Rate(20), None])
@@ -91,8 +91,8 @@ def test_a_changed_limit_applies_to_the_backlog_within_seconds(rate):
     bench = Bench(rate=Rate(1, per=3600))
     bench.add(bench.limited, range(60))
     assert bench.run(10) == [0]
-    assert bench.throttle.keep("limited", rate)
-    assert not bench.throttle.keep("limited", rate)
+    assert bench.throttle.set_rate("limited", rate)
+    assert not bench.throttle.set_rate("limited", rate)
     assert bench.run(SHORTEST_PERIOD + 4) == list(range(60))
 
 
@@ -109,7 +109,7 @@ def test_a_job_that_has_ended_elsewhere_does_not_hold_up_its_line():
 def test_at_most_once_jobs_and_those_of_a_queue_with_a_quota_are_not_held():
     bench = Bench(slow=QueueConfig(max_running=2))
     once = bench.app.task(name="once", ack="on_receipt")(int)
-    bench.throttle.keep("once", ONE)
+    bench.throttle.set_rate("once", ONE)
     bench.add(once, range(3))
     bench.add(bench.limited, range(3), queue="slow")
     bench.run(TICK)
@@ -120,7 +120,7 @@ def test_a_held_job_can_be_withdrawn():
     bench = Bench()
     bench.add(bench.limited, range(3))
     first, second, third = bench.reserve()
-    assert bench.throttle.sort([first, second, third], 9, 0.0, is_drained=True) == ([first], [])
+    assert bench.throttle.admit([first, second, third], 9, 0.0, is_drained=True) == ([first], [])
     assert bench.throttle.next_at() == bench.clock.now() + 2
     assert bench.throttle.withdraw([first, second]) == [second]
     bench.clock.advance(2)
@@ -131,10 +131,10 @@ def test_a_job_that_is_released_unstarted_costs_nothing_and_stays_first():
     bench = Bench()
     bench.add(bench.limited, range(2))
     first, second = bench.reserve()
-    assert bench.throttle.sort([first], 1, 0.0, is_drained=False)[0] == [first]
+    assert bench.throttle.admit([first], 1, 0.0, is_drained=False)[0] == [first]
     bench.throttle.refund([first])
-    assert bench.throttle.sort([second], 1, 0.0, is_drained=False)[0] == []
-    assert bench.throttle.sort([first], 1, 0.0, is_drained=False)[0] == [first]
+    assert bench.throttle.admit([second], 1, 0.0, is_drained=False)[0] == []
+    assert bench.throttle.admit([first], 1, 0.0, is_drained=False)[0] == [first]
 
 
 def test_a_queue_has_a_rate_of_its_own():

@@ -107,7 +107,7 @@ class Interrupter(Protocol):
     def hold(self, context: CoroutineContext) -> None:
         """The body is starting: cancel it if ``context`` is cancelled or its timeout passes."""
 
-    def let_go(self) -> None:
+    def release(self) -> None:
         """The body has ended."""
 
     def explain(self, error: BaseException) -> BaseException:
@@ -384,7 +384,7 @@ class Executor:
                 try:
                     result = await task.body(*attempt.args, **attempt.kwargs)
                 finally:
-                    interrupter.let_go()
+                    interrupter.release()
             settlement = self._outcomes.on_result(result, delivery, envelope, task, context)
             if self._offload is not None:
                 settlement = await in_thread(self._offload_result, settlement, envelope)
@@ -577,7 +577,7 @@ async def _interruptible(
     try:
         return await task.body(*args, **kwargs)
     finally:
-        interrupter.let_go()
+        interrupter.release()
 
 
 def _run_coroutine(coroutine: Coroutine[Any, Any, Any], app: App) -> Any:

@@ -47,11 +47,11 @@ async def await_injected(
     except BaseException as error:
         cause = error
         if interrupter is not None:
-            interrupter.let_go()
+            interrupter.release()
             cause = interrupter.explain(error)
         await stack.__aexit__(type(cause), cause, cause.__traceback__)
         raise
     if interrupter is not None:
-        interrupter.let_go()
+        interrupter.release()
     await stack.aclose()
     return result

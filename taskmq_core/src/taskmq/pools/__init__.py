@@ -34,12 +34,12 @@ ASYNCIO, PROCESSES = "asyncio", "processes"
 
 
 def make_pool(kind: str, concurrency: int, setting: Setting | None = None) -> Pool:
-    """A pool by its name in the configuration. Raises `ConfigError` for an unknown one.
+    """Create a pool by its configured name. Raises `ConfigError` for an unknown name.
 
-    ``setting`` is for pools that need to know more of what they run.
+    ``setting`` is required by the pools that need the app or its configuration.
     """
     if kind.startswith(PREFIX) and setting is not None:
-        return _plugged(kind, concurrency, setting)
+        return _plugin_pool(kind, concurrency, setting)
     if kind == PROCESSES and setting is not None:
         return _process_pool(concurrency, setting)
     if kind == "solo" and setting is not None:
@@ -47,7 +47,7 @@ def make_pool(kind: str, concurrency: int, setting: Setting | None = None) -> Po
     if kind in LIBRARIES and setting is not None:
         return GreenPool(kind, concurrency, setting)
     if kind == ASYNCIO and setting is not None and setting.executor is not None:
-        from .aio import AsyncioPool  # with asyncio, which the others do not need
+        from .aio import AsyncioPool  # imports asyncio, which other pools do not need
 
         factory = _event_loop_factory(setting.config.event_loop)
         return AsyncioPool(concurrency, setting.executor, factory, setting.app.host_loop)
@@ -66,7 +66,7 @@ def _event_loop_factory(kind: str) -> Callable[[], asyncio.AbstractEventLoop]:
     return factory
 
 
-def _plugged(kind: str, concurrency: int, setting: Setting) -> Pool:
+def _plugin_pool(kind: str, concurrency: int, setting: Setting) -> Pool:
     make = setting.app.plugins.pool_factory(kind)
     try:
         pool: Pool = make(concurrency, setting)
@@ -79,7 +79,7 @@ def _plugged(kind: str, concurrency: int, setting: Setting) -> Pool:
 
 
 def _process_pool(concurrency: int, setting: Setting) -> Pool:
-    # Only now: it is made of what Unix alone has, and a worker with threads need not load it.
+    # Imported lazily: it needs Unix-only modules, and other pools need not load it.
     try:
         module = importlib.import_module("taskmq.pools.processes")
     except ModuleNotFoundError as error:

@@ -1,16 +1,16 @@
 """The asyncio pool: runs ``async def`` tasks on one event loop in its own thread.
 
-Waiting deliveries are taken by *runners*: each is an ``asyncio.Task``, and has a slot. It runs one
-job after the other as long as none waits for anything; from the first ``await`` at which a job
-stands still the task is that job's alone, and ends with it. So a job that has to wait has a task
-of its own, and short ones that never wait share one. Each has context variables of its own.
+Pending deliveries are taken by *runners*. Each runner is an ``asyncio.Task`` that occupies a slot.
+It runs jobs one after another until a job suspends at an ``await``. The runner then belongs to that
+job and ends with it. So a job that suspends has its own ``asyncio.Task``, and short jobs that never
+suspend share one. Every job has its own context variables.
 
-A coroutine is interrupted by cancelling it, which is how asyncio does it: ``CancelledError`` comes
-out of the ``await`` that it waits at. Each reason (its ``timeout`` is over, it was revoked or its
-lease is lost, the worker has no more time) cancels it once. If the cancellation comes out of the
-task, the attempt ends for that reason; a task that swallows it goes on, and what it returns counts.
+A coroutine is interrupted by cancellation, which raises ``CancelledError`` at its current
+``await``. Each cause (``timeout``, revocation or a lost lease, the shutdown timeout) cancels it
+once. If the error propagates out of the task, the attempt ends with that cause. A task that
+suppresses it continues, and its result counts.
 
-Tasks that are plain functions run in threads beside the loop, each in a slot like any other.
+Synchronous tasks run in helper threads, and each occupies a slot like any other job.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from taskmq.execution.executor import Attempt, Executor, Outcome
 from taskmq.transport import Delivery
 
 from .base import Done, Execute, InProcess, internal_error_outcome
-from .cancellation import CoroutineCanceller, soon
+from .cancellation import CoroutineCanceller, call_soon
 from .helper_threads import HelperThreads
 
 __all__ = ["AsyncioPool"]
@@ -38,23 +38,25 @@ __all__ = ["AsyncioPool"]
 logger = logging.getLogger("taskmq.pools")
 
 CLEANUP_TIMEOUT = 0.3
-"""Seconds that coroutines have to clean up when they are ended with the worker."""
+"""Seconds that coroutines have to clean up when they are cancelled at shutdown."""
 
-TURN = 0.001
-"""Seconds of work that a runner does before others get to run in the loop."""
+TIME_SLICE = 0.001
+"""Seconds of work after which a runner yields to the event loop."""
 
-REFERENCE = b'"codec":"offloaded"'
-"""Occurs in every envelope whose arguments are in a payload store. One that has it elsewhere loses
-a few microseconds."""
+OFFLOADED_MARKER = b'"codec":"offloaded"'
+"""Occurs in every envelope whose arguments are in a payload store. A false match only costs a few
+microseconds.
+"""
 
 LoopFactory = Callable[[], asyncio.AbstractEventLoop]
 
 
 class AsyncioPool(InProcess):
-    """``concurrency`` coroutines at once, in one thread.
+    """Runs up to ``concurrency`` coroutines in one thread.
 
-    ``executor`` runs the jobs: this pool needs more of it than that it can execute one. A daemon
-    thread, as in the threads pool, so that a task that blocks it cannot keep a process alive.
+    The pool takes the whole ``executor`` because it admits and runs a job in separate steps. Its
+    thread is a daemon, as in the threads pool, so a task that blocks it cannot keep the process
+    alive.
 
     With ``host_loop``, the pool uses that running loop instead, and leaves it running.
     """
@@ -76,10 +78,12 @@ class AsyncioPool(InProcess):
         self._loop: asyncio.AbstractEventLoop | None = None
         self._drained = threading.Event()
         self._pending: deque[Delivery] = deque()
-        # The following belong to the thread of the loop.
-        self._taken = 0  # slots
-        self._fresh = 0  # runners whose job does not wait for anything, or that have not begun
-        self._wait = True  # jobs do, of late
+        # Only the event loop's thread uses the following attributes.
+        self._busy_slots = 0  # occupied slots
+        self._unsuspended_runners = (
+            0  # runners that have not started, or whose job has not suspended
+        )
+        self._jobs_suspend = True  # whether recent jobs have suspended
         self._stopping = False
         self._cancellers: dict[asyncio.Task[None], CoroutineCanceller] = {}
         self._threads = HelperThreads()
@@ -88,11 +92,11 @@ class AsyncioPool(InProcess):
 
     @property
     def loop(self) -> asyncio.AbstractEventLoop | None:
-        """The loop that runs the jobs, from `start` on."""
+        """The event loop that runs the jobs; ``None`` before `start`."""
         return self._loop
 
     def start(self, execute: Execute, done: Done) -> None:
-        """``execute`` is not used: see the class."""
+        """``execute`` is unused: the pool calls its executor directly."""
         self._done = done
         if self._host_loop is not None:
             self._loop = self._host_loop
@@ -105,7 +109,7 @@ class AsyncioPool(InProcess):
 
     def submit(self, deliveries: Sequence[Delivery]) -> None:
         self._pending.extend(deliveries)
-        self._soon(self._fill)
+        self._call_soon(self._fill)
 
     def unstarted(self) -> int:
         return len(self._pending)
@@ -117,7 +121,7 @@ class AsyncioPool(InProcess):
         return withdrawn
 
     def turn(self) -> None:
-        """Nothing: the loop has its own thread."""
+        """Do nothing: the event loop has its own thread."""
 
     def abort(self) -> list[Delivery]:
         """Cancel every coroutine, wait briefly, and return the deliveries that stopped.
@@ -126,40 +130,40 @@ class AsyncioPool(InProcess):
         """
         if self._loop is None:
             return []
-        given_back: list[Delivery] = []
+        released: list[Delivery] = []
         ended = threading.Event()
-        self._soon(partial(self._abort, self._loop, given_back, ended))
-        ended.wait(CLEANUP_TIMEOUT + 0.1)  # not for a task that blocks the loop
-        return list(given_back)  # what comes later is left to its lease
+        self._call_soon(partial(self._abort, self._loop, released, ended))
+        ended.wait(CLEANUP_TIMEOUT + 0.1)  # time out if a task blocks the event loop
+        return list(released)  # jobs that stop later are redelivered when their leases expire
 
     def stop(self, timeout: float) -> bool:
         if self._loop is None:
             return True
-        self._soon(self._stop)
+        self._call_soon(self._stop)
         if self._thread is None:
             return self._drained.wait(timeout)
         self._thread.join(timeout)
         return not self._thread.is_alive()
 
-    # -- the thread of the loop --------------------------------------------------------------
+    # -- the event loop's thread -------------------------------------------------------------
 
     def _run_thread(self, loop: asyncio.AbstractEventLoop) -> None:
         asyncio.set_event_loop(loop)
-        while self._taken or not self._stopping:
+        while self._busy_slots or not self._stopping:
             try:
                 loop.run_forever()
-            except BaseException:  # SystemExit in something that a task has started beside itself
+            except BaseException:  # such as SystemExit in a background task that a job created
                 logger.exception("unhandled error in the event loop; the loop continues")
         self._threads.stop()
         _close(loop)
 
-    def _soon(self, call: Callable[[], None]) -> None:
+    def _call_soon(self, call: Callable[[], None]) -> None:
         if self._loop is not None:
-            soon(self._loop, call)
+            call_soon(self._loop, call)
 
     def _stop(self) -> None:
         self._stopping = True
-        if self._taken:
+        if self._busy_slots:
             return
         if self._host_loop is None:
             asyncio.get_running_loop().stop()
@@ -177,60 +181,59 @@ class AsyncioPool(InProcess):
         """Start runners for pending deliveries. If jobs never suspend, one runner is enough."""
         if self._stopping:
             return
-        wanted = min(len(self._pending), self.slots - self._taken)
-        if not self._wait:
-            wanted = min(wanted, 1 - self._fresh)
+        wanted = min(len(self._pending), self.slots - self._busy_slots)
+        if not self._jobs_suspend:
+            wanted = min(wanted, 1 - self._unsuspended_runners)
         for _ in range(wanted):
-            self._taken += 1
+            self._busy_slots += 1
             self._start_runner(None)
 
     def _start_runner(self, first: Attempt | None) -> None:
-        """In a slot that is taken."""
-        self._fresh += 1
+        """Start a runner in a slot that the caller has already counted as occupied."""
+        self._unsuspended_runners += 1
         loop = asyncio.get_running_loop()
         Context().run(loop.create_task, self._run_jobs(loop, first))
 
     async def _run_jobs(self, loop: asyncio.AbstractEventLoop, first: Attempt | None) -> None:
         task = cast("asyncio.Task[None]", asyncio.current_task())
-        canceller = CoroutineCanceller(
-            loop
-        )  # of the job that will stand still: no other has used it up
+        # Shared until a job suspends: jobs that never suspend leave it unused.
+        canceller = CoroutineCanceller(loop)
         spent = 0.0
-        todo: Attempt | Delivery | None = first or self._next()
-        while todo is not None:
+        job: Attempt | Delivery | None = first or self._next()
+        while job is not None:
             variables = Context()
-            step = variables.run(self._begin, todo, canceller)
+            step = variables.run(self._begin, job, canceller)
             if isinstance(step, Outcome):
                 self._done(step)
-                self._wait = False
+                self._jobs_suspend = False
                 spent += step.runtime
-                if spent >= TURN or not _is_as_new(task):
+                if spent >= TIME_SLICE or not _is_reusable(task):
                     break
             elif isinstance(step, Suspended):
-                self._fresh -= 1
+                self._unsuspended_runners -= 1
                 await self._await_job(step, task, canceller, variables)
-                self._free()
+                self._free_slot()
                 return
-            elif self._taken < self.slots:
-                self._taken += 1
-            else:  # its slot is that of a thread now
-                self._fresh -= 1
+            elif self._busy_slots < self.slots:
+                self._busy_slots += 1
+            else:  # a helper thread has taken over this runner's slot
+                self._unsuspended_runners -= 1
                 return
-            todo = self._next()
-        self._fresh -= 1
-        self._free()
+            job = self._next()
+        self._unsuspended_runners -= 1
+        self._free_slot()
 
     def _begin(
-        self, todo: Attempt | Delivery, canceller: CoroutineCanceller
+        self, job: Attempt | Delivery, canceller: CoroutineCanceller
     ) -> Outcome | Suspended | None:
         """Run a job until it first suspends or finishes. ``None`` if it moved to a thread."""
-        if isinstance(todo, Attempt):
-            attempt = todo
-        elif REFERENCE in todo.envelope:  # its arguments have to be fetched, which may take long
-            self._threads.run(partial(self._fetch, todo))
+        if isinstance(job, Attempt):
+            attempt = job
+        elif OFFLOADED_MARKER in job.envelope:  # fetching its arguments may block
+            self._threads.run(partial(self._fetch, job))
             return None
         else:
-            admitted = self._admit(todo)
+            admitted = self._admit(job)
             if isinstance(admitted, Outcome):
                 return admitted
             attempt = admitted
@@ -248,24 +251,26 @@ class AsyncioPool(InProcess):
 
     async def _await_job(
         self,
-        rest: Suspended,
+        suspended: Suspended,
         task: asyncio.Task[None],
         canceller: CoroutineCanceller,
         variables: Context,
     ) -> None:
         """Wait for a suspended job and report its outcome."""
-        self._wait = True
+        self._jobs_suspend = True
         if self._pending:
             self._fill()
         self._cancellers[task] = canceller
         canceller.attach(task)
         try:
-            outcome = await Continuation(rest, variables)
+            outcome = await Continuation(suspended, variables)
         except BaseException as error:
-            outcome = internal_error_outcome(rest.delivery, error)
+            outcome = internal_error_outcome(suspended.delivery, error)
         del self._cancellers[task]
-        if isinstance(canceller.ended_by, ReleaseJob) and canceller.given_back is not None:
-            canceller.given_back.append(rest.delivery)  # which says all
+        if isinstance(canceller.ended_by, ReleaseJob) and canceller.released is not None:
+            canceller.released.append(
+                suspended.delivery
+            )  # `abort` reports it, so it needs no outcome
         else:
             self._done(outcome)
 
@@ -275,8 +280,8 @@ class AsyncioPool(InProcess):
         except Exception as error:
             return internal_error_outcome(delivery, error)
 
-    def _free(self) -> None:
-        self._taken -= 1
+    def _free_slot(self) -> None:
+        self._busy_slots -= 1
         if self._pending:
             self._fill()
         if self._stopping:
@@ -285,30 +290,30 @@ class AsyncioPool(InProcess):
     def _abort(
         self,
         loop: asyncio.AbstractEventLoop,
-        given_back: list[Delivery],
+        released: list[Delivery],
         ended: threading.Event,
     ) -> None:
-        waiter = loop.create_task(self._end_all(given_back))
+        waiter = loop.create_task(self._cancel_all(released))
         waiter.add_done_callback(lambda task: ended.set())
 
-    async def _end_all(self, given_back: list[Delivery]) -> None:
+    async def _cancel_all(self, released: list[Delivery]) -> None:
         for canceller in self._cancellers.values():
-            canceller.give_back(given_back)
+            canceller.cancel_for_shutdown(released)
         if self._cancellers:
             await asyncio.wait(list(self._cancellers), timeout=CLEANUP_TIMEOUT)
 
-    # -- the threads beside it ---------------------------------------------------------------
+    # -- helper threads ----------------------------------------------------------------------
 
     def _fetch(self, delivery: Delivery) -> None:
         attempt = self._admit(delivery)
-        self._soon(partial(self._fetched, attempt))
+        self._call_soon(partial(self._fetched, attempt))
 
     def _fetched(self, attempt: Attempt | Outcome) -> None:
-        """In the thread of the loop again."""
+        """Continue a job in the event loop's thread after its arguments were fetched."""
         self._threads.busy -= 1
         if isinstance(attempt, Outcome):
             self._done(attempt)
-            self._free()
+            self._free_slot()
         elif attempt.task.is_async:
             self._start_runner(attempt)
         else:
@@ -317,14 +322,14 @@ class AsyncioPool(InProcess):
     def _run_sync(self, attempt: Attempt) -> None:
         try:
             outcome = Context().run(self._executor.run, attempt)
-        except BaseException as error:  # an interrupt belongs to the main thread, not here
+        except BaseException as error:  # do not let an interrupt end this thread
             outcome = internal_error_outcome(attempt.delivery, error)
         self._done(outcome)
-        self._soon(self._free_thread)
+        self._call_soon(self._free_thread)
 
     def _free_thread(self) -> None:
         self._threads.busy -= 1
-        self._free()
+        self._free_slot()
 
 
 class Suspended:
@@ -341,17 +346,17 @@ class Suspended:
 
 
 class Continuation:
-    """The rest of a coroutine, to be awaited; its steps see its own context variables."""
+    """Awaits the rest of a suspended coroutine, running each step in the job's own context."""
 
-    __slots__ = ("_rest", "_variables")
+    __slots__ = ("_suspended", "_variables")
 
-    def __init__(self, rest: Suspended, variables: Context) -> None:
-        self._rest = rest
+    def __init__(self, suspended: Suspended, variables: Context) -> None:
+        self._suspended = suspended
         self._variables = variables
 
     def __await__(self) -> Generator[object, Any, Outcome]:
-        coroutine, run = self._rest.coroutine, self._variables.run
-        awaited = self._rest.awaited
+        coroutine, run = self._suspended.coroutine, self._variables.run
+        awaited = self._suspended.awaited
         while True:
             error: BaseException | None = None
             try:
@@ -367,16 +372,16 @@ class Continuation:
                 outcome: Outcome = end.value
                 return outcome
             finally:
-                error = None  # no ring of frame and traceback
+                error = None  # break the reference cycle between frame and traceback
 
 
-def _is_as_new(task: asyncio.Task[None]) -> bool:
+def _is_reusable(task: asyncio.Task[None]) -> bool:
     """Whether the task can be reused: the previous job may have cancelled it."""
     return sys.version_info >= (3, 11) and not task.cancelling()
 
 
 def _close(loop: asyncio.AbstractEventLoop) -> None:
-    """End what tasks have started in the loop and left there, and close it."""
+    """Cancel the background tasks that jobs left in the event loop, and close it."""
     left = asyncio.all_tasks(loop)
     for task in left:
         task.cancel()

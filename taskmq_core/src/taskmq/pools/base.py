@@ -30,11 +30,10 @@ __all__ = [
 logger = logging.getLogger("taskmq.pools")
 
 Execute = Callable[[Delivery], Outcome]
-"""Runs one delivery to its end. Raises nothing but ``KeyboardInterrupt``; callable from any
-thread."""
+"""Runs one delivery to completion, in any thread. Raises only ``KeyboardInterrupt``."""
 
 Done = Callable[[Outcome], None]
-"""Takes an outcome. Called in whatever thread the delivery ran in."""
+"""Receives an outcome. Called in the thread that ran the delivery."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +58,7 @@ class RunningJob(Protocol):
     started_at: float
     """Epoch seconds."""
     lease_lost: bool
-    """To be set before ``cancelled``."""
+    """Set it before ``cancelled``."""
 
     @property
     def delivery(self) -> Delivery: ...
@@ -69,7 +68,7 @@ class RunningJob(Protocol):
 
     @property
     def cancelled(self) -> bool:
-        """Set it, and the task is told."""
+        """Setting it notifies the task."""
 
     @cancelled.setter
     def cancelled(self, value: bool) -> None: ...
@@ -78,11 +77,11 @@ class RunningJob(Protocol):
 class Pool(Protocol):
     """Slots that run deliveries in the order in which they were submitted.
 
-    Between `submit` and its start a delivery is *unstarted*. Each one is either started or given
-    back by `withdraw`, never both and never neither, whatever the timing.
+    A delivery is *unstarted* from `submit` until it starts. Regardless of timing, each delivery is
+    either started or returned by `withdraw`, never both.
 
-    One thread owns the pool and calls its methods; `unstarted`, `withdraw` and `submit` may be
-    called by others too.
+    One thread owns the pool and calls its methods. Other threads may also call `unstarted`,
+    `withdraw` and `submit`.
     """
 
     runs_coroutines: bool
@@ -92,37 +91,39 @@ class Pool(Protocol):
     """Whether jobs run inside `turn`, in the owner's thread."""
 
     has_children: bool
-    """Whether jobs run in other processes, which can be killed. The hooks of a child run there."""
+    """Whether jobs run in child processes, which can be killed and run the child hooks."""
 
     @property
     def remote(self) -> Mapping[str, RunningJob] | None:
-        """What runs now, by job id, where the executor does not know: in other processes."""
+        """The jobs running in other processes, by id; ``None`` if the executor tracks them."""
 
     @property
     def slots(self) -> int:
-        """How many run at once."""
+        """The number of jobs that can run at once."""
 
     @property
     def children(self) -> tuple[int, ...]:
-        """Ids of the processes that run jobs, where those are not the worker's own."""
+        """The process ids of the children that run jobs, if there are any."""
 
     def prepare(self) -> None:
-        """Do what must be done before the worker starts its threads. Raises `ConfigError`."""
+        """Do any setup that must precede the worker's threads. Raises `ConfigError`."""
 
     def start(self, execute: Execute, done: Done) -> None:
-        """Get ready. Each delivery goes through ``execute``, its outcome to ``done``, once."""
+        """Start the pool. It passes each delivery to ``execute`` and its outcome to ``done``,
+        exactly once.
+        """
 
     def submit(self, deliveries: Sequence[Delivery]) -> None:
-        """Run these, after those submitted before."""
+        """Queue deliveries behind those already submitted."""
 
     def unstarted(self) -> int:
-        """How many wait for a slot; a snapshot."""
+        """A snapshot of the number of deliveries waiting for a slot."""
 
     def withdraw(self) -> list[Delivery]:
-        """Take back all that have not started, in order; they will not start any more."""
+        """Remove and return all unstarted deliveries, in order. They will not start."""
 
     def turn(self) -> None:
-        """Let the pool use the calling thread; returns when there are outcomes to see to."""
+        """Lend the calling thread to the pool, which returns it when outcomes are ready."""
 
     def abort(self) -> list[Delivery]:
         """Kill running jobs, if the pool can, and return their deliveries. ``done`` is not
@@ -130,37 +131,36 @@ class Pool(Protocol):
         """
 
     def terminate(self, job_id: str) -> None:
-        """End what runs of this job by force, where that is possible; its outcome is a
-        `taskmq.transport.Revoke`."""
+        """Kill a running job, if the pool can. Its outcome is a `taskmq.transport.Revoke`."""
 
     def resize(self, slots: int) -> None:
-        """Have so many slots from now on; those too many end after what they run. Raises
-        `ConfigError` where the number is fixed."""
+        """Set the number of slots. Surplus slots finish their running jobs first. Raises
+        `ConfigError` if the pool has a fixed size.
+        """
 
     def stop(self, timeout: float) -> bool:
-        """Start nothing more and wait for what runs, at most ``timeout`` seconds (real time).
+        """Start no more jobs, and wait up to ``timeout`` real seconds for the running ones.
 
-        False if something still runs then: it is left alone, and its outcome still goes to
+        Returns false if a job is still running. That job continues, and its outcome still goes to
         ``done``.
         """
 
 
 class InProcess:
-    """What is the same in every pool whose jobs run in the worker's own process, with a fixed
-    number of slots."""
+    """Defaults for pools that run jobs in the worker's own process and have a fixed size."""
 
     has_children = False
     remote = None
     children: tuple[int, ...] = ()
 
     def prepare(self) -> None:
-        """Nothing."""
+        """No setup is needed."""
 
     def abort(self) -> list[Delivery]:
-        return []  # neither a thread nor a function can be ended from outside
+        return []  # a running thread cannot be killed
 
     def terminate(self, job_id: str) -> None:
-        """Not possible: the task is told, as of any revocation."""
+        """Do nothing: the task is only notified, as for any revocation."""
 
     def resize(self, slots: int) -> None:
         raise ConfigError("this pool has a fixed number of slots: use 'processes' or a green pool")

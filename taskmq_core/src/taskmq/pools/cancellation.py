@@ -1,7 +1,7 @@
 """Cancel a coroutine of the asyncio pool on timeout, revocation or shutdown.
 
-Most short jobs never wait for anything, and what never stands still cannot be interrupted by
-asyncio: so a canceller is attached to a task, with its timer, only when its coroutine first waits.
+Most short jobs never suspend, and asyncio can only interrupt a suspended coroutine. So a canceller
+is attached to its task, and its timer started, only when the coroutine first suspends.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from taskmq.errors import JobCancelled, SoftTimeLimit
 from taskmq.model.deliveries import ReleaseInPlace
 from taskmq.transport import Delivery
 
-__all__ = ["CoroutineCanceller", "soon"]
+__all__ = ["CoroutineCanceller", "call_soon"]
 
 
 class CoroutineCanceller:
@@ -29,21 +29,21 @@ class CoroutineCanceller:
         "_since",
         "_timer",
         "ended_by",
-        "given_back",
+        "released",
         "task",
     )
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.task: asyncio.Task[None] | None = None
-        """What is to be cancelled, from `attach` on."""
-        self.given_back: list[Delivery] | None = None
-        """Where to say that it was cancelled by `give_back`."""
+        """The asyncio task to cancel; ``None`` before `attach`."""
+        self.released: list[Delivery] | None = None
+        """The list that receives the delivery if `cancel_for_shutdown` stops the job."""
         self.ended_by: BaseException | None = None
-        """Why it ended, if it ended by a cancellation."""
+        """The cause of the cancellation that ended the job, if one did."""
         self._loop = loop
         self._context: CoroutineContext | None = None  # while the body of the task runs
-        self._cause: BaseException | None = None  # of the last cancellation
-        self._since = 0.0  # on the loop's clock: when the body began, if it has a limit
+        self._cause: BaseException | None = None  # the cause of the last cancellation
+        self._since = 0.0  # event loop time at which a body with a timeout began
         self._timer: asyncio.TimerHandle | None = None
 
     def hold(self, context: CoroutineContext) -> None:
@@ -59,7 +59,7 @@ class CoroutineCanceller:
         if self._context is not None:
             self._arm(task, self._context)
 
-    def let_go(self) -> None:
+    def release(self) -> None:
         context, self._context = self._context, None
         if self.task is None:
             return  # never armed
@@ -74,10 +74,10 @@ class CoroutineCanceller:
         self.ended_by = self._cause
         return self._cause.with_traceback(error.__traceback__)
 
-    def give_back(self, given_back: list[Delivery]) -> None:
+    def cancel_for_shutdown(self, released: list[Delivery]) -> None:
         """Cancel the coroutine because the shutdown timeout has expired."""
-        self.given_back = given_back
-        self._cancel(ReleaseInPlace("the worker stops"))
+        self.released = released
+        self._cancel(ReleaseInPlace("the worker is stopping"))
 
     def _arm(self, task: asyncio.Task[None], context: CoroutineContext) -> None:
         limit = context.envelope.timeout
@@ -85,22 +85,22 @@ class CoroutineCanceller:
             cause = SoftTimeLimit(f"timeout of {limit:g} s is over")
             left = max(0.0, self._since + limit - self._loop.time())
             self._timer = self._loop.call_later(left, self._cancel, cause)
-        told = partial(self._cancel, JobCancelled(f"job {context.id} was cancelled"))
-        context.on_cancel = partial(soon, self._loop, told)
-        if context.cancelled:  # since it has been there, which is not long
-            told()
+        cancel_job = partial(self._cancel, JobCancelled(f"job {context.id} was cancelled"))
+        context.on_cancel = partial(call_soon, self._loop, cancel_job)
+        if context.cancelled:  # cancelled before the callback was set
+            cancel_job()
         elif self._cause is not None:
             task.cancel()
 
     def _cancel(self, cause: BaseException) -> None:
         if isinstance(self._cause, JobCancelled):
-            return  # nothing outweighs that, and once is enough
+            return  # a revocation overrides other causes, and is delivered only once
         self._cause = cause
         if self._context is not None and self.task is not None:
             self.task.cancel()
 
 
-def soon(loop: asyncio.AbstractEventLoop, call: Callable[[], None]) -> None:
-    """Do this in the thread of the loop. Nothing, if that has ended."""
+def call_soon(loop: asyncio.AbstractEventLoop, call: Callable[[], None]) -> None:
+    """Schedule ``call`` in the event loop's thread. Does nothing if the loop is closed."""
     with suppress(RuntimeError):
         loop.call_soon_threadsafe(call)

@@ -17,7 +17,7 @@ from taskmq.context import active_context
 
 __all__ = ["flush_standard_streams", "reset_signals_in_forks", "run_after_fork_hooks"]
 
-NAMES = ("SIGHUP", "SIGINT", "SIGIO", "SIGQUIT", "SIGTERM")
+SIGNAL_NAMES = ("SIGHUP", "SIGINT", "SIGIO", "SIGQUIT", "SIGTERM")
 
 
 class _ForkHandlers:
@@ -58,7 +58,7 @@ if hasattr(os, "register_at_fork"):
 
 def reset_signals_in_forks(*, tasks_only: bool) -> None:
     """Remove the current handlers in later forks: all of them, or only those made by a task."""
-    numbers = [getattr(signal, name) for name in NAMES if hasattr(signal, name)]
+    numbers = [getattr(signal, name) for name in SIGNAL_NAMES if hasattr(signal, name)]
     _forks.handlers = {number: signal.getsignal(number) for number in numbers}
     _forks.tasks_only = tasks_only
 
@@ -71,6 +71,6 @@ def flush_standard_streams() -> None:
 
 
 def run_after_fork_hooks() -> None:
-    """Call what was given to ``multiprocessing.util.register_after_fork``, as its children do."""
+    """Run the ``multiprocessing.util.register_after_fork`` callbacks, as its children do."""
     if (util := sys.modules.get("multiprocessing.util")) is not None:
         util._run_after_forkers()  # It has no public name.

@@ -48,7 +48,7 @@ class GreenPool(InProcess):
             )
         module = import_module(library)
         self._spawn = module.spawn
-        self._later = module.spawn_later if library == "gevent" else module.spawn_after
+        self._spawn_later = module.spawn_later if library == "gevent" else module.spawn_after
         self.slots = slots
         self._setting = setting
         self._pending: deque[Delivery] = deque()
@@ -73,7 +73,7 @@ class GreenPool(InProcess):
         return withdrawn
 
     def turn(self) -> None:
-        """Nothing: greenlets run whenever the worker's loop waits."""
+        """Do nothing: greenlets run whenever the worker's loop waits."""
 
     def resize(self, slots: int) -> None:
         self.slots = slots
@@ -118,7 +118,9 @@ class GreenPool(InProcess):
             errors[soft] = self._setting.app.soft_limit_error(f"timeout of {soft:g} s is over")
         if hard:
             errors[hard] = Killed(HardTimeLimit(f"hard_timeout of {hard:g} s is over", hard))
-        return [self._later(at, self._interrupt, delivery, error) for at, error in errors.items()]
+        return [
+            self._spawn_later(at, self._interrupt, delivery, error) for at, error in errors.items()
+        ]
 
     def _interrupt(self, delivery: Delivery, error: BaseException) -> None:
         if delivery.job_id in self._running and id(delivery) in self._greenlets:

@@ -14,7 +14,7 @@ class HelperThreads:
 
     def __init__(self) -> None:
         self.busy = 0
-        """How many have something to do; the owner counts down."""
+        """The number of unfinished calls. The owner decrements it."""
         self._count = 0
         self._queue: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
 
@@ -27,7 +27,7 @@ class HelperThreads:
             threading.Thread(target=self._run_thread, name=name, daemon=True).start()
 
     def stop(self) -> None:
-        """End when nothing is left."""
+        """Stop the threads once the queued work is done."""
         for _ in range(self._count):
             self._queue.put(None)
 

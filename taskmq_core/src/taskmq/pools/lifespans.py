@@ -21,7 +21,7 @@ __all__ = ["Lifespans"]
 logger = logging.getLogger("taskmq.worker")
 
 POLL_INTERVAL = 0.1
-"""Seconds between two checks whether a slow startup should be given up."""
+"""Seconds between checks for a stop request during a slow startup."""
 
 
 class Lifespans:
@@ -36,7 +36,7 @@ class Lifespans:
     def start(
         self, loop: AbstractEventLoop | None = None, give_up: Callable[[], bool] = lambda: False
     ) -> None:
-        """Enter them on ``loop``, or on a loop in a new thread. Raises `ConfigError`."""
+        """Enter the lifespans on ``loop``, or on a loop in a new thread. Raises `ConfigError`."""
         for hook in self._hooks:
             if (manager := hook.lifespan(self._app)) is None:
                 continue
@@ -54,7 +54,7 @@ class Lifespans:
                 raise ConfigError(f"the application's startup failed: {_text(error)}") from error
 
     def stop(self, timeout: float) -> None:
-        """Exit them, waiting up to ``timeout`` seconds for each. Failures are logged."""
+        """Exit the lifespans, waiting up to ``timeout`` seconds for each. Failures are logged."""
         while self._open:
             exited = self._open.pop().leave()
             if not _finishes(exited, timeout):
@@ -73,7 +73,7 @@ def _finishes(future: Future[Any], timeout: float) -> bool:
 
 
 def _text(error: BaseException) -> str:
-    """The error, or those inside it if a task group has wrapped them."""
+    """Describe an error, or the errors inside it if it is an exception group."""
     if grouped := getattr(error, "exceptions", None):
         return "; ".join(map(_text, grouped))
     return f"{type(error).__name__}: {error}"

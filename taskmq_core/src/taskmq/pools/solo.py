@@ -11,8 +11,8 @@ from .base import Done, Execute, InProcess, run_one
 
 __all__ = ["SoloPool"]
 
-TURN = 0.005
-"""Seconds of work after which outcomes are handed over, however many are still waiting."""
+TIME_SLICE = 0.005
+"""Seconds of work after which `turn` returns, even if more deliveries are waiting."""
 
 
 class SoloPool(InProcess):
@@ -48,7 +48,7 @@ class SoloPool(InProcess):
 
     def turn(self) -> None:
         spent = 0.0
-        while spent < TURN and (delivery := self._next()) is not None:
+        while spent < TIME_SLICE and (delivery := self._next()) is not None:
             outcome = run_one(self._execute, delivery)
             self._done(outcome)
             if self._is_stopping():
@@ -56,7 +56,7 @@ class SoloPool(InProcess):
             spent += outcome.runtime
 
     def stop(self, timeout: float) -> bool:
-        return True  # whoever calls this is not inside a job
+        return True  # the caller is the pool's only thread, so no job is running
 
     def _next(self) -> Delivery | None:
         try:

@@ -1,19 +1,18 @@
 """The threads pool, the default: suited to I/O-bound tasks.
 
-Waiting deliveries are in one deque. Taking one out of it is atomic, which is what makes `withdraw`
-safe: a slot and the owner cannot both get the same delivery. A slot that finds the deque empty
-puts its own lock on the list of idle slots and blocks on it; whoever submits work releases as many
-of these locks as there is work for. There is no lock that all slots share, and no wake-up without
-work.
+Pending deliveries are in one deque. Popping is atomic, which makes `withdraw` safe: a slot and the
+owner cannot both get the same delivery. A slot that finds the deque empty adds its own lock to the
+idle list and blocks on it. `submit` releases one such lock for each new delivery. The slots share
+no lock, and none is woken without work.
 
-Jobs of microseconds are not worth that many threads: they would take the interpreter from each
-other at every system call. Where nearly all jobs of late were such, one slot is woken for what is
-submitted, and takes one after the other. An monitor, a thread as well, looks every millisecond
-whether anything has ended; if not, the slot has met a long job, and all others are woken.
+Jobs that take microseconds gain nothing from many threads, which would compete for the GIL at every
+system call. If nearly all recent jobs were that short, only one slot (the lead) is woken and runs
+them in sequence. A monitor thread checks every millisecond whether a job has finished. If none has,
+the lead is running a long job and the other slots are woken.
 
-What several slots do at once takes longer than it would alone, so that they cannot tell whether
-jobs are short. Where they may be, one slot tries: if it has to wait for something else than the
-others, the next trial comes later.
+Contention inflates runtimes, so jobs cannot be measured accurately while several slots run. If the
+jobs might be short, the pool tries a single slot. If they are still slow, it waits longer before
+the next trial.
 """
 
 from __future__ import annotations
@@ -35,22 +34,23 @@ __all__ = ["ThreadPool"]
 
 SHORT = 50e-6
 """Seconds: waking a thread takes about as long as a job that is shorter."""
-CERTAIN = 16
-"""Short jobs that make it certain that the next are short, too; each other job counts against
-four of them, so that one that was held up by chance changes nothing."""
-LEAST_CERTAIN = 8
-"""With so few of them left it is not: see `ShortJobDetector`."""
-UNCERTAIN = 4096
-"""Most jobs until the next trial."""
+CONFIRMED_SCORE = 16
+"""The score at which jobs are confirmed as short. Each short job adds one."""
+LONG_JOB_PENALTY = 4
+"""Each other job subtracts this, so a single delayed job does not change the mode."""
+MIN_SCORE = 8
+"""Below this score, the pool goes back to using all slots."""
+MAX_TRIAL_INTERVAL = 4096
+"""The most short jobs that are required before the next trial."""
 MONITOR_INTERVAL = 0.001
-"""Seconds that short jobs wait behind one that turns out long, at most twice."""
+"""Seconds between the monitor's checks. Short jobs wait at most two of them behind a long job."""
 
 
 class ThreadPool(InProcess):
     """``concurrency`` daemon threads.
 
-    Daemons, because a task that never returns must not keep a process alive that was told to
-    leave at once; in an orderly `stop` each of them is waited for.
+    They are daemons so that a task that never returns cannot block a forced exit. A graceful `stop`
+    joins each of them.
     """
 
     runs_coroutines = False
@@ -64,9 +64,10 @@ class ThreadPool(InProcess):
         self._stopping = False
         self._short_jobs = ShortJobDetector()
         self._lead: threading.Lock | None = None
-        """The wakeup of the slot that takes short jobs while the others sleep: it is awake, and
-        looks once more before it falls asleep."""
-        self._last: Outcome | None = None
+        """The wake-up lock of the slot that runs short jobs while the others sleep. That slot is
+        awake, and checks the deque again before it sleeps.
+        """
+        self._last_outcome: Outcome | None = None
         self._monitor = LongJobMonitor(self._pending, self._progress, self._wake_all)
         self._execute: Execute
         self._done: Done
@@ -74,21 +75,21 @@ class ThreadPool(InProcess):
     def start(self, execute: Execute, done: Done) -> None:
         self._execute, self._done = execute, done
         self._threads = [
-            threading.Thread(target=self._slot, name=f"taskmq-slot-{number}", daemon=True)
+            threading.Thread(target=self._run_slot, name=f"taskmq-slot-{number}", daemon=True)
             for number in range(1, self.slots + 1)
         ]
         for thread in self._threads:
             thread.start()
 
     def submit(self, deliveries: Sequence[Delivery]) -> None:
-        some_slot_is_at_it = bool(self._pending)
+        had_pending = bool(self._pending)
         self._pending.extend(deliveries)
         if not self._short_jobs.is_certain:
             self._wake(len(deliveries))
             return
-        if not some_slot_is_at_it:
+        if not had_pending:
             self._wake(1)
-        if len(deliveries) > 1 or some_slot_is_at_it:
+        if len(deliveries) > 1 or had_pending:
             self._monitor.watch()
 
     def unstarted(self) -> int:
@@ -103,7 +104,7 @@ class ThreadPool(InProcess):
                 return withdrawn
 
     def turn(self) -> None:
-        """Nothing: the slots have their own threads."""
+        """Do nothing: the slots have their own threads."""
 
     def stop(self, timeout: float) -> bool:
         self._stopping = True
@@ -115,11 +116,11 @@ class ThreadPool(InProcess):
         return not any(thread.is_alive() for thread in self._threads)
 
     def _progress(self) -> object:
-        """Another object whenever a job has ended."""
-        return self._last
+        """An object whose identity changes whenever a job finishes."""
+        return self._last_outcome
 
-    def _wake(self, most: int) -> None:
-        for _ in itertools.repeat(None, most):
+    def _wake(self, count: int) -> None:
+        for _ in itertools.repeat(None, count):
             try:
                 self._idle.pop().release()
             except IndexError:
@@ -130,7 +131,7 @@ class ThreadPool(InProcess):
         self._lead = None
         self._wake(len(self._pending))
 
-    def _slot(self) -> None:
+    def _run_slot(self) -> None:
         """The main loop of one slot's thread."""
         wakeup = threading.Lock()
         wakeup.acquire()
@@ -148,27 +149,29 @@ class ThreadPool(InProcess):
                 continue
             try:
                 outcome = run_one(execute, delivery)
-            except BaseException as error:  # an interrupt belongs to the main thread, not here
+            except BaseException as error:  # do not let an interrupt end this thread
                 outcome = internal_error_outcome(delivery, error)
             done(outcome)
-            self._last = outcome
+            self._last_outcome = outcome
             observe(outcome.runtime, self.slots - len(self._idle))
             if self._short_jobs.is_certain and self._lead is not wakeup:
                 if self._lead is None:
                     self._lead = wakeup
                 else:
                     self._monitor.watch()
-                    self._sleep(wakeup, whatever_waits=True)
+                    self._sleep(wakeup, ignore_pending=True)
 
-    def _sleep(self, wakeup: threading.Lock, *, whatever_waits: bool = False) -> None:
-        """Block until there may be something to do."""
+    def _sleep(self, wakeup: threading.Lock, *, ignore_pending: bool = False) -> None:
+        """Block until there may be work."""
         self._idle.append(wakeup)
-        if self._stopping or (self._pending and not whatever_waits):
-            # It came between the look and the line above: perhaps nobody saw this slot idle.
+        if self._stopping or (self._pending and not ignore_pending):
+            # Work or a stop may have arrived before this slot was listed as idle, so that no thread
+            # would wake it.
             try:
                 self._idle.remove(wakeup)
             except ValueError:
-                wakeup.acquire()  # somebody did, and has released it or is about to
+                # Another thread popped the lock, and has released it or is about to.
+                wakeup.acquire()
             return
         wakeup.acquire()
 
@@ -179,30 +182,31 @@ class ShortJobDetector:
     It takes no lock: losing a concurrent update is harmless.
     """
 
-    __slots__ = ("_needed", "_short", "is_certain")
+    __slots__ = ("_needed", "_score", "is_certain")
 
     def __init__(self) -> None:
         self.is_certain = False
-        self._short = 0  # up to CERTAIN while it is certain, else up to _needed
-        self._needed = CERTAIN
+        self._score = 0  # at most CONFIRMED_SCORE while `is_certain`, otherwise at most `_needed`
+        self._needed = CONFIRMED_SCORE
 
     def observe(self, runtime: float, awake: int) -> None:
-        """A job took ``runtime`` seconds, while so many slots were awake, its own included: for
-        each of them it may have waited as long as for itself."""
+        """Record a job that took ``runtime`` seconds while ``awake`` slots were awake, including
+        its own. Contention may have multiplied its runtime by that number.
+        """
         if runtime >= SHORT * awake:
-            self._short = max(0, self._short - 4)
-            if self.is_certain and self._short < LEAST_CERTAIN:
+            self._score = max(0, self._score - LONG_JOB_PENALTY)
+            if self.is_certain and self._score < MIN_SCORE:
                 self.is_certain = False
-                self._short, self._needed = 0, min(UNCERTAIN, 2 * self._needed)
+                self._score, self._needed = 0, min(MAX_TRIAL_INTERVAL, 2 * self._needed)
         elif not self.is_certain:
-            self._short += 1
-            if self._short >= self._needed:
+            self._score += 1
+            if self._score >= self._needed:
                 self.is_certain = True
-                self._short = (LEAST_CERTAIN + CERTAIN) // 2
-        elif self._short < CERTAIN:
-            self._short += 1
-            if self._short == CERTAIN:
-                self._needed = CERTAIN
+                self._score = (MIN_SCORE + CONFIRMED_SCORE) // 2
+        elif self._score < CONFIRMED_SCORE:
+            self._score += 1
+            if self._score == CONFIRMED_SCORE:
+                self._needed = CONFIRMED_SCORE
 
 
 class LongJobMonitor:
@@ -226,7 +230,7 @@ class LongJobMonitor:
         self._thread: threading.Thread | None = None
 
     def watch(self) -> None:
-        """Until nothing waits. One thread calls this, or some that take turns."""
+        """Monitor until no delivery is pending. Calls must not overlap."""
         if self._awake:
             return
         self._awake = True
@@ -250,5 +254,6 @@ class LongJobMonitor:
             self._awake = False
             if self._stopping:
                 return
-            if self._pending:  # since the look, so that nobody has ordered another
+            # Submitted after the last check, while `watch` still saw this thread as awake.
+            if self._pending:
                 self._requests.put(None)

@@ -30,7 +30,7 @@ from taskmq.transport import (
     Settlement,
 )
 
-from .backoff import FIRST, Backoff
+from .backoff import FIRST_DELAY, Backoff
 from .lease_renewal import LeaseKeeper
 from .quotas import Quotas
 from .refused_settlements import FATAL, settle_separately, split_by_size
@@ -60,17 +60,17 @@ class Fetcher:
         queues: Mapping[str, int],
         lease: float,
         keeper: LeaseKeeper,
-        pace: Timing = REAL,
+        timing: Timing = REAL,
         on_settled: Callable[[Sequence[Settlement]], None] | None = None,
         on_dropped: Callable[[Sequence[Dropped]], None] | None = None,
         on_leases_lost: Callable[[Sequence[Delivery]], None] | None = None,
     ) -> None:
         self.unsent: list[Settlement] = []
         self.sending: list[Settlement] = []
-        """What is on its way to the store, and may not get there if the process ends now."""
+        """The settlements of the current call, which may be lost if the process exits now."""
         self.resume_at = 0.0
         self.stall_detector = StallDetector()
-        self.tally = SettlementCounts()
+        self.counts = SettlementCounts()
         self.time_limits = TimeLimits()
         self._app = app
         self._transport = app.transport
@@ -82,15 +82,15 @@ class Fetcher:
         self._on_settled = on_settled
         self._on_dropped = on_dropped
         self._on_leases_lost = on_leases_lost
-        self._monotonic = pace.monotonic
-        self._backoff = Backoff(pace.draw)
+        self._monotonic = timing.monotonic
+        self._backoff = Backoff(timing.draw)
         self._down_since = 0.0
         self.refusal: tuple[float, str] | None = None
-        """Since when (``pace.monotonic()``) and why a reachable store takes no settlement."""
+        """The start time (monotonic) and error while a reachable store refuses settlements."""
         self._unstarted: set[int] = set()  # deliveries that were revoked before they started
 
     def consume(self, queues: Mapping[str, int]) -> None:
-        """Reserve from these queues from now on, by weight. From any thread."""
+        """Replace the queues to reserve from, and their weights. Thread-safe."""
         self._queues = queues
         self._quotas.watch(queues)
 
@@ -100,48 +100,50 @@ class Fetcher:
         return self._keeper.bytes
 
     @property
-    def is_answered(self) -> bool:
-        """Whether the store answered last time."""
+    def is_store_available(self) -> bool:
+        """Whether the last call to the store succeeded."""
         return not self._backoff.failures
 
     def exchange(self, limit: int | None) -> Exchange | None:
-        """Send what is unsent and reserve up to ``limit`` (``None``: reserve nothing, look at
-        nothing). ``None`` if the store did not answer. Raises `StoreCorrupt`, `SchemaMismatch`.
+        """Send the unsent settlements and reserve up to ``limit`` deliveries.
+
+        With a ``limit`` of ``None``, the queues are not read at all. Returns ``None`` if the call
+        failed. Raises `StoreCorrupt` and `SchemaMismatch`.
         """
         settlements, self.unsent = split_by_size(self.unsent)
         self.sending = settlements
         if settlements:
-            self._quotas.let_go(settlement.delivery for settlement in settlements)
-            self._keeper.let_go(settlements)
+            self._quotas.release(settlement.delivery for settlement in settlements)
+            self._keeper.stop_renewing(settlements)
         reservation = None if limit is None or not self._queues else self._reservation(limit)
-        began = self._monotonic()
+        started_at = self._monotonic()
         try:
-            answer = self._call(settlements, reservation)
+            response = self._call(settlements, reservation)
         except FATAL:
             raise
         except TransportUnavailable as error:
             self.refusal = None
-            self._keep(settlements)
-            self._failed(error, began)
+            self._keep_for_retry(settlements)
+            self._record_failure(error, started_at)
             return None
         except Exception as error:
             if not isinstance(error, TransportError):
                 logger.exception("unexpected error from the store")
-            self._isolate(settlements, error, began)
+            self._isolate(settlements, error, started_at)
             return None
         if self._backoff.failures:
-            self._recovered()
+            self._record_recovery()
         if settlements:
-            self._account(settlements, answer.settled)
-        if answer.deliveries:
-            deliveries = self.time_limits.apply(answer.deliveries)
-            if deliveries is not answer.deliveries:
-                answer = msgspec.structs.replace(answer, deliveries=deliveries)
-            self._keeper.hold(answer.deliveries)
-            self._quotas.hold(answer.deliveries)
-        if answer.dropped:
-            self.report_dropped(answer.dropped)
-        return answer
+            self._record_settled(settlements, response.settled)
+        if response.deliveries:
+            deliveries = self.time_limits.apply(response.deliveries)
+            if deliveries is not response.deliveries:
+                response = msgspec.structs.replace(response, deliveries=deliveries)
+            self._keeper.hold(response.deliveries)
+            self._quotas.hold(response.deliveries)
+        if response.dropped:
+            self.report_dropped(response.dropped)
+        return response
 
     def revoke_unstarted(self, delivery: Delivery) -> Revoke:
         """Build the settlement of a delivery revoked before it started. Thread-safe.
@@ -166,10 +168,12 @@ class Fetcher:
             worker=self._worker,
             lease=self._lease,
             limit=limit,
-            quotas=self._quotas.left(),
+            quotas=self._quotas.remaining(),
         )
 
-    def _account(self, settlements: Sequence[Settlement], settled: Sequence[Settled]) -> None:
+    def _record_settled(
+        self, settlements: Sequence[Settlement], settled: Sequence[Settled]
+    ) -> None:
         done: Sequence[Settlement] = settlements
         if settled.count(Settled.LEASE_LOST):
             done = accepted = []
@@ -185,23 +189,25 @@ class Fetcher:
                 if self._on_leases_lost is not None:
                     self._on_leases_lost([settlement.delivery])
         if self._unstarted:
-            done = self._account_unstarted(settlements, done)
-        self.tally.add(done)
+            done = self._record_unstarted(settlements, done)
+        self.counts.add(done)
         if self._on_settled is not None:
             self._on_settled(done)
         if self._on_dropped is not None:
-            dropped = [dropped_by(each) for each in done if type(each) is not Ack]
+            dropped = [dropped_record_of(each) for each in done if type(each) is not Ack]
             self._notify_dropped([job for job in dropped if job is not None])
 
-    def _account_unstarted(
+    def _record_unstarted(
         self, settlements: Sequence[Settlement], done: Sequence[Settlement]
     ) -> Sequence[Settlement]:
         """Report jobs revoked before they started; return the other accepted settlements."""
         unstarted = {id(each.delivery) for each in settlements} & self._unstarted
         self._unstarted -= unstarted
-        over = [each.delivery for each in done if id(each.delivery) in unstarted]
-        if over:
-            self.report_dropped([about(delivery, Recall.REVOKED.value) for delivery in over])
+        revoked = [each.delivery for each in done if id(each.delivery) in unstarted]
+        if revoked:
+            self.report_dropped(
+                [dropped_record(delivery, Recall.REVOKED.value) for delivery in revoked]
+            )
         return [each for each in done if id(each.delivery) not in unstarted]
 
     def report_dropped(self, dropped: Sequence[Dropped]) -> None:
@@ -224,18 +230,18 @@ class Fetcher:
         if dropped and self._on_dropped is not None:
             self._on_dropped(dropped)
 
-    # -- a store that does not answer --------------------------------------------------------
+    # -- store outages -----------------------------------------------------------------------
 
-    def _keep(self, settlements: list[Settlement]) -> None:
+    def _keep_for_retry(self, settlements: list[Settlement]) -> None:
         """Keep the leases and resend these settlements in the next exchange."""
         self.unsent = settlements + self.unsent
         self._keeper.hold(settlement.delivery for settlement in settlements)
         self._quotas.hold(settlement.delivery for settlement in settlements)
 
-    def _failed(self, error: Exception, began: float) -> None:
+    def _record_failure(self, error: Exception, started_at: float) -> None:
         now = self._monotonic()
-        # An attempt that was in vain for seconds was a wait already.
-        delay = max(self._backoff.next() - (now - began), FIRST / 2)
+        # The time that the failed call took counts toward the delay.
+        delay = max(self._backoff.next() - (now - started_at), FIRST_DELAY / 2)
         self.resume_at = now + delay
         if self._backoff.failures == 1:
             self._down_since = self._monotonic()
@@ -250,7 +256,7 @@ class Fetcher:
                 )
             )
 
-    def _recovered(self) -> None:
+    def _record_recovery(self) -> None:
         logger.info(
             "the store is available again after %.1f s and %d attempts",
             self._monotonic() - self._down_since,
@@ -260,29 +266,29 @@ class Fetcher:
         self.refusal = None
         self.resume_at = 0.0
 
-    def _isolate(self, settlements: list[Settlement], error: Exception, began: float) -> None:
+    def _isolate(self, settlements: list[Settlement], error: Exception, started_at: float) -> None:
         """Settle one by one after an error other than an outage, so one cannot block the rest."""
         isolated = settle_separately(self._transport, settlements)
         if isolated.done:
-            self._account(isolated.done, isolated.answers)
+            self._record_settled(isolated.done, isolated.answers)
         if isolated.left:
-            self._keep(isolated.left)
-        since = self.refusal[0] if self.refusal else began
+            self._keep_for_retry(isolated.left)
+        since = self.refusal[0] if self.refusal else started_at
         self.refusal = (since, str(error)) if isolated.left else None
         if isolated.left or not isolated.done:
-            self._failed(error, began)
+            self._record_failure(error, started_at)
 
 
-def dropped_by(settlement: Settlement) -> Dropped | None:
+def dropped_record_of(settlement: Settlement) -> Dropped | None:
     """The record for `WorkerHook.on_dropped`, or ``None`` if the job was attempted."""
     if isinstance(settlement, Expire):
-        return about(settlement.delivery, "expired")
+        return dropped_record(settlement.delivery, "expired")
     if isinstance(settlement, DeadLetter) and never_ran(settlement):
-        return about(settlement.delivery, settlement.reason)
+        return dropped_record(settlement.delivery, settlement.reason)
     return None
 
 
-def about(delivery: Delivery, reason: str) -> Dropped:
+def dropped_record(delivery: Delivery, reason: str) -> Dropped:
     """Build the `Dropped` record of a job that never started."""
     try:
         task = load(delivery.envelope).task

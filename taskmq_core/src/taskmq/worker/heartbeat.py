@@ -27,9 +27,9 @@ logger = logging.getLogger("taskmq.worker")
 
 
 class Heartbeat:
-    """One worker's entry in the registry. ``load`` gives (running, processed).
+    """One worker's entry in the registry. ``load`` returns (running, processed).
 
-    With ``gate``, an idle worker writes its entry less often, and the entry says so.
+    With ``gate``, an idle worker writes its entry less often and records the longer interval in it.
     """
 
     def __init__(
@@ -40,7 +40,7 @@ class Heartbeat:
         gate: IdleGate | None = None,
     ) -> None:
         self.record = record
-        """The entry as it was when the worker began, or was last resized."""
+        """The entry's settings, without the current load and heartbeat time."""
         self.registered = False
         self.anonymous = False
         """Omit the process mark by which other workers detect that this one has exited."""
@@ -49,7 +49,7 @@ class Heartbeat:
         self._gate = gate
 
     def register(self) -> None:
-        """Enter the worker, and offer it the parked jobs of its tasks. Raises `TransportError`."""
+        """Register the worker and unpark the jobs of its tasks. Raises `TransportError`."""
         transport = self._app.transport
         self._is_due()
         transport.register(self._current())
@@ -59,15 +59,15 @@ class Heartbeat:
             logger.info("%d parked jobs can run now", unparked)
 
     def resize(self, slots: int) -> None:
-        """The worker has so many slots from now on."""
+        """Set the concurrency that later heartbeats report."""
         self.record = msgspec.structs.replace(self.record, concurrency=slots)
 
     def consume(self, queues: Sequence[str]) -> None:
-        """The worker takes jobs from these queues from now on."""
+        """Set the queues that later heartbeats report."""
         self.record = msgspec.structs.replace(self.record, queues=tuple(queues))
 
     def beat(self) -> None:
-        """Renew the entry; a store that does not answer is tried again at the next beat."""
+        """Renew the entry. If the store is unavailable, the next heartbeat retries."""
         is_due = self._is_due()
         record = self._current()
         try:
@@ -81,7 +81,7 @@ class Heartbeat:
                 self._gate.reopen()
 
     def deregister(self) -> None:
-        """Take the entry out, if the store answers; it goes stale otherwise."""
+        """Remove the entry. If the store is unavailable, the entry is left to go stale."""
         try:
             self._app.transport.deregister(self.record.id)
         except TransportError as error:

@@ -1,8 +1,8 @@
 """Pass outcomes, wake-ups and stop requests from other threads to the worker loop.
 
-The loop is woken for a batch of outcomes rather than for each one. It says how many are worth
-waking up for, and the slot whose outcome completes the batch rings. Per job that is an append and
-a comparison; a blocking queue would switch threads for every job.
+The loop is woken for a batch of outcomes rather than for each one. It sets the batch size, and the
+slot whose outcome completes the batch wakes it. That costs an append and a comparison per job; a
+blocking queue would switch threads for every job.
 """
 
 from __future__ import annotations
@@ -34,40 +34,41 @@ class Inbox:
 
     def __init__(self) -> None:
         self.stop = False
-        """Asked for a graceful end."""
+        """Whether a graceful shutdown was requested."""
         self.stop_within: float | None = None
-        """Seconds that what runs still has; ``None``: as configured."""
+        """Seconds that running jobs have left; ``None`` means the configured timeout."""
         self.stop_now = False
-        """Asked for an end that does not wait for running jobs."""
+        """Whether a shutdown that does not wait for running jobs was requested."""
         self._outcomes: deque[Outcome] = deque()
         self._recalled: deque[tuple[Delivery, Recall]] = deque()
         self._withdrawn: deque[Release] = deque()
-        self._given_back: deque[Release] = deque()
+        self._released: deque[Release] = deque()
         self._dropped: deque[Dropped] = deque()
         self._settled: deque[Settlement] = deque()
         self._started: deque[Delivery] = deque()
         self.has_updates = False
-        """There is something else than outcomes, for `take_withdrawn`, `take_given_back` or
-        `take_dropped`. Whoever takes says that there is not, before."""
+        """Whether `take_withdrawn`, `take_released` or `take_dropped` has items. The reader
+        clears it before it takes them.
+        """
         self._changed = False
         # A SimpleQueue, because its put may be called by a signal handler that interrupts its get.
         self._wakeups: SimpleQueue[None] = SimpleQueue()
-        self._enough = NEVER  # while nobody waits
+        self._batch_size = NEVER  # `NEVER` while the loop is not waiting
 
     # -- any thread --------------------------------------------------------------------------
 
     def put(self, outcome: Outcome) -> None:
-        """Add an outcome; ends the wait if there are enough of them now."""
+        """Add an outcome, and wake the loop if that completes the batch."""
         self._outcomes.append(outcome)
-        if len(self._outcomes) >= self._enough:
-            self._enough = NEVER  # the others need not wake the loop again
+        if len(self._outcomes) >= self._batch_size:
+            self._batch_size = NEVER  # later outcomes need not wake the loop again
             self.wake()
 
     def wake(self) -> None:
-        """End the wait, now or the next one. Safe from any thread and from a signal handler."""
+        """End the current or next wait. Safe from any thread and from a signal handler."""
         self._wakeups.put(None)
 
-    def notice(self) -> None:
+    def signal_change(self) -> None:
         """Record that the store may have new work."""
         self._changed = True
         self.wake()
@@ -82,9 +83,9 @@ class Inbox:
         self._withdrawn.extend(releases)
         self._signal_updates()
 
-    def give_back(self, releases: Iterable[Release]) -> None:
+    def report_released(self, releases: Iterable[Release]) -> None:
         """Report deliveries removed from the pool and already released in the store."""
-        self._given_back.extend(releases)
+        self._released.extend(releases)
         self._signal_updates()
 
     def drop(self, dropped: Iterable[Dropped]) -> None:
@@ -98,7 +99,7 @@ class Inbox:
         self.wake()
 
     def start(self, deliveries: Iterable[Delivery]) -> None:
-        """A hook has taken these, and gives them back to run."""
+        """Queue deliveries that a hook took and now submits to the pool."""
         self._started.extend(deliveries)
         self.wake()
 
@@ -108,63 +109,63 @@ class Inbox:
 
     # -- the loop ----------------------------------------------------------------------------
 
-    def wait(self, timeout: float, enough: int = 1) -> bool:
-        """Block until ``enough`` outcomes arrive or `wake` is called. False on timeout."""
-        # First say what is enough, then count: an outcome in between may wake it needlessly, but
-        # one that is not counted here does wake it.
-        self._enough = enough
-        if len(self._outcomes) >= enough:
-            self._enough = NEVER
+    def wait(self, timeout: float, batch_size: int = 1) -> bool:
+        """Block until ``batch_size`` outcomes arrive or `wake` is called. False on timeout."""
+        # Set the batch size before counting. An outcome that arrives in between may wake the loop
+        # needlessly, but an outcome that is not counted here always wakes it.
+        self._batch_size = batch_size
+        if len(self._outcomes) >= batch_size:
+            self._batch_size = NEVER
             return True
         try:
             self._wakeups.get(timeout=timeout)
         except Empty:
             return False
         finally:
-            self._enough = NEVER
+            self._batch_size = NEVER
         while not self._wakeups.empty():
             self._wakeups.get()
         return True
 
     def take(self) -> list[Outcome]:
-        """All outcomes so far, in the order in which they came."""
-        return _drained(self._outcomes) if self._outcomes else []
+        """Remove and return all outcomes, in order of arrival."""
+        return _drain(self._outcomes) if self._outcomes else []
 
     def take_recalled(self) -> list[tuple[Delivery, Recall]]:
-        """Everything that was recalled since the last call."""
-        return _drained(self._recalled) if self._recalled else []
+        """Remove and return the recalled deliveries, with their reasons."""
+        return _drain(self._recalled) if self._recalled else []
 
     def take_withdrawn(self) -> list[Release]:
-        """What another thread took out of the pool and did not settle."""
-        return _drained(self._withdrawn)
+        """Remove and return the releases that still have to be sent to the store."""
+        return _drain(self._withdrawn)
 
-    def take_given_back(self) -> list[Release]:
-        """What another thread took out of the pool and settled."""
-        return _drained(self._given_back)
+    def take_released(self) -> list[Release]:
+        """Remove and return the releases that another thread has already sent."""
+        return _drain(self._released)
 
     def take_dropped(self) -> list[Dropped]:
-        """What another thread found to be over."""
-        return _drained(self._dropped)
+        """Remove and return the jobs that another thread reported as dropped."""
+        return _drain(self._dropped)
 
     def take_settled(self) -> list[Settlement]:
-        """What a hook has said of what it took."""
-        return _drained(self._settled)
+        """Remove and return the settlements that hooks have queued."""
+        return _drain(self._settled)
 
     def take_started(self) -> list[Delivery]:
-        """What a hook has given back to run."""
-        return _drained(self._started)
+        """Remove and return the deliveries that hooks have submitted to run."""
+        return _drain(self._started)
 
-    def take_notice(self) -> bool:
-        """Whether the store was said to have changed since the last call."""
+    def take_change(self) -> bool:
+        """Whether a change in the store was signalled since the last call."""
         changed, self._changed = self._changed, False
         return changed
 
     def __len__(self) -> int:
-        """Outcomes that have not been taken."""
+        """The number of outcomes not yet taken."""
         return len(self._outcomes)
 
 
-def _drained(items: deque[T]) -> list[T]:
-    """All items that are there now. Others may append meanwhile, nobody else takes."""
+def _drain(items: deque[T]) -> list[T]:
+    """Remove and return the current items. Safe with concurrent appends and a single reader."""
     take = items.popleft
     return [take() for _ in range(len(items))]

@@ -10,8 +10,10 @@ __all__ = ["interrupted_settlement"]
 
 
 def interrupted_settlement(delivery: Delivery) -> Settlement:
-    """Visible again at once. The job is not to blame, so neither an attempt nor a delivery is
-    counted, however many deployments it meets. One that must not start twice is given up instead.
+    """Make the job visible again immediately.
+
+    The job is not at fault, so neither an attempt nor a delivery is counted, however many
+    deployments interrupt it. An at-most-once job is nacked instead, so it does not run again.
     """
     try:
         at_most_once = load(delivery.envelope).ack == "on_receipt"

@@ -31,7 +31,7 @@ _encode = msgspec.json.Encoder().encode
 
 
 class LeaseHelper:
-    """The worker's end. Until `start` has succeeded, its methods do nothing."""
+    """The worker's handle on the helper. Until `start` has succeeded, its methods do nothing."""
 
     def __init__(self, transport: object, lease: float) -> None:
         self._transport = transport
@@ -47,11 +47,12 @@ class LeaseHelper:
             return
         try:
             self._spawn(_encode({"stores": specs, "path": [str(each) for each in sys.path]}))
-        except (OSError, TypeError) as error:  # TypeError: an option that is no plain value
+        except (OSError, TypeError) as error:  # TypeError: an option cannot be encoded as JSON
             self.stop()
             logger.warning(
                 "no helper process for leases: a task that holds the GIL for %g s runs twice (%s)",
-                *(self._lease, error),
+                self._lease,
+                error,
             )
 
     def _spawn(self, setup: bytes) -> None:
@@ -73,24 +74,24 @@ class LeaseHelper:
         os.write(self._pipe, setup + b"\n")  # passwords stay off the command line
 
     def beat(self) -> None:
-        """Show that the worker's own threads get to run."""
+        """Advance the heartbeat, which shows that the worker's threads are not blocked."""
         if (memory := self._memory) is not None:
             memory[BEAT] = (memory[BEAT] + 1) % 256
 
     def publish(self, held: Iterable[Delivery]) -> None:
-        """Name the deliveries to renew. Renewing one that was settled since changes nothing."""
+        """Publish the deliveries to renew. Renewing an already settled delivery is harmless."""
         if (memory := self._memory) is not None:
             data = _encode([(each.job_id, each.queue, each.token) for each in held]) + b"\n"
             if len(data) <= SIZE - HEADER:
                 memory[HEADER : HEADER + len(data)] = data
 
     def stop(self) -> None:
-        """End the helper."""
+        """Stop the helper process."""
         pid, pipe = self._pid, self._pipe
         self._pid = self._pipe = self._memory = None
         if pipe is not None:
             os.close(pipe)
-        with contextlib.suppress(ChildProcessError):  # a task has waited for it
+        with contextlib.suppress(ChildProcessError):  # a task has already reaped it
             if pid is not None and not os.waitpid(pid, os.WNOHANG)[0]:
                 os.kill(pid, signal.SIGKILL)
                 os.waitpid(pid, 0)

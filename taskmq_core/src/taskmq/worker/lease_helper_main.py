@@ -1,6 +1,6 @@
 """The program of the lease helper: ``lease_helper_main.py WORKER_PID LEASE``.
 
-Its input is a pipe that brings the stores' addresses, and its descriptor 1 is the shared memory.
+Standard input is a pipe that carries the stores' addresses. Descriptor 1 is the shared memory.
 
 It runs without ``site`` and imports next to nothing, so it starts in milliseconds and stays small.
 The engine and the store's driver are loaded when the worker first stalls.
@@ -19,8 +19,8 @@ SIZE = 16 << 20
 """Bytes of shared memory. Only the pages that are written take space."""
 BEAT, HEADER = 0, 8
 """Offsets of the heartbeat, and of the deliveries: one line of JSON."""
-LOOK_EVERY, STALLED_AFTER = 1 / 20, 1 / 8
-"""Shares of a lease."""
+POLL_EVERY, STALLED_AFTER = 1 / 20, 1 / 8
+"""Fractions of the lease: the polling interval, and the heartbeat age that counts as a stall."""
 
 
 class _Renewer:
@@ -74,7 +74,7 @@ def _is_stopped(pid: int) -> bool:
 
 
 def main(worker: int, lease: float) -> None:
-    """Watch the worker until it ends."""
+    """Monitor the worker until it exits."""
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM):
         signal.signal(number, signal.SIG_IGN)  # a draining worker still needs its leases
     memory = mmap.mmap(1, SIZE, access=mmap.ACCESS_READ)
@@ -83,7 +83,7 @@ def main(worker: int, lease: float) -> None:
     renewer, has_failed = None, False
     beat, beat_at = memory[BEAT], time.monotonic()
     # A process that a task has forked keeps the pipe open, so the parent's id is checked too.
-    while not select.select([0], [], [], lease * LOOK_EVERY)[0] and os.getppid() == worker:
+    while not select.select([0], [], [], lease * POLL_EVERY)[0] and os.getppid() == worker:
         if memory[BEAT] != beat:
             beat, beat_at, has_failed = memory[BEAT], time.monotonic(), False
         if time.monotonic() - beat_at < lease * STALLED_AFTER or not memory[HEADER]:

@@ -19,20 +19,22 @@ __all__ = ["RENEW_EVERY", "LeaseKeeper"]
 logger = logging.getLogger("taskmq.worker")
 
 RENEW_EVERY = 1 / 20
-"""Of a lease: how often to look for leases that want renewal."""
+"""How often to check for leases that need renewal, as a fraction of the lease."""
 RENEW_AT = 1 / 3 - RENEW_EVERY
-"""Of a lease: how much must be used up. No lease gets older than a third while this process gets
-to run, so that it may be held up for two thirds of a lease at any moment."""
+"""The fraction of a lease after which it is renewed. While this process runs normally, at most a
+third of a lease is used up, so the process can stall for two thirds of a lease at any moment.
+"""
 
 
 class LeaseKeeper:
     """Tracks held deliveries and renews their leases from a background thread.
 
-    ``running`` are the contexts of what runs now, by job id: a task whose lease is lost or whose
-    job was revoked finds ``context.cancelled`` true (and ``context.lease_lost``, if it is that).
-    ``recall`` is called, in the keeper's thread, with such deliveries and why each must not start
-    any more, so that those that have not started never do. ``terminate``, where there is one, ends
-    a running job by its id. ``publish`` is given all that is held, whenever that grows.
+    ``running`` maps job ids to the contexts of running jobs. If a job is revoked or its lease is
+    lost, ``context.cancelled`` is set, and in the second case ``context.lease_lost`` too.
+
+    ``recall`` is called in the keeper's thread with such deliveries and their reasons, so that the
+    unstarted ones never start. ``terminate``, if given, kills a running job by its id. ``publish``
+    receives all held deliveries whenever more are added.
     """
 
     def __init__(
@@ -58,15 +60,15 @@ class LeaseKeeper:
         # By identity: hashing a delivery costs more, and two of one job may be held at once.
         self._held: dict[int, Delivery] = {}
         self.recalls: dict[int, tuple[Delivery, Recall]] = {}
-        """What must not start any more, and why: held, or was until it was lost."""
-        self._checked: dict[int, Delivery] = {}  # what was held at the last check
+        """Deliveries that must not start, with the reason. Includes those with a lost lease."""
+        self._checked: dict[int, Delivery] = {}  # the deliveries held at the last check
         self._lock = threading.Lock()
         self._failing = False
         self.bytes = 0
         """The size of the envelopes that are held."""
 
     def hold(self, deliveries: Iterable[Delivery]) -> None:
-        """Keep these from now on."""
+        """Start renewing the leases of these deliveries."""
         with self._lock:
             new = {id(each): each for each in deliveries if id(each) not in self._held}
             self._held.update(new)
@@ -74,25 +76,25 @@ class LeaseKeeper:
             if self._publish is not None:
                 self._publish(self._held.values())
 
-    def let_go(self, settlements: Iterable[Settlement]) -> None:
+    def stop_renewing(self, settlements: Iterable[Settlement]) -> None:
         """Stop renewing these leases. Call it before settling, so that a late renewal is not
         mistaken for a lost lease.
         """
         with self._lock:
-            gone = [id(settlement.delivery) for settlement in settlements]
-            for key in gone:
+            keys = [id(settlement.delivery) for settlement in settlements]
+            for key in keys:
                 self._forget(key)
             if self.recalls:
-                for key in gone:
+                for key in keys:
                     self.recalls.pop(key, None)
 
     def recalled(self, delivery: Delivery) -> Recall | None:
-        """Why it must not start any more, if that is so."""
+        """The reason why the delivery must not start, or ``None``."""
         found = self.recalls.get(id(delivery))
         return None if found is None else found[1]
 
     def recall_unstarted(self, is_paused: Callable[[Delivery], bool]) -> None:
-        """Recall what is held, is paused, and does not run."""
+        """Recall the held, unstarted deliveries for which ``is_paused`` is true."""
         with self._lock:
             recalled = [
                 (delivery, Recall.PAUSED)
@@ -101,19 +103,19 @@ class LeaseKeeper:
                 and self._context(delivery) is None
                 and is_paused(delivery)
             ]
-        self._call_back(recalled)
+        self._record_recalls(recalled)
 
     def __len__(self) -> int:
         return len(self._held)
 
     def held(self) -> list[Delivery]:
-        """Everything that is kept, started or not, oldest first."""
+        """All held deliveries, started or not, oldest first."""
         with self._lock:
             return list(self._held.values())
 
     def renew(self) -> None:
-        """Extend what has used up a good part of its lease. To be called every `RENEW_EVERY`."""
-        due = self._due()
+        """Extend the leases that are due for renewal. Call it at the `RENEW_EVERY` interval."""
+        due = self._due_for_renewal()
         if not due:
             return
         try:
@@ -127,7 +129,7 @@ class LeaseKeeper:
         if any(status is not LeaseStatus.HELD for status in statuses):
             self._handle_recalls(zip(due, statuses, strict=True))
 
-    def _due(self) -> list[Delivery]:
+    def _due_for_renewal(self) -> list[Delivery]:
         """A lease's age is a monotonic duration: this host's clock may be behind the store's.
 
         The wall clock can only bring a renewal forward, as after a suspend of this host.
@@ -139,10 +141,14 @@ class LeaseKeeper:
                 for key, delivery in self._held.items()
             }
         self._renewed_at = now
-        old = now - self._lease * RENEW_AT
-        ending = self._clock.now() + self._lease * (1 - RENEW_AT)
+        renew_before = now - self._lease * RENEW_AT
+        expires_before = self._clock.now() + self._lease * (1 - RENEW_AT)
         held = self._held_since.values()
-        return [one for one, since in held if since <= old or one.lease_until <= ending]
+        return [
+            each
+            for each, since in held
+            if since <= renew_before or each.lease_until <= expires_before
+        ]
 
     def check(self) -> None:
         """Detect revoked or lost deliveries among those held since the previous call.
@@ -153,18 +159,18 @@ class LeaseKeeper:
         before = self._checked
         with self._lock:
             self._checked = dict(self._held)
-        lasting = [d for key, d in self._checked.items() if before.get(key) is d]
-        suspects = [d for d in lasting if not self._knows(d)]
-        if not suspects:
+        long_held = [d for key, d in self._checked.items() if before.get(key) is d]
+        to_check = [d for d in long_held if not self._is_fully_cancelled(d)]
+        if not to_check:
             return
         try:
-            statuses = self._transport.check(suspects)
+            statuses = self._transport.check(to_check)
         except TransportError as error:
-            logger.debug("cannot check the leases of %d deliveries: %s", len(suspects), error)
+            logger.debug("cannot check the leases of %d deliveries: %s", len(to_check), error)
             return
-        self._handle_recalls(zip(suspects, statuses, strict=True))
+        self._handle_recalls(zip(to_check, statuses, strict=True))
 
-    def _knows(self, delivery: Delivery) -> bool:
+    def _is_fully_cancelled(self, delivery: Delivery) -> bool:
         """Whether the task is already cancelled and no further action is possible."""
         context = self._context(delivery)
         if context is None or not context.cancelled:
@@ -172,7 +178,7 @@ class LeaseKeeper:
         return self._terminate is None or context.lease_lost
 
     def extend(self, delivery: Delivery) -> bool:
-        """Renew one lease, for a task that asks; false if it is lost."""
+        """Renew one lease at its task's request; return false if the lease is lost."""
         try:
             status = self._transport.extend([delivery], self._lease)[0]
         except TransportError as error:
@@ -184,7 +190,7 @@ class LeaseKeeper:
 
     def _handle_recalls(self, statuses: Iterable[tuple[Delivery, LeaseStatus]]) -> None:
         recalled: list[tuple[Delivery, Recall]] = []
-        told: list[RunningJob] = []
+        to_cancel: list[RunningJob] = []
         for delivery, status in statuses:
             if status is LeaseStatus.HELD or not self._is_current(delivery, status):
                 continue
@@ -197,40 +203,43 @@ class LeaseKeeper:
             recalled.append((delivery, Recall.LOST if lost else Recall.REVOKED))
             if context is not None:
                 context.lease_lost = context.lease_lost or lost
-                told.append(context)
+                to_cancel.append(context)
             if lost:
-                logger.warning("lost the lease of job %s (%s)", delivery.job_id, _progress(context))
-        self._call_back(recalled)
-        for context in told:  # only now: whoever ends because of it must not make room for another
+                logger.warning(
+                    "lost the lease of job %s (%s)", delivery.job_id, _describe_progress(context)
+                )
+        self._record_recalls(recalled)
+        # Cancel only after the recall, or a freed slot could start a recalled delivery.
+        for context in to_cancel:
             context.cancelled = True
 
-    def _call_back(self, recalled: Sequence[tuple[Delivery, Recall]]) -> None:
+    def _record_recalls(self, recalled: Sequence[tuple[Delivery, Recall]]) -> None:
         if recalled:
             with self._lock:
                 self.recalls.update((id(each[0]), each) for each in recalled)
             self._recall(recalled)
 
     def _context(self, delivery: Delivery) -> RunningJob | None:
-        """Of this very delivery, if it runs."""
+        """The context of this exact delivery, if it is running."""
         context = self._running.get(delivery.job_id)
         return context if context is not None and context.delivery is delivery else None
 
     def _is_current(self, delivery: Delivery, status: LeaseStatus) -> bool:
-        """Whether it is still held here; one that is lost is not from now on."""
+        """Return whether the delivery was still held, and forget it if its lease is lost."""
         with self._lock:
             if status is LeaseStatus.LOST:
                 return self._forget(id(delivery))
             return id(delivery) in self._held
 
     def _forget(self, key: int) -> bool:
-        """Whether the delivery was held. The caller has the lock."""
+        """Remove a delivery and return whether it was held. The caller holds the lock."""
         delivery = self._held.pop(key, None)
         if delivery is not None:
             self.bytes -= len(delivery.envelope)
         return delivery is not None
 
 
-def _progress(context: RunningJob | None) -> str:
+def _describe_progress(context: RunningJob | None) -> str:
     if context is None:
         return "it had not started"
     return f"task {context.task} is running and was asked to stop"

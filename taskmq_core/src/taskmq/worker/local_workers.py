@@ -1,8 +1,8 @@
 """Reclaim the jobs of other workers on this host as soon as their process exits.
 
-Whether it is gone costs no look at the store, so it is asked often. The registry, which says who
-there is, is read every few seconds. A worker elsewhere, or in another container, cannot be seen
-from here: its jobs wait for the end of their leases.
+Checking a process needs no call to the store, so it is done often. The list of workers is read from
+the registry every few seconds. Workers on other hosts or in other containers cannot be checked:
+their jobs wait until their leases expire.
 """
 
 from __future__ import annotations
@@ -26,10 +26,12 @@ __all__ = ["LocalWorkers"]
 
 logger = logging.getLogger("taskmq.worker")
 
-READ_EVERY = 3.9
-PER_ENTRY = 0.02
-"""Seconds between two reads of the registry: the first, and as much again for each entry in it, so
-that many workers together do not read more than few."""
+READ_INTERVAL = 3.9
+"""Base seconds between reads of the registry."""
+READ_INTERVAL_PER_ENTRY = 0.02
+"""Seconds added for each registered worker, which bounds the read rate of a large fleet."""
+DUPLICATE_NAME_SECONDS, DUPLICATE_NAME_HEARTBEATS = 30.0, 3
+"""Early reclaiming stays off for the longer of these after a duplicate name is seen."""
 
 
 class LocalWorkers:
@@ -57,37 +59,38 @@ class LocalWorkers:
         self._before_reclaim = before_reclaim
         self._known: list[WorkerRecord] = []
         self._read_at = 0.0
-        self._shared_until = 0.0
+        self._duplicate_until = 0.0
         self._warned = False
 
-    def arrive(self) -> None:
-        """Before the worker registers: look around, and take over from a predecessor of the same
-        name. Raises `TransportError`."""
-        self._look()
-        self._warned = False  # whoever had the name may just have left it, elsewhere
+    def check_at_startup(self) -> None:
+        """Run the first check, before the worker registers. This reclaims the jobs of an exited
+        worker with the same name. Raises `TransportError`.
+        """
+        self._reclaim_from_exited()
+        self._warned = False  # a worker with this name may have just exited on another host
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Reclaim the jobs of workers that have exited. Call it once or twice a second."""
         try:
-            self._look()
+            self._reclaim_from_exited()
         except TransportError as error:
             logger.debug("cannot check the other workers on this host: %s", error)
             if self._gate is not None:
                 self._gate.reopen()
 
-    def _look(self) -> None:
+    def _reclaim_from_exited(self) -> None:
         if self._heartbeat.record.process is None or not self._transport.capabilities.shared:
             return
         if time.monotonic() >= self._read_at and (self._gate is None or self._gate.passes()):
-            self._read()
+            self._read_registry()
         for other in self._known[:]:
-            if _is_gone(other):
+            if _has_exited(other):
                 self._reclaim_from(other)
                 self._known.remove(other)
 
-    def _read(self) -> None:
+    def _read_registry(self) -> None:
         entries = self._transport.workers()
-        self._read_at = time.monotonic() + READ_EVERY + PER_ENTRY * len(entries)
+        self._read_at = time.monotonic() + READ_INTERVAL + READ_INTERVAL_PER_ENTRY * len(entries)
         mine = self._heartbeat.record
         others = [entry for entry in entries if not _is_mine(entry, mine)]
         self._known = [entry for entry in others if _is_local(entry, mine)]
@@ -99,9 +102,11 @@ class LocalWorkers:
         """
         now = time.monotonic()
         for other in duplicates:
-            if other in self._known and _is_gone(other):
+            if other in self._known and _has_exited(other):
                 continue
-            self._shared_until = now + max(30.0, 3 * other.heartbeat_interval)
+            self._duplicate_until = now + max(
+                DUPLICATE_NAME_SECONDS, DUPLICATE_NAME_HEARTBEATS * other.heartbeat_interval
+            )
             if not self._warned and self._heartbeat.registered:
                 self._warned = True
                 logger.warning(
@@ -112,32 +117,32 @@ class LocalWorkers:
                     other.host,
                     other.pid,
                 )
-        self._heartbeat.anonymous = now < self._shared_until
+        self._heartbeat.anonymous = now < self._duplicate_until
 
     def _reclaim_from(self, other: WorkerRecord) -> None:
         self._before_reclaim()
-        taken = self._transport.reclaim(other)
-        if not taken.count:
+        reclaimed = self._transport.reclaim(other)
+        if not reclaimed.count:
             return
         logger.warning(
             "worker %s (pid %d) has exited: reclaimed %d jobs",
             other.id,
             other.pid,
-            taken.count,
+            reclaimed.count,
         )
         self._on_reclaim()
-        if taken.dropped:
-            self._on_dropped(taken.dropped)
+        if reclaimed.dropped:
+            self._on_dropped(reclaimed.dropped)
 
 
 def _is_mine(entry: WorkerRecord, mine: WorkerRecord) -> bool:
-    """Also where it was written anonymously."""
+    """Whether the entry is this worker's, even if it was written without a process mark."""
     run = (mine.id, mine.started_at, mine.host, mine.pid)
     return (entry.id, entry.started_at, entry.host, entry.pid) == run
 
 
 def _is_local(other: WorkerRecord, mine: WorkerRecord) -> bool:
-    """Whether the other's process could be seen from here."""
+    """Whether the other worker's process is visible from this one."""
     theirs, ours = other.process, mine.process
     return (
         theirs is not None
@@ -147,5 +152,5 @@ def _is_local(other: WorkerRecord, mine: WorkerRecord) -> bool:
     )
 
 
-def _is_gone(other: WorkerRecord) -> bool:
+def _has_exited(other: WorkerRecord) -> bool:
     return other.process is not None and has_ended(other.pid, other.process)

@@ -27,11 +27,11 @@ logger = logging.getLogger("taskmq.worker")
 
 KINDS = {kind.__name__: kind for kind in get_args(Settlement)}
 SUFFIX = ".outcomes1"
-"""It ends in the format version."""
+"""The digit is the version of the file format."""
 
 
 class OutcomeJournal:
-    """One worker's file, and access to those of the others. Never raises for a file."""
+    """Writes this worker's file and replays those of others. File errors are never raised."""
 
     def __init__(self, transport: Reserver) -> None:
         self.path: Path | None = None
@@ -68,7 +68,7 @@ class OutcomeJournal:
             self._has_warned = True
 
     def replay(self) -> None:
-        """Send what other workers have left. Raises `TransportUnavailable`."""
+        """Send the settlements that other workers left in files. Raises `TransportUnavailable`."""
         for path in list_private(f"{self._store}-*{SUFFIX}") if self._store else ():
             if self._run in path.name:
                 continue

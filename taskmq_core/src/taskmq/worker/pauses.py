@@ -18,16 +18,17 @@ logger = logging.getLogger("taskmq.worker")
 
 
 class Pauses:
-    """Recalls what waits for a slot of ``pool`` and belongs to a paused queue or workflow."""
+    """Recalls the unstarted deliveries of ``pool`` that belong to a paused queue or workflow."""
 
     def __init__(self, transport: Transport, pool: Pool, keeper: LeaseKeeper) -> None:
         self._transport = transport
         self._pool = pool
         self._keeper = keeper
 
-    def look(self) -> None:
-        """To be called once or twice a second. Two reads, however many jobs there are, and none
-        while nothing waits."""
+    def check(self) -> None:
+        """Call it once or twice a second. It makes two reads regardless of the number of jobs, and
+        none while no delivery is waiting.
+        """
         if not self._pool.unstarted():
             return
         try:

@@ -23,14 +23,16 @@ class PeriodicRunner:
         self._callbacks: list[tuple[float, Callable[[], None]]] = []
 
     def every(self, interval: float, callback: Callable[[], None]) -> None:
-        """Before `start`: call ``callback`` every ``interval`` seconds, first after one of them."""
+        """Schedule ``callback`` every ``interval`` seconds, first after one interval. Call this
+        before `start`.
+        """
         self._callbacks.append((interval, callback))
 
     def start(self) -> None:
         self._thread.start()
 
     def stop(self, timeout: float | None = None) -> None:
-        """End the thread; waits up to ``timeout`` seconds for the callback that is running."""
+        """Stop the thread, waiting up to ``timeout`` seconds for a running callback."""
         self._stop.set()
         if self._thread.ident is not None:
             self._thread.join(timeout)
@@ -40,11 +42,11 @@ class PeriodicRunner:
         while not self._stop.wait(max(0.0, min(due) - time.monotonic())):
             for number, (interval, callback) in enumerate(self._callbacks):
                 if time.monotonic() >= due[number] and not self._stop.is_set():
-                    _attempt(callback)
+                    _call_logging_errors(callback)
                     due[number] = time.monotonic() + interval
 
 
-def _attempt(callback: Callable[[], None]) -> None:
+def _call_logging_errors(callback: Callable[[], None]) -> None:
     try:
         callback()
     except Exception:

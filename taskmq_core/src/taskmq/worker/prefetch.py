@@ -1,9 +1,9 @@
 """Adaptive prefetch: compute how many deliveries a worker should hold.
 
-Holding much makes batches, and batches make throughput. Holding little keeps jobs available to
-other workers and urgent ones in front. Both at once: hold what the slots will have finished
-within a short horizon, judging by how long jobs took of late. Jobs longer than the horizon are
-held one per slot, and of short ones as many as make a good batch.
+A large prefetch allows batching, which raises throughput. A small one keeps jobs available to other
+workers and lets urgent jobs go first. To get both, the worker holds as many jobs as its slots will
+finish within a short horizon, estimated from recent runtimes. Jobs longer than the horizon are held
+one per slot, and short jobs in full batches.
 """
 
 from __future__ import annotations
@@ -11,30 +11,32 @@ from __future__ import annotations
 from taskmq.hooks import MOST_HELD
 from taskmq.pools.threads import SHORT
 
-__all__ = ["GATHER", "HORIZON", "Prefetch"]
+__all__ = ["BATCH_WAIT", "HORIZON", "Prefetch"]
 
 HORIZON = 0.02
 """Seconds of work to hold in advance."""
 MAX_HELD_BYTES = 8 << 20
-"""While the deliveries that a worker holds are larger, only free slots get new ones."""
-GATHER = 0.001
-"""Seconds for which outcomes may wait for others to be settled with them."""
-GATHER_ALL = 0.01
-"""The same where nothing shall run on. A worker that is held up for longer makes its next batch
-beside the exchange, which holds it up again: so this is twice what it needs on a slow machine."""
-OWN = 20e-6
-"""Seconds that a worker needs for a job, beside the job itself, on a slow machine."""
+"""Above this total size of held deliveries, the worker reserves only for free slots."""
+BATCH_WAIT = 0.001
+"""Seconds that an outcome may wait to be settled in a batch with others."""
+MAX_BATCH_WAIT = 0.01
+"""The longest wait for nearly all held jobs to finish. After a longer delay, the next batch runs
+during the exchange and delays it again, so this is twice what a slow machine needs.
+"""
+JOB_OVERHEAD = 20e-6
+"""The worker's own overhead per job, in seconds, on a slow machine."""
 WEIGHT = 0.02
-"""What one more job counts in the moving average of durations: little, so that one long job
-among short ones does not send them all back. (Slots that hold a long one are counted apart.)"""
+"""The weight of one job in the moving average of runtimes. It is small, so one long job among short
+ones does not release them all. Slots that run a long job are counted separately.
+"""
 
 
 class Prefetch:
-    """The numbers for one worker. Durations are seconds.
+    """Computes one worker's prefetch and settlement batch sizes. Durations are in seconds.
 
-    ``stuck`` is the number of slots whose job has run for longer than twice the horizon: they will
-    not take another delivery soon, whatever the average says. ``beside``: jobs run in other
-    processes, beside an exchange without being in its way.
+    ``stuck`` is the number of slots whose job has run for more than twice the horizon. They will
+    not take another delivery soon, regardless of the average. ``has_children`` means that jobs run
+    in other processes, so they do not compete with an exchange for the GIL.
     """
 
     def __init__(
@@ -43,30 +45,31 @@ class Prefetch:
         prefetch: int | None,
         horizon: float = HORIZON,
         *,
-        beside: bool = False,
+        has_children: bool = False,
     ) -> None:
         self.slots = slots
         self.long = 2 * horizon
-        """From this age on a running job counts as long."""
+        """The runtime at which a running job counts as long."""
         self.mean: float | None = None
         """Average duration of a job; ``None`` before the first one has finished."""
-        self._beside = beside
+        self._has_children = has_children
         self._horizon = horizon
-        self._longest = 10 * horizon  # longer is as good as this, and sooner forgotten
+        # Cap each runtime sample, so that one slow job does not skew the average.
+        self._max_sample = 10 * horizon
         self._prefetch = prefetch
         self._ceiling = max(slots, MOST_HELD) if prefetch is None else prefetch
 
     def resize(self, slots: int) -> None:
-        """From now on so many slots."""
+        """Set the number of slots."""
         if self._prefetch is None:
             self._ceiling = max(slots, MOST_HELD)
-        elif self._ceiling >= self.slots:  # it kept every slot busy, and goes on doing so
+        elif self._ceiling >= self.slots:  # the limit covered every slot, so keep it that way
             self._ceiling = max(slots, self._prefetch)
         self.slots = slots
 
     def observe(self, count: int, total: float) -> None:
-        """``count`` jobs took ``total`` seconds together."""
-        batch = min(total / count, self._longest)
+        """Record that ``count`` jobs took ``total`` seconds in all."""
+        batch = min(total / count, self._max_sample)
         if self.mean is None:
             self.mean = batch
         else:
@@ -78,41 +81,41 @@ class Prefetch:
         return min(self._ceiling, self.slots + ahead)
 
     def spare(self, held: int) -> int:
-        """How many more deliveries the configuration allows beside ``held``."""
+        """How many deliveries the configuration allows in addition to ``held``."""
         return max(0, self._ceiling - held)
 
     def surplus(self, held: int, unstarted: int, stuck: int) -> int:
-        """How many of the unstarted deliveries another worker should have instead.
+        """How many unstarted deliveries to release for other workers.
 
-        None while they will all start within twice the horizon: a small error of the average must
-        not send jobs back and forth. ``held`` counts running and unstarted ones.
+        Zero if they will all start within twice the horizon, so that a small error in the average
+        does not move jobs back and forth. ``held`` counts running and unstarted deliveries.
         """
-        moving = self.slots - stuck
-        if moving and self.mean is not None and unstarted * self.mean <= self.long * moving:
+        active = self.slots - stuck
+        if active and self.mean is not None and unstarted * self.mean <= self.long * active:
             return 0
         return max(0, min(unstarted, held - self.target(stuck)))
 
     def batch(self, running: int, stuck: int = 0) -> tuple[int, float]:
-        """How many outcomes are worth waiting for before settling them, and for how many seconds.
+        """Return how many outcomes to wait for before settling, and for how many seconds.
 
-        1, hence no wait, unless several will come in that time. Short jobs would take the
-        interpreter from the exchange, and it from them, at every call of the system: of those,
-        nearly all that the pool has are waited for. (Any slot but one may have a long one.)
+        The count is 1 (no wait) unless several outcomes are expected in that time. Short jobs would
+        compete with the exchange for the GIL at every system call, so the loop waits for nearly all
+        of them. It cannot wait for all: every slot but one may be running a long job.
         """
-        moving = running - stuck
-        if self.mean is None or moving < 2:
+        active = running - stuck
+        if self.mean is None or active < 2:
             return 1, 0.0
-        some = max(1, moving * 3 // 4)
-        if self.mean < SHORT and not self._beside:
-            nearly_all = max(some, moving - self.slots + 1)
-            return nearly_all, min(GATHER_ALL, (self.mean + OWN) * moving)
-        backlog = self.mean * (moving // self.slots - 1)
-        if self._beside and backlog > 2 * GATHER and moving >= 4 * self.slots:
-            # Children have prefetched work: settle half of it at once, before they run dry.
-            return moving // 2, min(GATHER_ALL, backlog / 2)
-        if self.mean * 2 > GATHER * min(moving, self.slots):
+        most_of_them = max(1, active * 3 // 4)
+        if self.mean < SHORT and not self._has_children:
+            nearly_all = max(most_of_them, active - self.slots + 1)
+            return nearly_all, min(MAX_BATCH_WAIT, (self.mean + JOB_OVERHEAD) * active)
+        backlog = self.mean * (active // self.slots - 1)
+        if self._has_children and backlog > 2 * BATCH_WAIT and active >= 4 * self.slots:
+            # Children have prefetched work: settle half of it now, before they run out.
+            return active // 2, min(MAX_BATCH_WAIT, backlog / 2)
+        if self.mean * 2 > BATCH_WAIT * min(active, self.slots):
             return 1, 0.0
-        return some, GATHER
+        return most_of_them, BATCH_WAIT
 
     def _per_slot(self) -> int:
         if self.mean is None:

@@ -1,8 +1,8 @@
 """Detect whether a local process has exited, with no false positives.
 
-A number alone says nothing: numbers are used again, and mean different processes in different
-containers. So a process is marked by the start of its machine, its namespaces and its own start,
-all of which Linux tells. Where a mark cannot be had there is none, and nobody is thought dead.
+A process id is not enough: ids are reused, and mean different processes in different containers. So
+a process is identified by its host's boot id, its namespaces and its start time, all read from
+Linux's ``/proc``. Without such a mark, a process is never considered dead.
 """
 
 from __future__ import annotations
@@ -17,7 +17,9 @@ __all__ = ["has_ended", "mark_of_this_process"]
 
 PROC = Path("/proc")
 NAMESPACES = ("pid", "time")
-"""The first decides what numbers mean, the second what instants since the boot do."""
+"""Process ids are relative to the pid namespace, and start times to the time namespace."""
+# Positions in /proc/PID/stat, counted from the field after the command name.
+STATE, THREADS, START_TIME = 0, 17, 19
 ZOMBIE_OR_DEAD = "ZX"
 
 
@@ -28,10 +30,10 @@ class _Stat(NamedTuple):
 
 
 def mark_of_this_process() -> ProcessMark | None:
-    """``None`` where the system does not tell, or tells about other processes than ours."""
+    """This process's mark, or ``None`` if ``/proc`` is missing or from another namespace."""
     try:
         if (PROC / "self").readlink() != Path(str(os.getpid())):
-            return None  # /proc is that of another namespace
+            return None  # /proc belongs to another pid namespace
         boot = (PROC / "sys/kernel/random/boot_id").read_text().strip()
         namespaces = " ".join(map(_namespace, NAMESPACES))
     except OSError:
@@ -43,10 +45,10 @@ def mark_of_this_process() -> ProcessMark | None:
 
 
 def has_ended(pid: int, mark: ProcessMark) -> bool:
-    """Whether the process ``pid`` with ``mark`` is certainly no more. The mark must be of the
-    same machine and namespaces as this process's own.
+    """Whether the process ``pid`` with ``mark`` has certainly exited. The mark must come from the
+    same host and namespaces as this process.
 
-    A process that nobody has waited for yet (a zombie) has ended. One that is stopped has not.
+    A zombie process has exited. A stopped process has not.
     """
     if pid <= 0:
         return False
@@ -55,13 +57,13 @@ def has_ended(pid: int, mark: ProcessMark) -> bool:
     except ProcessLookupError:
         return True
     except PermissionError:
-        pass  # another user's: it is there, and perhaps hidden from the look below
+        pass  # it exists but belongs to another user, and /proc may hide it
     stat = _stat(pid)
     if stat is None:
         return False
-    # A main thread may have ended before the others: those still work.
-    over = stat.state in ZOMBIE_OR_DEAD and stat.threads <= 1
-    return over or stat.started != mark.started
+    # The main thread can be a zombie while other threads still run.
+    has_exited = stat.state in ZOMBIE_OR_DEAD and stat.threads <= 1
+    return has_exited or stat.started != mark.started
 
 
 def _namespace(name: str) -> str:
@@ -81,4 +83,4 @@ def _stat(pid: int) -> _Stat | None:
         return None
     # The second field is the program's name, in parentheses, and may contain anything.
     fields = text.rpartition(")")[2].split()
-    return _Stat(state=fields[0], threads=int(fields[17]), started=int(fields[19]))
+    return _Stat(state=fields[STATE], threads=int(fields[THREADS]), started=int(fields[START_TIME]))

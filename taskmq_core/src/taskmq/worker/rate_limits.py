@@ -1,9 +1,9 @@
 """Enforce per-worker rate limits (``rate_scope="worker"``) of tasks and queues.
 
-The store knows nothing of them. Limited jobs wait in a line, in the order in which they were
-enqueued. The worker holds those whose turn comes within a few seconds, and defers the others in the
-store, so they cost no slot, attempt or delivery and do not block other tasks. A deferred job keeps
-its place in the line. It returns shortly before its turn, or earlier in case the limit has changed.
+The store does not know these limits. Limited jobs wait in an in-memory line, in enqueue order. The
+worker holds the jobs that may start within a few seconds and defers the others in the store, so
+they use no slot, attempt or delivery and do not block other tasks. A deferred job keeps its place
+in the line. It returns shortly before it may start, or earlier in case the limit has changed.
 """
 
 from __future__ import annotations
@@ -29,19 +29,22 @@ __all__ = ["Throttle"]
 
 SHORTEST_PERIOD = 4.0
 """Seconds after which the first deferred jobs of a line return."""
-HOLD = 2 * SHORTEST_PERIOD
-"""Seconds before its turn from which a job is held. Another worker may win one round."""
-LONGEST = 64.0
-"""The same for the last jobs of a long line."""
+HOLD_AHEAD = 2 * SHORTEST_PERIOD
+"""A job is held if it may start within this many seconds. That is two periods, because another
+worker may reserve it in one of them.
+"""
+LONGEST_PERIOD = 64.0
+"""Seconds after which the last deferred jobs of a long line return."""
 RETURNS_PER_SECOND = 25
 BYTES_PER_SECOND = 2 << 20
 """A job's period grows with its position: the jobs before it could return at these rates."""
-MOST_EXTRA = 500
-"""How many deliveries are asked for beyond the free slots, at most."""
+MAX_EXTRA = 500
+"""The most deliveries to reserve beyond the free slots."""
 GRACE = 0.2
-"""Seconds after its time from which a job that the store does not have is taken to be gone."""
-LONGEST_WAIT = 5.0
-"""Seconds after its time from which the line does not wait for a job in any case."""
+"""Seconds after its return time at which a job that is missing from the store is forgotten."""
+MIN_DEFERRAL = GRACE / 20
+MAX_OVERDUE = 5.0
+"""Seconds after its return time at which a job is forgotten even if the store has a backlog."""
 
 Order = tuple[int, float, int]
 """The negated priority, when the job was queued, and a number for ties."""
@@ -64,15 +67,17 @@ class _Line:
 
     def __init__(self) -> None:
         self.entries: list[_Entry] = []
-        self.in_hand: list[_Entry] = []
+        self.held: list[_Entry] = []
         self.by_id: dict[str, _Entry] = {}
         self.shared_until = 0.0
-        """Other workers take jobs of this line, so waiting for a deferred one may be in vain."""
+        """Until this time, other workers are assumed to take jobs of this line, so a deferred job
+        may never return here.
+        """
 
     def remove(self, entry: _Entry) -> None:
         del self.entries[bisect_left(self.entries, entry)], self.by_id[entry.job_id]
         if entry.delivery is not None:
-            del self.in_hand[bisect_left(self.in_hand, entry)]
+            del self.held[bisect_left(self.held, entry)]
 
 
 Key = tuple[str | None, str | None]
@@ -80,7 +85,7 @@ Key = tuple[str | None, str | None]
 
 
 class Throttle:
-    """Used by the worker's loop alone, apart from `keep`."""
+    """Enforces the limits. Only the loop's thread may use it, except for `set_rate`."""
 
     def __init__(
         self,
@@ -104,15 +109,16 @@ class Throttle:
         self._lines: dict[Key, _Line] = {}
         self._arrivals = itertools.count()
         self._started: deque[tuple[str, Order]] = deque(maxlen=2 * MOST_HELD)  # for `refund`
-        self._asked_at = self._drained_at = 0.0
+        self._requested_at = self._drained_at = 0.0
         self._unsent: list[tuple[_Entry, float]] = []  # deferred, with their delays
         self.has_arrivals = False
         """Whether deliveries have entered a line since `defer_surplus`."""
         self.extra = 0
-        """How many more deliveries to ask for than there is room: twice as many as had to wait
-        last time, so that what is behind them comes soon."""
+        """How many deliveries to reserve beyond the free capacity: twice as many as had to wait
+        last time, so that the jobs behind them are reached quickly.
+        """
 
-    def keep(self, task: str, rate: Rate | None) -> bool:
+    def set_rate(self, task: str, rate: Rate | None) -> bool:
         """Set a task's rate, or remove it with ``None``. Returns whether it changed.
         Thread-safe.
         """
@@ -128,29 +134,31 @@ class Throttle:
         return True
 
     def __bool__(self) -> bool:
-        """Whether there is any rate to keep, or any job in a line."""
+        """Whether any rate limit is set or any job is in a line."""
         return bool(self._tasks or self._queues or self._lines)
 
-    def sort(
-        self, deliveries: Sequence[Delivery], room: int, asked_at: float, *, is_drained: bool
+    def admit(
+        self, deliveries: Sequence[Delivery], room: int, requested_at: float, *, is_drained: bool
     ) -> tuple[list[Delivery], list[Delivery]]:
-        """Take the deliveries of an exchange that began at ``asked_at``. Returns at most ``room``
-        that may start, and the unlimited ones beyond those. ``is_drained``: the store had no more.
+        """Put the limited deliveries of an exchange that began at ``requested_at`` in their lines.
+
+        Returns at most ``room`` deliveries that may start, and the surplus unlimited ones.
+        ``is_drained`` means that the store had no more ready jobs.
         """
-        self._asked_at = asked_at
+        self._requested_at = requested_at
         if is_drained:
-            self._drained_at = asked_at
-        free = [delivery for delivery in deliveries if not self._enter(delivery)]
-        self.has_arrivals = self.has_arrivals or len(free) < len(deliveries)
+            self._drained_at = requested_at
+        unlimited = [delivery for delivery in deliveries if not self._hold_if_limited(delivery)]
+        self.has_arrivals = self.has_arrivals or len(unlimited) < len(deliveries)
         started = self.take(room)
-        self.extra = min(MOST_EXTRA, 2 * max(0, len(deliveries) - len(free) - len(started)))
+        self.extra = min(MAX_EXTRA, 2 * max(0, len(deliveries) - len(unlimited) - len(started)))
         places = {id(delivery): place for place, delivery in enumerate(deliveries)}
-        passed = [*started, *free[: room - len(started)]]
+        passed = [*started, *unlimited[: room - len(started)]]
         # Limited jobs stay in their line's order; the others keep their places among them.
         ordered = sorted(passed, key=lambda each: (-each.priority, places.get(id(each), -1)))
         is_limited, in_order = {id(each) for each in started}, iter(started)
         merged = [next(in_order) if id(each) in is_limited else each for each in ordered]
-        return merged, free[room - len(started) :]
+        return merged, unlimited[room - len(started) :]
 
     def take(self, room: int) -> list[Delivery]:
         """The held deliveries that may start now, at most ``room``."""
@@ -158,7 +166,7 @@ class Throttle:
         self._drop_missing(now)
         while len(started) < room:
             heads = [
-                (line.in_hand[0], key)
+                (line.held[0], key)
                 for key, line in self._lines.items()
                 if self._has_next(key, now) and self._opens_at(key, now) <= now
             ]
@@ -173,7 +181,7 @@ class Throttle:
         return started
 
     def next_at(self) -> float | None:
-        """When a held delivery may start, or the store should be asked for the job before it."""
+        """When a held delivery may start, or the store should be polled for the job before it."""
         now = self._clock.now()
         return min(
             (
@@ -181,21 +189,21 @@ class Throttle:
                 if self._has_next(key, now)
                 else max(line.entries[0].returns_at, now) + GRACE
                 for key, line in self._lines.items()
-                if line.in_hand
+                if line.held
             ),
             default=None,
         )
 
-    def defer_surplus(self, most_held: int) -> list[tuple[Delivery, float]]:
-        """Give up the deliveries that are not to be held; each with the delay for its `Defer`."""
+    def defer_surplus(self, max_held: int) -> list[tuple[Delivery, float]]:
+        """Remove the deliveries that should not be held; return each with its `Defer` delay."""
         now, deferred = self._clock.now(), list[tuple[Delivery, float]]()
         self.has_arrivals = False
         for key, line in self._lines.items():
             interval = max((limit.interval for limit in self._limits_of(key)), default=0.0)
             opens, kept, size = self._opens_at(key, now), list[_Entry](), 0
-            turns = math.ceil((now + HOLD - opens) / interval) if interval else most_held
-            wanted = max(0, min(most_held, turns))
-            for entry in line.in_hand:
+            turns = math.ceil((now + HOLD_AHEAD - opens) / interval) if interval else max_held
+            wanted = max(0, min(max_held, turns))
+            for entry in line.held:
                 if (delivery := entry.delivery) is None:
                     continue
                 if entry.may_hold and len(kept) < wanted and size < MAX_BATCH_BYTES:
@@ -205,16 +213,16 @@ class Throttle:
                 position = bisect_left(line.entries, entry)
                 lead = wanted / 2 if entry.may_hold else 0
                 turn = opens + max(position - lead, position / 2) * interval
-                due = max(min(turn, _next_round(now, position, delivery)), now + GRACE / 20)
+                due = max(min(turn, _next_round(now, position, delivery)), now + MIN_DEFERRAL)
                 entry.delivery, entry.returns_at = None, math.inf
                 self._unsent.append((entry, due - now))
                 deferred.append((delivery, due - now))
-            line.in_hand = kept
-            most_held -= len(kept)
+            line.held = kept
+            max_held -= len(kept)
         return deferred
 
     def confirm_deferrals(self) -> None:
-        """The store has the deferrals, and counts their delays from about now."""
+        """Record that the store has accepted the deferrals, so their delays start now."""
         now = self._clock.now()
         for entry, delay in self._unsent:
             entry.returns_at = now + delay
@@ -236,14 +244,14 @@ class Throttle:
         if not self:
             return
         for delivery in deliveries:
-            if (found := self._read(delivery)) is not None:
+            if (found := self._classify(delivery)) is not None:
                 for limit in self._limits_of(found[0]):
                     self._until[limit.gate] = self._until.get(limit.gate, 0.0) - limit.interval
                 orders = [order for job_id, order in self._started if job_id == delivery.job_id]
                 entry = self._entry_of(delivery, *found, orders[-1] if orders else None)
                 entry.returns_at = self._clock.now() + GRACE
 
-    def _read(self, delivery: Delivery) -> tuple[Key, Envelope] | None:
+    def _classify(self, delivery: Delivery) -> tuple[Key, Envelope] | None:
         """The line and the envelope of a limited delivery."""
         if not self._tasks and delivery.queue not in self._queues:
             return None
@@ -255,15 +263,15 @@ class Throttle:
         task = envelope.task if envelope.task in self._tasks else None
         return ((queue, task), envelope) if queue or task else None
 
-    def _enter(self, delivery: Delivery) -> bool:
-        """Take a delivery in hand, if it is limited."""
-        found = self._read(delivery)
+    def _hold_if_limited(self, delivery: Delivery) -> bool:
+        """Hold a delivery in its line if it is limited; return whether it is."""
+        found = self._classify(delivery)
         if found is None:
             return False
         key, envelope = found
         entry = self._entry_of(delivery, key, envelope)
         if entry.delivery is None:
-            insort(self._lines[key].in_hand, entry)
+            insort(self._lines[key].held, entry)
         entry.delivery = delivery
         # A crash would lose an at-most-once job, and a held job uses up its queue's quota.
         entry.may_hold = envelope.ack != "on_receipt" and delivery.queue not in self._with_quota
@@ -275,7 +283,7 @@ class Throttle:
         line = self._lines.get(key) or self._lines.setdefault(key, _Line())
         entry = line.by_id.get(delivery.job_id)
         if entry is None:
-            # By a time that all workers agree on. A retry goes behind what is there now.
+            # Order by a timestamp that all workers agree on. A retry goes to the back of the line.
             queued_at = max(envelope.enqueued_at, envelope.eta or 0.0)
             is_late = delivery.attempt > 1 or bool(envelope.after)
             queued_at = self._clock.now() if is_late else queued_at
@@ -287,21 +295,21 @@ class Throttle:
 
     def _drop_missing(self, now: float) -> None:
         """Forget the first jobs of each line that have not returned: they ended elsewhere."""
-        overdue = max(self._drained_at - GRACE, self._asked_at - LONGEST_WAIT)
+        overdue = max(self._drained_at - GRACE, self._requested_at - MAX_OVERDUE)
         for key, line in list(self._lines.items()):
             entries = line.entries
             while entries and entries[0].delivery is None and entries[0].returns_at <= overdue:
                 line.remove(entries[0])
-                line.shared_until = now + LONGEST
+                line.shared_until = now + LONGEST_PERIOD
             if not entries and line.shared_until <= now:
                 del self._lines[key]
 
     def _has_next(self, key: Key, now: float) -> bool:
-        """Whether the job that is to start next in a line is in hand."""
+        """Whether this worker holds the next job of a line."""
         line = self._lines[key]
-        if not line.in_hand:
+        if not line.held:
             return False
-        is_first = line.in_hand[0] is line.entries[0]
+        is_first = line.held[0] is line.entries[0]
         return is_first or now < line.shared_until or not self._limits_of(key)
 
     def _limits_of(self, key: Key) -> list[Limit]:
@@ -322,5 +330,5 @@ def _next_round(now: float, position: int, delivery: Delivery) -> float:
     """The next multiple of a job's period. Periods are powers of two, so no job returns before one
     that is ahead of it, whichever worker has deferred them."""
     seconds = position * max(1 / RETURNS_PER_SECOND, len(delivery.envelope) / BYTES_PER_SECOND)
-    period = min(LONGEST, 2.0 ** math.ceil(math.log2(max(seconds, SHORTEST_PERIOD))))
+    period = min(LONGEST_PERIOD, 2.0 ** math.ceil(math.log2(max(seconds, SHORTEST_PERIOD))))
     return (now // period + 1) * period

@@ -24,7 +24,7 @@ __all__ = ["FATAL", "Isolated", "settle_separately", "split_by_size"]
 logger = logging.getLogger("taskmq.worker")
 
 FATAL = (StoreCorrupt, SchemaMismatch)
-"""Waiting does not mend these: they end the worker."""
+"""Errors that retrying cannot fix. They stop the worker."""
 REFUSED = "settlement_refused"
 """The reason of a dead letter whose real outcome could not be stored."""
 MAX_RESULT_BYTES = 8 << 20
@@ -32,7 +32,7 @@ MAX_RESULT_BYTES = 8 << 20
 
 @dataclass
 class Isolated:
-    """``done`` with the store's answer to each, and what is ``left`` for another attempt."""
+    """``done`` settlements with the store's ``answers``, and those ``left`` to retry."""
 
     done: list[Settlement] = field(default_factory=list)
     answers: list[Settled] = field(default_factory=list)
@@ -42,8 +42,9 @@ class Isolated:
 def settle_separately(store: Reserver, settlements: Sequence[Settlement]) -> Isolated:
     """Send each settlement alone. One that is refused again makes its job a dead letter.
 
-    If the store refuses that too and accepts nothing else, the job is not to blame: the original
-    is kept. Otherwise the job is left to its lease. Raises `FATAL`.
+    If the store refuses the dead letter too and accepts nothing else, the job is not at fault and
+    the original settlement is kept. Otherwise the job is redelivered when its lease expires. Raises
+    the errors in `FATAL`.
     """
     isolated = Isolated()
     refused: list[tuple[Settlement, Exception]] = []
@@ -71,9 +72,9 @@ def settle_separately(store: Reserver, settlements: Sequence[Settlement]) -> Iso
 
 
 def _settle(store: Reserver, settlement: Settlement) -> tuple[Settlement, Settled]:
-    for form in _forms(settlement):
+    for variant in _variants(settlement):
         try:
-            return form, store.settle([form])[0]
+            return variant, store.settle([variant])[0]
         except (*FATAL, StoreFull, TransportUnavailable):
             raise
         except Exception as error:
@@ -82,12 +83,14 @@ def _settle(store: Reserver, settlement: Settlement) -> tuple[Settlement, Settle
     answer = store.settle([letter])[0]
     logger.error(
         "job %s is a dead letter: the store refused its outcome (%s): %s",
-        *(settlement.delivery.job_id, type(settlement).__name__, refusal),
+        settlement.delivery.job_id,
+        type(settlement).__name__,
+        refusal,
     )
     return letter, answer
 
 
-def _forms(settlement: Settlement) -> Iterator[Settlement]:
+def _variants(settlement: Settlement) -> Iterator[Settlement]:
     """The settlement, then the same in ASCII, for a database whose encoding lacks a character."""
     yield settlement
     if isinstance(settlement, RetryLater):
@@ -113,7 +116,7 @@ def _ascii(text: object) -> str:
 
 
 def split_by_size(settlements: list[Settlement]) -> tuple[list[Settlement], list[Settlement]]:
-    """What to send in one exchange, and the rest: large results together block the store."""
+    """Split off one exchange's batch from the rest: too many large results block the store."""
     size = 0
     for number, settlement in enumerate(settlements):
         if isinstance(settlement, Ack) and settlement.result is not None:

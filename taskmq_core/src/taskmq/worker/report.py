@@ -36,13 +36,15 @@ class WorkerReport:
             "succeeded": self.succeeded,
             "failed": self.failed,
             "to be retried": self.retried,
-            "given back unstarted": self.released,
-            "cut short, to run again": self.interrupted,
+            "released unstarted": self.released,
+            "interrupted, to run again": self.interrupted,
             "left running, to run again": self.abandoned,
         }
-        told = ", ".join(f"{count:,} {name}" for name, count in counts.items() if count)
+        summary = ", ".join(f"{count:,} {name}" for name, count in counts.items() if count)
         jobs = "job" if self.processed == 1 else "jobs"
-        return f"{self.processed:,} {jobs} in {self.seconds:.1f} s" + (f": {told}" if told else "")
+        return f"{self.processed:,} {jobs} in {self.seconds:.1f} s" + (
+            f": {summary}" if summary else ""
+        )
 
 
 class SettlementCounts:

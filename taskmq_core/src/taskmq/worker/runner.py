@@ -40,14 +40,15 @@ class Worker:
     >>> with handle_signals(worker):
     ...     report = worker.run()
 
-    ``queues`` defaults to `App.queues`: all that the app knows of. Concurrency, pool, prefetch,
+    ``queues`` defaults to `App.queues`, all queues that the app knows. Concurrency, pool, prefetch,
     lease, heartbeat and shutdown timeout come from ``config``, which defaults to the app's. A
     worker may run several times, one run at a time (``RuntimeError`` otherwise). ``start_retries``
-    is how often a start tries again to reach an unavailable store; ``None``: until it is stopped.
+    is the number of retries if the store is unavailable at startup; ``None`` retries until the
+    worker is stopped.
 
-    Guarantees: a job that was reserved is settled, given back, or left to its lease, whatever
-    happens; no outcome is reported before the store has it; once it runs, only a damaged store
-    (`StoreCorrupt`, `SchemaMismatch`) ends a worker, not one that cannot be reached.
+    Guarantees: every reserved job is settled, released, or redelivered when its lease expires. No
+    outcome is reported before the store has it. After startup, only a damaged store
+    (`StoreCorrupt`, `SchemaMismatch`) stops a worker; an unreachable store does not.
     """
 
     def __init__(
@@ -70,7 +71,7 @@ class Worker:
                 f"a worker needs at least one queue, and names must not be empty; got {queues!r}"
             )
         self.started_at = 0.0
-        """Epoch seconds; 0 before it ran."""
+        """Epoch seconds; 0 before the first run."""
         self.interrupted: Sequence[Delivery] = ()
         """The deliveries that the last shutdown stopped in the middle of their run."""
         self._hook = hook or WorkerHook()
@@ -211,7 +212,7 @@ class Worker:
                 f"worker {self.name} is not running: set the time limits on the task instead"
             )
         limits_in_order(timeout, hard_timeout)
-        session.fetcher.time_limits.keep(task, (timeout, hard_timeout))
+        session.fetcher.time_limits.set_defaults(task, (timeout, hard_timeout))
 
     def settle(self, settlements: Sequence[Settlement]) -> None:
         """Settle deliveries that a hook has taken (`WorkerHook.take`).
@@ -256,7 +257,7 @@ class Worker:
     def processed(self) -> int:
         """The number of jobs run in the current or last run, with any outcome. Thread-safe."""
         session = self._session
-        return self._processed if session is None else session.fetcher.tally.processed
+        return self._processed if session is None else session.fetcher.counts.processed
 
     def children(self) -> tuple[int, ...]:
         """The process ids of the pool's child processes, if it has any. Thread-safe."""
@@ -298,19 +299,19 @@ class Worker:
             name=self.name,
             queues=self.queues,
             inbox=self._inbox,
-            on_deliveries=self._refused_by_hooks if self._listens("on_deliveries") else None,
+            on_deliveries=self._refused_by_hooks if self._is_overridden("on_deliveries") else None,
             on_settled=self._listener("on_settled"),
             on_dropped=self._listener("on_dropped"),
-            on_leaving=self._on_leaving if self._listens("on_leaving") else None,
+            on_leaving=self._on_leaving if self._is_overridden("on_leaving") else None,
             on_outcomes=self._listener("on_outcomes"),
             on_leases_lost=self._listener("on_leases_lost"),
-            take=self._offered if self._takers else None,
-            most_taken=max((hook.most_taken for hook in self._takers), default=0),
+            take=self._offer_to_hooks if self._hooks_that_take else None,
+            most_taken=max((hook.most_taken for hook in self._hooks_that_take), default=0),
             hooks=self._hooks(),
         )
         self._session = session
         self.started_at, began = self.app.clock.now(), time.monotonic()
-        self._call("on_start")
+        self._call_hooks("on_start")
         try:
             session.start(self._start_retries)
             self._announce(session)
@@ -321,12 +322,12 @@ class Worker:
             session.crash()
             raise
         finally:
-            self._inbox = Inbox()  # a stop was for this run, or comes in time for the next
-        self._processed = session.fetcher.tally.processed
+            self._inbox = Inbox()  # a stop request from now on applies to the next run
+        self._processed = session.fetcher.counts.processed
         self.interrupted = session.loop.interrupted
         if not abandoned:
             self._session = None
-        report = session.fetcher.tally.report(
+        report = session.fetcher.counts.report(
             seconds=time.monotonic() - began,
             abandoned=abandoned,
             interrupted=len(self.interrupted),
@@ -352,7 +353,7 @@ class Worker:
                     concurrency=session.pool.slots,
                 )
             )
-        self._call("on_ready")
+        self._call_hooks("on_ready")
 
     def _report_stop(self, report: WorkerReport) -> None:
         if report.abandoned:
@@ -367,44 +368,44 @@ class Worker:
                     released=report.released,
                 )
             )
-        self._call("on_stop", report)
+        self._call_hooks("on_stop", report)
 
     def _listener(self, name: str) -> Callable[[Sequence[Any]], None] | None:
         """A callback for this hook method, or ``None`` if no hook overrides it."""
 
-        def tell(batch: Sequence[Any]) -> None:
-            self._call(name, batch)
+        def call_hooks(batch: Sequence[Any]) -> None:
+            self._call_hooks(name, batch)
 
-        return tell if self._listens(name) else None
+        return call_hooks if self._is_overridden(name) else None
 
-    def _listens(self, name: str) -> bool:
-        silent = getattr(WorkerHook, name)
-        return any(getattr(type(hook), name) is not silent for hook in self._hooks())
+    def _is_overridden(self, name: str) -> bool:
+        default = getattr(WorkerHook, name)
+        return any(getattr(type(hook), name) is not default for hook in self._hooks())
 
     def _on_leaving(self) -> None:
-        self._call("on_leaving")
+        self._call_hooks("on_leaving")
 
     def _refused_by_hooks(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
-        """Those that a hook does not let start."""
-        answers = self._call("on_deliveries", deliveries)
-        return [delivery for answer in answers for delivery in answer or ()]
+        """The deliveries that a hook refuses to start."""
+        results = self._call_hooks("on_deliveries", deliveries)
+        return [delivery for result in results for delivery in result or ()]
 
     @property
-    def _takers(self) -> list[WorkerHook]:
+    def _hooks_that_take(self) -> list[WorkerHook]:
         return [hook for hook in self._hooks() if type(hook).take is not WorkerHook.take]
 
-    def _offered(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
-        """Those that a hook takes."""
-        return [one for answer in self._call("take", deliveries) for one in answer or ()]
+    def _offer_to_hooks(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
+        """Offer deliveries to the hooks and return those taken."""
+        return [each for result in self._call_hooks("take", deliveries) for each in result or ()]
 
     def _hooks(self) -> list[WorkerHook]:
         return [*self.app.hooks, *self._metrics, self._hook]
 
-    def _call(self, name: str, *arguments: object) -> list[Any]:
-        answers = []
+    def _call_hooks(self, name: str, *arguments: object) -> list[Any]:
+        results = []
         for hook in self._hooks():
             try:
-                answers.append(getattr(hook, name)(self, *arguments))
+                results.append(getattr(hook, name)(self, *arguments))
             except Exception:
                 logger.exception("%s of the worker hook failed", name)
-        return answers
+        return results

@@ -55,18 +55,19 @@ __all__ = ["Session"]
 logger = logging.getLogger("taskmq.worker")
 
 JOIN_TIMEOUT = 5.0
-"""Seconds for slots that have nothing left to run; they need microseconds."""
+"""Seconds to wait for idle slots to stop; they need microseconds."""
 CHECK_INTERVAL = 0.5
-"""Seconds between two looks whether what is held for longer than that was revoked, whether a queue
-was paused of which something waits for a slot, and whether a other is gone."""
+"""Seconds between checks for revoked jobs among those held longer than this, for paused queues with
+waiting deliveries, and for exited workers on this host.
+"""
 SPOOL_INTERVAL = 2.0
-"""Seconds between two looks whether another process of this host has left jobs in the spool."""
+"""Seconds between checks for jobs that another process on this host left in the spool."""
 ABANDON_TIMEOUT = 0.05
-"""The same where some are known to be still at work."""
+"""Replaces `JOIN_TIMEOUT` when some slots are known to be still running a job."""
 
 
 class Session:
-    """Everything that exists only while a worker runs."""
+    """The components that exist only while a worker runs."""
 
     def __init__(
         self,
@@ -85,10 +86,10 @@ class Session:
         take: Take | None = None,
         most_taken: int = 0,
         hooks: Sequence[WorkerHook] = (),
-        pace: Timing = REAL,
+        timing: Timing = REAL,
         pools: Callable[[str, int, Setting], Pool] = make_pool,
     ) -> None:
-        """Raises `ConfigError` and `TransportError`; nothing has been started then."""
+        """Raises `ConfigError` and `TransportError`, before anything has been started."""
         self._dedup = Dedup(app, lease=config.lease)
         self._executor = Executor(app, worker=name, extend=self._extend, dedup=self._dedup)
         setting = Setting(app, config, name, hooks, self._executor, lambda: inbox.stop)
@@ -107,9 +108,9 @@ class Session:
         self._inbox = inbox
         self._setting = setting
         self._start_retries: int | None = 0
-        elsewhere = self.pool.remote
+        remote = self.pool.remote
         self._running: Mapping[str, RunningJob] = (
-            self._executor.running if elsewhere is None else elsewhere
+            self._executor.running if remote is None else remote
         )
         self._lease_helper = LeaseHelper(transport, config.lease)
         self.keeper = LeaseKeeper(
@@ -127,36 +128,38 @@ class Session:
             queues=self._weights(queues),
             lease=config.lease,
             keeper=self.keeper,
-            pace=pace,
+            timing=timing,
             on_settled=on_settled,
             on_dropped=on_dropped,
             on_leases_lost=on_leases_lost,
         )
-        self._wakeups = WakeupWatcher(transport, queues, inbox.notice, config.idle_poll)
-        self._prefetch = credit = Prefetch(
-            self.pool.slots, config.prefetch, beside=self.pool.has_children
+        self._wakeups = WakeupWatcher(transport, queues, inbox.signal_change, config.idle_poll)
+        self._prefetch = Prefetch(
+            self.pool.slots, config.prefetch, has_children=self.pool.has_children
         )
         self._throttle = Throttle(app.tasks, config.queues, app.clock)
-        self.watchdog = Watchdog(self.pool, transport, self.keeper, inbox, long_job=credit.long)
+        self.watchdog = Watchdog(
+            self.pool, transport, self.keeper, inbox, long_job=self._prefetch.long
+        )
         self.loop = Loop(
             app,
             Parts(
                 pool=self.pool,
                 inbox=inbox,
-                credit=credit,
+                prefetch=self._prefetch,
                 fetcher=self.fetcher,
                 wakeups=self._wakeups,
                 running=self._running,
                 throttle=self._throttle,
                 turn=self.watchdog.turn if self.pool.inline else self.pool.turn,
-                pace=pace,
+                timing=timing,
             ),
             worker=name,
             shutdown_timeout=config.shutdown_timeout,
             on_deliveries=on_deliveries,
             on_leaving=on_leaving,
             on_outcomes=on_outcomes,
-            taken=HookDeliveries(inbox, take, most_taken),
+            hook_deliveries=HookDeliveries(inbox, take, most_taken),
             idle_interval=config.idle_interval,
         )
         record = describe_worker(
@@ -166,7 +169,7 @@ class Session:
         self._local_workers = LocalWorkers(
             transport,
             self.heartbeat,
-            inbox.notice,
+            inbox.signal_change,
             inbox.drop,
             self._idle_gate(),
             self.loop.journal.replay,
@@ -175,8 +178,8 @@ class Session:
         self._periodic.every(config.lease * RENEW_EVERY, self.keeper.renew)
         self._periodic.every(config.lease * RENEW_EVERY, self._lease_helper.beat)
         self._periodic.every(CHECK_INTERVAL, self.keeper.check)
-        self._periodic.every(CHECK_INTERVAL, Pauses(transport, self.pool, self.keeper).look)
-        self._periodic.every(CHECK_INTERVAL, self._local_workers.look)
+        self._periodic.every(CHECK_INTERVAL, Pauses(transport, self.pool, self.keeper).check)
+        self._periodic.every(CHECK_INTERVAL, self._local_workers.check)
         self._periodic.every(config.heartbeat_interval, self.heartbeat.beat)
         self._periodic.every(self._dedup.hold / 4, partial(self._dedup.renew, self._running))
         if app.spool is not None:
@@ -186,32 +189,32 @@ class Session:
             self._periodic.every(INTERVAL, partial(self._scale, Autoscale(*config.autoscale)))
 
     def resize(self, slots: int) -> None:
-        """Have so many slots from now on. Raises `ConfigError` where the pool cannot."""
+        """Set the number of slots. Raises `ConfigError` if the pool has a fixed size."""
         if slots < 1:
             raise ConfigError(f"a worker needs at least 1 slot, got {slots}")
         before = self.pool.slots
         self.pool.resize(slots)
         self._prefetch.resize(slots)
         self.heartbeat.resize(slots)
-        self._inbox.notice()
+        self._inbox.signal_change()
         logger.info("concurrency changed to %d (was %d)", slots, before)
 
     def consume(self, queues: Sequence[str]) -> None:
-        """Take jobs from these queues only, from now on."""
+        """Replace the consumed queues, and release unstarted jobs of other queues."""
         self.fetcher.consume(self._weights(queues))
         self._wakeups.consume(queues)
         self.heartbeat.consume(queues)
         self.keeper.recall_unstarted(lambda delivery: delivery.queue not in queues)
-        self._inbox.notice()
+        self._inbox.signal_change()
         logger.info("queues: %s", ", ".join(queues) or "none")
 
     def limit(self, task: str, rate: Rate | None) -> None:
-        """Start a task so often at most, from now on."""
-        if not self._throttle.keep(task, rate):
+        """Set a task's rate limit in this worker, or remove it with ``None``."""
+        if not self._throttle.set_rate(task, rate):
             return
-        self._inbox.notice()
-        told = "none" if rate is None else f"{rate.amount} in {rate.per:g} s"
-        logger.info("rate limit of %s: %s", task, told)
+        self._inbox.signal_change()
+        description = "none" if rate is None else f"{rate.amount} in {rate.per:g} s"
+        logger.info("rate limit of %s: %s", task, description)
 
     def _idle_gate(self) -> IdleGate | None:
         interval = self._setting.config.idle_interval
@@ -246,10 +249,10 @@ class Session:
             if isinstance(self._setting.app.clock, SystemClock):
                 self._lease_helper.start()
             reset_signals_in_forks(tasks_only=True)
-            self._call("on_child_start")
+            self._call_hooks("on_child_start")
         self._retrying(self.loop.journal.replay)
-        self._retrying(self._local_workers.arrive)
-        self.enter()
+        self._retrying(self._local_workers.check_at_startup)
+        self.start_pool_and_register()
         self._periodic.start()
         if self._relay is not None:
             self._relay.start()
@@ -257,26 +260,28 @@ class Session:
             self.watchdog.start()
 
     def run_until_idle(self, deadline: float | None) -> None:
-        """Run the loop until nothing is left to do now, in the store or in the outbox."""
+        """Run the loop until no work is due in the store or in the outbox."""
         if self._relay is not None:
             self._relay.drain()
         self.loop.run(until_idle=True, deadline=deadline)
         while self._relay is not None and not self._inbox.stop and self._relay.drain():
             if deadline is not None and time.monotonic() >= deadline:
                 raise TimeoutError("the worker is not idle: its outbox is still being relayed")
-            self._inbox.notice()
+            self._inbox.signal_change()
             self.loop.run(until_idle=True, deadline=deadline)
 
-    def enter(self) -> None:
-        """Register, and start the pool: all of a start that needs no thread of the worker's own.
-        A simulation leaves it at that, and does itself what the threads would do."""
+    def start_pool_and_register(self) -> None:
+        """Start the pool and register: the steps of `start` that need no background thread.
+
+        A simulation calls only this, and does the threads' work itself.
+        """
         put: Done = self._inbox.put
         self.pool.start(self._execute, self._dedup.closing(put) if self.pool.has_children else put)
         self._lifespans.start(getattr(self.pool, "loop", None), lambda: self._inbox.stop_now)
         self._retrying(self.heartbeat.register)
 
     def _retrying(self, call: Callable[[], None]) -> None:
-        """A stop ends the attempts without an error."""
+        """Retry ``call`` while the store is unavailable. A stop request ends it silently."""
         backoff = Backoff()
         while True:
             try:
@@ -297,21 +302,23 @@ class Session:
         """Send final settlements, stop the threads and deregister. Returns the number of jobs
         still running.
         """
-        abandoned = self.loop.leave()
+        abandoned = self.loop.finish()
         self._stop_threads(ABANDON_TIMEOUT if abandoned else JOIN_TIMEOUT)
-        if self.fetcher.is_answered:
+        if self.fetcher.is_store_available:
             with within(JOIN_TIMEOUT):
                 self.heartbeat.deregister()
         if not self.pool.has_children:
-            self._call("on_child_stop")
+            self._call_hooks("on_child_stop")
         return abandoned
 
     def hand_over(self) -> int:
-        """The process is about to end: settle what is done, give back what runs. The number of
-        jobs given back, with those that the loop has. Raises `TransportError`.
+        """Before the process exits, settle finished jobs and release running ones.
 
-        What the loop is sending at this moment is sent twice, which changes nothing: it may not get
-        away before the process has ended.
+        Returns the number of released jobs, including those that the loop interrupted. Raises
+        `TransportError`.
+
+        Settlements that the loop is sending now are sent again, because the process may exit before
+        its call completes. The duplicates are harmless.
         """
         done = [outcome.settlement for outcome in self._inbox.take()]
         done += [*self.fetcher.sending, *self.fetcher.unsent]
@@ -319,14 +326,14 @@ class Session:
         running = [each for each in self.keeper.held() if id(each) not in settled]
         if done or running:
             settlements = [*done, *map(interrupted_settlement, running)]
-            self.keeper.let_go(settlements)
+            self.keeper.stop_renewing(settlements)
             self.loop.journal.save(done)  # the process may end before the store answers
             self._transport.settle(settlements)
             self.loop.journal.save(())
         return len(running) + len(self.loop.interrupted)
 
     def running(self) -> list[RunningJob]:
-        """What runs now."""
+        """The running jobs."""
         return list(self._running.values())
 
     def health(self, stuck_after: float) -> Health:
@@ -335,17 +342,19 @@ class Session:
         if stuck:
             return Health(live=False, ready=False, status=f"stuck: {stuck}")
         if (refusal := self.fetcher.refusal) is not None:
-            since, why = refusal
+            since, error = refusal
             live = time.monotonic() - since <= stuck_after
-            return Health(live=live, ready=False, status=f"cannot settle jobs: {why}")
+            return Health(live=live, ready=False, status=f"cannot settle jobs: {error}")
         if self._inbox.stop:
             return Health(live=True, ready=False, status="stopping")
         if not self.heartbeat.registered:
             return Health(live=True, ready=False, status="starting")
-        if not self.fetcher.is_answered:
+        if not self.fetcher.is_store_available:
             return Health(live=True, ready=False, status="the store is unavailable")
         running, processed = self._load()
-        return Health(live=True, ready=True, status=f"{running} jobs run, {processed} are done")
+        return Health(
+            live=True, ready=True, status=f"{running} jobs running, {processed} processed"
+        )
 
     def crash(self) -> None:
         """Stop the threads after an error in the loop, without calling the store."""
@@ -363,19 +372,19 @@ class Session:
         self._wakeups.stop()
 
     def _execute(self, delivery: Delivery) -> Outcome:
-        # It may have been recalled since the loop last looked: in the solo pool the loop is inside
-        # the job before this one.
-        why = self.keeper.recalled(delivery) if self.keeper.recalls else None
-        if why is None:
+        # The delivery may have been recalled since the loop last checked: in the solo pool, the
+        # loop's thread was running the previous job.
+        reason = self.keeper.recalled(delivery) if self.keeper.recalls else None
+        if reason is None:
             return self._executor.execute(delivery)
-        if why is Recall.REVOKED:
+        if reason is Recall.REVOKED:
             return Outcome(self.fetcher.revoke_unstarted(delivery))
         return Outcome(Release(delivery))
 
     def _extend(self, delivery: Delivery) -> bool:
         return self.keeper.extend(delivery)
 
-    def _call(self, name: str) -> None:
+    def _call_hooks(self, name: str) -> None:
         """Call a child-process hook in this process, for pools without children."""
         for hook in self._setting.hooks:
             try:
@@ -384,7 +393,7 @@ class Session:
                 logger.exception("%s of the worker hook failed", name)
 
     def _load(self) -> tuple[int, int]:
-        return len(self._running), self.fetcher.tally.processed
+        return len(self._running), self.fetcher.counts.processed
 
 
 def _relay_of(app: App) -> Relay | None:
@@ -401,7 +410,7 @@ def _controls_slots(pool: Pool) -> bool:
 
 
 def check_pool_supports_tasks(app: App, pool: Pool, config: Config) -> None:
-    """Raises `ConfigError` for a task that the pool cannot run, or whose limit it cannot keep."""
+    """Raise `ConfigError` for a task that the pool cannot run or whose limit it cannot enforce."""
     unlimited = []
     shared = app.transport.capabilities.shared
     for task in app.tasks:

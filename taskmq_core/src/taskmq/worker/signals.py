@@ -14,22 +14,24 @@ __all__ = ["handle_signals"]
 
 @contextmanager
 def handle_signals(worker: Worker) -> Iterator[None]:
-    """While inside, SIGTERM and SIGINT stop the worker: the first gracefully, a second at once.
+    """Stop the worker on SIGTERM or SIGINT: gracefully at first, immediately on a second signal.
 
-    Only in the main thread, where Python runs signal handlers. The trap sets a flag and wakes the
-    worker's loop, which does everything else. The previous handlers are put back.
+    Use it only in the main thread, where Python runs signal handlers. The handler sets a flag and
+    wakes the worker's loop, which does the rest. The previous handlers are restored on exit.
 
     >>> with handle_signals(worker):
     ...     report = worker.run()
     """
 
-    def trap(number: int, frame: FrameType | None) -> None:
+    def on_signal(number: int, frame: FrameType | None) -> None:
         if worker.stopping:
             worker.stop_now()
         else:
             worker.stop()
 
-    previous = {number: signal.signal(number, trap) for number in (signal.SIGTERM, signal.SIGINT)}
+    previous = {
+        number: signal.signal(number, on_signal) for number in (signal.SIGTERM, signal.SIGINT)
+    }
     try:
         yield
     finally:

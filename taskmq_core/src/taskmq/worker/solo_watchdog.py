@@ -1,8 +1,8 @@
 """Release jobs that wait behind a long job in the solo pool.
 
-The loop does this itself where the pool has threads. Here it is inside the job, so a thread looks
-on: while a turn of the pool lasts and deliveries wait behind it, it checks now and then whether
-any has started since. Between turns it sleeps.
+With other pools the loop does this itself. In the solo pool the loop's thread is running the job,
+so a watchdog thread does it: during a `Pool.turn` with deliveries waiting, it checks periodically
+whether any has started. It sleeps between turns.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ logger = logging.getLogger("taskmq.worker")
 
 
 class Watchdog:
-    """Guards the turns of ``pool``. ``long_job``: seconds after which a job counts as long."""
+    """Monitors the turns of ``pool``. A job counts as long after ``long_job`` seconds."""
 
     def __init__(
         self,
@@ -56,7 +56,7 @@ class Watchdog:
             self._thread.join()
 
     def turn(self) -> None:
-        """One turn of the pool, under guard if anything waits behind its first job."""
+        """Run one turn of the pool, monitored if a delivery waits behind the first job."""
         if self._pool.unstarted() > 1:
             self._in_turn = True
             if not self._awake:
@@ -74,7 +74,8 @@ class Watchdog:
             self._awake = False
             if self._stop.is_set():
                 return
-            if self._in_turn:  # began too late to be watched and too early to order a watch
+            # This turn began after `_watch` returned, but before `_awake` was cleared.
+            if self._in_turn:
                 self._requests.put(None)
 
     def _watch(self) -> None:
@@ -82,10 +83,10 @@ class Watchdog:
         while self._in_turn and not self._stop.is_set():
             before, unstarted = unstarted, self._pool.unstarted()
             if unstarted and unstarted == before:
-                self.give_back()
+                self.release_waiting()
             self._stop.wait(self._long_job)
 
-    def give_back(self) -> None:
+    def release_waiting(self) -> None:
         """Release the waiting deliveries, and tell the loop through its inbox."""
         held = self._pool.withdraw()
         kept = [delivery for delivery in held if delivery.yields >= MAX_YIELDS]
@@ -94,11 +95,11 @@ class Watchdog:
             self._pool.submit(kept)
         if not releases:
             return
-        self._keeper.let_go(releases)
+        self._keeper.stop_renewing(releases)
         try:
             self._transport.settle(releases)
         except TransportError as error:
-            logger.debug("cannot give back yet: %s", error)
+            logger.debug("cannot release waiting jobs yet: %s", error)
             self._inbox.withdraw(releases)
         else:
-            self._inbox.give_back(releases)
+            self._inbox.report_released(releases)

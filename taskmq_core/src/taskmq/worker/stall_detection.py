@@ -8,12 +8,13 @@ from enum import Enum
 __all__ = ["STUCK_AFTER", "LoopPhase", "StallDetector"]
 
 STUCK_AFTER = 30.0
-"""Seconds that one step of the loop may take, by default. It takes milliseconds."""
-LONGEST_WAIT = 60.0
+"""The default limit in seconds for one step of the loop, which normally takes milliseconds."""
+MAX_WAIT = 60.0
 """The loop itself waits for ten seconds at most."""
-LONGEST_CALL = 300.0
-"""A store that does not answer is no reason to end a worker. But its client has time limits, and
-one that has not come back after so long never will."""
+MAX_STORE_CALL = 300.0
+"""An unavailable store is no reason to restart a worker. But store clients have timeouts, so a call
+that has not returned after this many seconds never will.
+"""
 
 
 class LoopPhase(Enum):
@@ -24,29 +25,29 @@ class LoopPhase(Enum):
 
 
 class StallDetector:
-    """The loop says where it is, any thread may ask how long it has been there."""
+    """The loop records its phase, and any thread can ask how long that phase has lasted."""
 
     def __init__(self) -> None:
         self._last = (LoopPhase.WORKING, time.monotonic())  # one value: read without a lock
 
-    def at(self, place: LoopPhase) -> None:
-        """From now on."""
-        self._last = (place, time.monotonic())
+    def at(self, phase: LoopPhase) -> None:
+        """Record that the loop enters ``phase`` now."""
+        self._last = (phase, time.monotonic())
 
     def in_store_for(self) -> float:
         """Seconds that the loop's current call to the store has taken; 0 outside one."""
-        place, since = self._last
-        return time.monotonic() - since if place is LoopPhase.STORE else 0.0
+        phase, since = self._last
+        return time.monotonic() - since if phase is LoopPhase.STORE else 0.0
 
     def stuck(self, after: float = STUCK_AFTER) -> str:
-        """What the loop is stuck in, in words; empty while it moves. A job may take any time."""
-        place, since = self._last
-        longest = {
+        """Describe the stall, or return an empty string if there is none. Jobs have no limit."""
+        phase, since = self._last
+        limits = {
             LoopPhase.WORKING: after,
-            LoopPhase.WAITING: LONGEST_WAIT,
-            LoopPhase.STORE: LONGEST_CALL,
+            LoopPhase.WAITING: MAX_WAIT,
+            LoopPhase.STORE: MAX_STORE_CALL,
         }
         for_seconds = time.monotonic() - since
-        if for_seconds <= longest.get(place, float("inf")):
+        if for_seconds <= limits.get(phase, float("inf")):
             return ""
-        return f"the loop has been {place.value} for {for_seconds:.0f} s"
+        return f"the loop has been {phase.value} for {for_seconds:.0f} s"

@@ -16,26 +16,27 @@ class TimeLimits:
     """Each of a job's own limits takes precedence. Set by any thread, applied by the loop."""
 
     def __init__(self) -> None:
-        self._of: dict[str, Limits] = {}
+        self._by_task: dict[str, Limits] = {}
 
-    def keep(self, task: str, limits: Limits) -> None:
+    def set_defaults(self, task: str, limits: Limits) -> None:
         """Set a task's limits, or remove them if both are ``None``."""
         if any(limits):
-            self._of[task] = limits
+            self._by_task[task] = limits
         else:
-            self._of.pop(task, None)
+            self._by_task.pop(task, None)
 
     def apply(self, deliveries: Sequence[Delivery]) -> Sequence[Delivery]:
-        """The same, with limits."""
-        return [self._limited(delivery) for delivery in deliveries] if self._of else deliveries
+        """Return the deliveries with their tasks' default limits filled in."""
+        return [self._limited(delivery) for delivery in deliveries] if self._by_task else deliveries
 
     def _limited(self, delivery: Delivery) -> Delivery:
         task, own = limits_of(delivery.envelope)
-        kept = self._of.get(task)
-        if kept is None or all(own):
+        defaults = self._by_task.get(task)
+        if defaults is None or all(own):
             return delivery
-        soft, hard = own[0] or kept[0], own[1] or kept[1]
-        if soft and hard and soft >= hard:  # one is its own: the other would contradict it
+        soft, hard = own[0] or defaults[0], own[1] or defaults[1]
+        # The default contradicts the job's own limit, so ignore it.
+        if soft and hard and soft >= hard:
             soft, hard = own
         if (soft, hard) == own:
             return delivery

@@ -12,7 +12,7 @@ __all__ = ["REAL", "Timing"]
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """``monotonic`` in seconds; ``draw`` from 0 to 1. A simulation brings its own of both."""
+    """``monotonic`` returns seconds, and ``draw`` a random number from 0 to 1."""
 
     monotonic: Callable[[], float] = time.monotonic
     draw: Callable[[], float] = random.random

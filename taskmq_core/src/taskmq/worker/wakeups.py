@@ -20,11 +20,11 @@ class WakeupWatcher:
     """Calls ``on_change`` once after each `watch`, when the store may have new work, or
     after ``poll`` seconds.
 
-    A `Listener` wants clear, look, wait, in this order, from one thread at a time. The look is the
-    loop's. Where the listener calls back, the store's own thread is the one that tells the loop:
-    each thread in between would cost a lone job as much as its execution. Else the wait is this
-    thread's: `watch` hands the listener over, the end of the wait hands it back. Meanwhile the loop
-    looks without clearing, which can only make it look for nothing.
+    A `Listener` must be used in the order clear, poll the store, wait, by one thread at a time. The
+    loop does the polling. If the listener supports callbacks, the store's own thread wakes the
+    loop, because each extra thread switch would cost a single job as much as running it. Otherwise
+    this class's thread waits, and owns the listener from `watch` until the wait ends. During that
+    time the loop polls without clearing, which at worst causes one needless poll.
     """
 
     def __init__(
@@ -37,7 +37,7 @@ class WakeupWatcher:
         self._transport = transport
         self._queues: Sequence[str] = queues
         self._listened: Sequence[str] = queues
-        self._swap = threading.Lock()  # held while the listener is woken, or another one comes
+        self._listener_lock = threading.Lock()  # held while the listener is woken or replaced
         self._on_change = on_change
         self._poll = poll
         self._listener: Listener | None = None
@@ -53,19 +53,19 @@ class WakeupWatcher:
         self._thread.start()
 
     def consume(self, queues: Sequence[str]) -> None:
-        """Wait for changes of these queues from now on. From any thread."""
-        with self._swap:
+        """Replace the queues to listen to. Thread-safe."""
+        with self._listener_lock:
             self._queues = queues
             if self._listener is not None:
                 self._listener.wake()
 
     def prepare(self) -> None:
-        """To be called before the loop looks."""
+        """Clear the listener. Call it before the loop polls the store."""
         if not self._waiting and self._listener is not None:
             self._listener.clear()
 
     def watch(self) -> None:
-        """Wait for a change since the last `prepare`. No effect while it waits already."""
+        """Wait for a change since the last `prepare`. Does nothing if already waiting."""
         if self._waiting:
             return
         self._waiting = True
@@ -80,8 +80,8 @@ class WakeupWatcher:
             self._requests.put(None)
 
     def stop(self) -> None:
-        """End the thread and close the listener."""
-        with self._swap:
+        """Stop the thread and close the listener."""
+        with self._listener_lock:
             if self._listener is None:
                 return
             self._stop.set()
@@ -99,7 +99,8 @@ class WakeupWatcher:
             if self._listened is self._queues:
                 self._wait(self._listener)
             if self._listened is not self._queues:
-                self._replace_listener()  # and look at once: nobody listened meanwhile
+                # Then poll immediately: no listener covered the new queues.
+                self._replace_listener()
             if self._stop.is_set():
                 return
             self._notify()
@@ -112,11 +113,11 @@ class WakeupWatcher:
         queues = self._queues
         try:
             listener = self._transport.listen(queues)
-        except Exception as error:  # the look reports what is wrong, and comes back here
+        except Exception as error:  # the loop's next poll reports the error, then this is retried
             logger.debug("cannot listen to other queues yet: %s", error)
             self._stop.wait(self._backoff.next())
             return
-        with self._swap:
+        with self._listener_lock:
             before, self._listener = self._listener, listener
             self._listened = queues
         if before is not None:
@@ -128,7 +129,7 @@ class WakeupWatcher:
                 listener.wait(self._poll)
             self._backoff.reset()
         except Exception as error:
-            # Look after a while instead of waiting for a signal; the look reports what is wrong.
+            # Poll after a delay instead of waiting for a signal. The poll reports the error.
             if not self._backoff.failures:
                 logger.warning("cannot listen for store notifications, polling instead: %s", error)
             self._stop.wait(self._backoff.next())

@@ -10,6 +10,6 @@ __all__ = ["Recall"]
 class Recall(Enum):
     """Each value is the reason shown in events and logs."""
 
-    LOST = "its lease is lost"
+    LOST = "its lease was lost"
     REVOKED = "revoked"
-    PAUSED = "its queue or workflow is paused, or not this worker's any more"
+    PAUSED = "its queue or workflow is paused, or this worker no longer consumes its queue"

@@ -1,10 +1,10 @@
 """The main loop of a child process: runs one job at a time in its only thread.
 
-* A delivery may be started by whoever takes its token, four bytes in a pipe that parent and child
-  both read. Reading them is atomic, so one of the two gets it, even while the other is busy.
-* What happened to a job is told when the next one starts, or when there is none: one write a job.
-* While a task runs, the parent speaks through the control pipe. Its bytes come with a signal, and
-  so does its end: the parent is gone then, and so is the child.
+* Each delivery has a four-byte token in a pipe that parent and child both read. Reads are atomic,
+  so exactly one of them gets the token, even while the other is busy. Only that one owns the job.
+* A job's outcome is sent when the next job starts or the child becomes idle: one write per job.
+* While a task runs, the parent sends commands through the control pipe. Both data and end-of-file
+  raise SIGIO. End-of-file means that the parent has exited, so the child exits too.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ TOKEN = struct.Struct("=I")
 
 
 class Child:
-    """One child. ``live`` does not return."""
+    """One child process. `run` does not return."""
 
     def __init__(self, fds: Fds, settings: ChildSettings) -> None:
         self._settings = settings
@@ -82,7 +82,7 @@ class Child:
     def run(self) -> NoReturn:
         try:
             self._socket.setblocking(True)
-            self._listen()
+            self._install_signal_handlers()
             self._initialize()
             lifespans = Lifespans(self._settings.app, self._settings.hooks)
             try:
@@ -91,7 +91,7 @@ class Child:
                 self._socket.sendall(encode([Broken(str(error))]))
             else:
                 self._report(Ready())
-                self._work()
+                self._run_jobs()
                 self._flush()  # The last job's outcome must not wait for the shutdown.
             lifespans.stop(self._settings.config.shutdown_timeout)
             self._settings.call_hooks("on_child_stop")
@@ -105,14 +105,14 @@ class Child:
         except BrokenPipeError:
             pass  # the parent is gone
         finally:
-            # Not by an exception or sys.exit: what is further up the stack of a fork, and what was
-            # registered to be done at exit, is the parent's.
+            # Skip normal exit handling: in a fork, the outer stack frames and the atexit callbacks
+            # belong to the parent.
             os._exit(0)
 
-    # -- arriving ----------------------------------------------------------------------------
+    # -- startup -----------------------------------------------------------------------------
 
-    def _listen(self) -> None:
-        """Hear signals: of the service manager and of the control pipe."""
+    def _install_signal_handlers(self) -> None:
+        """Handle SIGTERM from a service manager and SIGIO from the control pipe."""
         ignore_terminal_and_terminate()
         signal.signal(signal.SIGTERM, self._on_terminate)
         signal.signal(signal.SIGIO, self._on_control)
@@ -125,7 +125,7 @@ class Child:
         os.set_blocking(wake_write, False)
         signal.set_wakeup_fd(wake_write, warn_on_full_buffer=False)
         reset_signals_in_forks(tasks_only=False)
-        self._on_control(0, None)  # what came before
+        self._on_control(0, None)  # handle commands that arrived before the handler was set
 
     def _initialize(self) -> None:
         settings, app = self._settings, self._settings.app
@@ -148,11 +148,11 @@ class Child:
         )
         settings.call_hooks("on_child_start")
 
-    # -- working -----------------------------------------------------------------------------
+    # -- running jobs ------------------------------------------------------------------------
 
-    def _work(self) -> None:
+    def _run_jobs(self) -> None:
         execute, config = self._executor.execute, self._settings.config
-        most, heaviest, done = config.max_jobs_per_child, config.max_memory_per_child, 0
+        max_jobs, max_memory, done = config.max_jobs_per_child, config.max_memory_per_child, 0
         while not self._exit_reason and (work := self._next()) is not None:
             self._soft_limit.is_due, self._running = False, work
             self._reports.append(Started(work.seq, time.monotonic()))
@@ -161,13 +161,13 @@ class Child:
             self._running = None
             self._reports.append(Ended(work.seq, verdict_of(outcome.settlement), outcome.runtime))
             done += 1
-            if most is not None and done >= most:
+            if max_jobs is not None and done >= max_jobs:
                 self._exit_reason = f"has run {done} jobs"
-            elif heaviest is not None and (size := resident_bytes()) > heaviest:
+            elif max_memory is not None and (size := resident_bytes()) > max_memory:
                 self._exit_reason = f"has {size:,} bytes of memory"
 
     def _next(self) -> Work | None:
-        """The next delivery that is ours to start; ``None`` to end."""
+        """Wait for a token and return its delivery, or ``None`` if the child should exit."""
         while True:
             try:
                 token = os.read(self._tokens, TOKEN.size)
@@ -181,13 +181,13 @@ class Child:
             return self._fetch(TOKEN.unpack(token)[0]) if token else None
 
     def _fetch(self, seq: int) -> Work | None:
-        """The delivery with that number. Those before it were taken back."""
+        """Read up to the delivery numbered ``seq``. The parent took back the earlier ones."""
         while True:
             while self._works:
                 work = self._works.popleft()
                 if work.seq == seq:
                     return work
-            self._flush()  # it may take a while to come
+            self._flush()  # the read below may block
             frame = read_frame(self._socket)
             if frame is None:
                 return None
@@ -200,13 +200,13 @@ class Child:
         except BlockingIOError:
             pass
 
-    # -- speaking ----------------------------------------------------------------------------
+    # -- reports to the parent ---------------------------------------------------------------
 
     def handle(self, events: Sequence[Event]) -> None:
-        """An event sink: they belong to the parent's."""
+        """Act as an event sink: relay events to the parent's sinks."""
         self._reports.append(EventBatch([event for event in events if type(event) in RELAYED]))  # type: ignore[misc]  # just checked
         if any(type(event) is JobStarted for event in events):
-            self._flush()  # it would die with a task that is killed
+            self._flush()  # send it now, or it is lost if the task is killed
 
     def _send_now(self, report: Report) -> None:
         """Signals wait until the frame is sent: a soft time limit must not cut it in half."""
@@ -226,13 +226,13 @@ class Child:
             reports, self._reports = self._reports, []
             self._socket.sendall(encode(reports))
 
-    # -- listening ---------------------------------------------------------------------------
+    # -- signals and commands ----------------------------------------------------------------
 
     def _on_terminate(self, number: int, frame: FrameType | None) -> None:
         """Exit after the running job, or at once if that job is being terminated."""
         if self._terminated:
             sys.exit(128 + number)
-        self._exit_reason = "was told to end (SIGTERM)"
+        self._exit_reason = "received SIGTERM"
 
     def _on_control(self, number: int, frame: FrameType | None) -> None:
         while True:
@@ -241,7 +241,7 @@ class Child:
             except BlockingIOError:
                 return
             if not data:
-                os._exit(1)  # the worker is gone: nobody is there to tell what a task has done
+                os._exit(1)  # the worker has exited, so no outcome can be reported
             self._handle_command(*CONTROL.unpack(data))
 
     def _handle_command(self, command: int, seq: int, value: int) -> None:
@@ -266,23 +266,23 @@ class Child:
             context.lease_lost, context.cancelled = lost, True
 
     def _still_held(self, delivery: Delivery) -> bool:
-        """The worker renews the lease, whatever the task does; it would have said."""
+        """The worker renews the lease regardless of the task, and sends a command if it is lost."""
         context = self._executor.running.get(delivery.job_id)
         return context is None or not context.lease_lost
 
 
 def read_frame(sock: socket.socket) -> bytearray | None:
-    """The next frame of a blocking socket, without its length; ``None`` at its end."""
+    """Read a frame from a blocking socket, without its length prefix; ``None`` at end-of-file."""
     head = _read(sock, LENGTH.size)
     return _read(sock, LENGTH.unpack(head)[0]) if head else None
 
 
 def _read(sock: socket.socket, size: int) -> bytearray | None:
     buffer = bytearray(size)
-    view, got = memoryview(buffer), 0
-    while got < size:
-        count = sock.recv_into(view[got:])
+    view, received = memoryview(buffer), 0
+    while received < size:
+        count = sock.recv_into(view[received:])
         if not count:
             return None
-        got += count
+        received += count
     return buffer

@@ -26,14 +26,14 @@ logger = logging.getLogger("taskmq.pools")
 
 @dataclass(frozen=True, slots=True)
 class ChildSettings:
-    """The same in every child of a worker."""
+    """The settings that all children of a worker share."""
 
     app: App
     config: Config
     worker: str
     hooks: Sequence[WorkerHook]
     events: bool
-    """Whether anybody in the parent wants events."""
+    """Whether the parent has an event sink."""
     shared: bool
     """Whether a child may open the store."""
 
@@ -46,10 +46,10 @@ class ChildSettings:
 
 
 def spec_of(app: object, skip: Collection[str] = ()) -> str:
-    """Where another process finds the app: ``module:attribute``.
+    """Return the ``module:attribute`` from which another process can import the app.
 
-    The app itself does not know, but a module that was imported does. Raises `ConfigError` if no
-    module has it.
+    The app does not know its own location, so the imported modules are searched. Raises
+    `ConfigError` if none contains it.
     """
     main = sys.modules["__main__"]  # multiprocessing lists it a second time, as __mp_main__
     for name, module in sorted(sys.modules.items(), key=lambda item: item[1] is main):

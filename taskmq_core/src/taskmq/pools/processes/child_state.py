@@ -13,7 +13,7 @@ from .channel import Channel
 from .subprocesses import Process
 from .wire import Work
 
-__all__ = ["ChildState", "RemoteJob", "is_given_up_when_lost"]
+__all__ = ["ChildState", "RemoteJob", "is_at_most_once"]
 
 
 class RemoteJob:
@@ -54,8 +54,9 @@ class RemoteJob:
 
 
 class ChildState:
-    """One child. ``number`` is never used again; ``outstanding`` are the deliveries that it has
-    and that have not ended, in the order in which it runs them."""
+    """One child. ``number`` is never reused. ``outstanding`` holds its unfinished deliveries by
+    sequence number, in the order in which it runs them.
+    """
 
     def __init__(self, number: int, channel: Channel, index: int) -> None:
         self.index = index
@@ -71,49 +72,49 @@ class ChildState:
         self.exit_reason = ""
         """The reason that the child gave for exiting."""
         self.outstanding: dict[int, Delivery] = {}
-        self.weight = 0  # bytes of these
+        self.outstanding_bytes = 0  # total envelope size of `outstanding`
         self.dispatched = 0
         self.finished = 0
         self.running: RemoteJob | None = None
         self.current = 0
-        """Number of the delivery that runs, 0 if none is known to."""
-        self.since = 0.0
-        self.limits: dict[int, float] = {}  # hard ones, of outstanding deliveries
+        """The sequence number of the running delivery; 0 if none is known to be running."""
+        self.job_started_at = 0.0  # monotonic
+        self.hard_limits: dict[int, float] = {}  # by sequence number
         self.soft_limits: dict[int, float] = {}
         self.has_messages = False
         """Whether the running job has sent messages to the worker's hooks."""
         self.subprocesses: set[Process] = set()
-        """To be ended when the child has exited."""
+        """The subprocesses to kill once the child has exited."""
         self.was_signalled = False
         self.grace_until: float | None = None
         """Set while a task that was sent a signal has time to clean up."""
         self.killed_for: int | None = None
-        """The delivery that it is being killed for; 0 at shutdown."""
+        """The sequence number of the delivery that it is being killed for; 0 at shutdown."""
         self.cause: HardTimeLimit | JobCancelled | None = None
 
     @property
     def takes_work(self) -> bool:
         return self.ready and not self.retiring
 
-    def give(self, works: list[Work]) -> None:
-        """Send deliveries, which it has from now on."""
+    def assign(self, works: list[Work]) -> None:
+        """Send deliveries to the child and record them as outstanding."""
         for work in works:
             self.outstanding[work.seq] = work.delivery
-            self.weight += len(work.delivery.envelope)
+            self.outstanding_bytes += len(work.delivery.envelope)
             if b'timeout"' in work.delivery.envelope:  # cheaper than parsing every envelope
                 soft, hard = limits_of(work.delivery.envelope)[1]
                 if soft is not None:
                     self.soft_limits[work.seq] = soft
                 if hard is not None:
-                    self.limits[work.seq] = hard
+                    self.hard_limits[work.seq] = hard
         self.dispatched += len(works)
         self.channel.send(works)
 
     def take(self, number: int) -> Delivery:
         """Remove and return an outstanding delivery."""
         delivery = self.outstanding.pop(number)
-        self.weight -= len(delivery.envelope)
-        self.limits.pop(number, None)
+        self.outstanding_bytes -= len(delivery.envelope)
+        self.hard_limits.pop(number, None)
         self.soft_limits.pop(number, None)
         return delivery
 
@@ -127,17 +128,17 @@ class ChildState:
         """When to send SIGKILL (monotonic clock)."""
         if self.killed_for is not None:
             return self.grace_until
-        limit = self.limits.get(self.current)
-        return None if limit is None else self.since + limit
+        limit = self.hard_limits.get(self.current)
+        return None if limit is None else self.job_started_at + limit
 
     def interrupt_at(self) -> float | None:
         """When the running job reaches its soft limit (monotonic clock)."""
         limit = self.soft_limits.get(self.current)
-        return None if limit is None else self.since + limit
+        return None if limit is None else self.job_started_at + limit
 
 
-def is_given_up_when_lost(envelope: bytes) -> bool:
-    """Whether a run that was cut short must not be repeated (``ack="on_receipt"``)."""
+def is_at_most_once(envelope: bytes) -> bool:
+    """Whether an interrupted job must not run again (``ack="on_receipt"``)."""
     try:
         return load(envelope).ack == "on_receipt"
     except (MalformedEnvelope, UnsupportedVersion):

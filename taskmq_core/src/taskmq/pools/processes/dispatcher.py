@@ -23,7 +23,7 @@ LONG_JOB = 0.005
 it."""
 MAX_BYTES = 256 * 1024
 """Limit for the deliveries in a child's pipe. A single delivery may be larger."""
-MIN_SLACK, MAX_SLACK = 0.0005, 0.002
+MIN_READ_DELAY, MAX_READ_DELAY = 0.0005, 0.002
 """Bounds in seconds of a pause in reading reports. A shorter pause saves nothing."""
 
 
@@ -46,10 +46,10 @@ class Dispatcher:
         available = [c for c in self._children.values() if c.takes_work]
         occupied = sum(bool(child.outstanding) for child in self._children.values())
         batches: dict[int, list[Work]] = {}
-        rounds = sorted(available, key=lambda child: len(child.outstanding))
-        while pending and rounds:
-            still = []
-            for child in rounds:
+        candidates = sorted(available, key=lambda child: len(child.outstanding))
+        while pending and candidates:
+            next_round = []
+            for child in candidates:
                 batch = batches.get(child.number)
                 if batch is None:
                     if not child.outstanding:
@@ -60,11 +60,11 @@ class Dispatcher:
                 if not pending or not self._has_room(child, batch, ahead):
                     continue
                 batch.append(Work(next(self._seqs), pending.popleft()))
-                still.append(child)
-            rounds = still
+                next_round.append(child)
+            candidates = next_round
         for child in available:
             if batches.get(child.number):
-                self._give(child, batches[child.number])
+                self._assign(child, batches[child.number])
 
     def _has_room(self, child: ChildState, batch: list[Work], ahead: int) -> bool:
         if self._max_jobs is not None and child.dispatched + len(batch) >= self._max_jobs:
@@ -72,20 +72,22 @@ class Dispatcher:
         held = len(child.outstanding) + len(batch)
         if not held:
             return True
-        weight = child.weight + sum(len(work.delivery.envelope) for work in batch)
-        return held <= ahead and weight + len(self.pending[0].envelope) <= MAX_BYTES
+        outstanding_bytes = child.outstanding_bytes + sum(
+            len(work.delivery.envelope) for work in batch
+        )
+        return held <= ahead and outstanding_bytes + len(self.pending[0].envelope) <= MAX_BYTES
 
-    def _give(self, child: ChildState, works: list[Work]) -> None:
-        child.give(works)
+    def _assign(self, child: ChildState, works: list[Work]) -> None:
+        child.assign(works)
         if self._max_jobs is not None and child.dispatched >= self._max_jobs:
-            child.retiring = True  # its successor may start meanwhile
+            child.retiring = True  # its replacement may start while it finishes
 
-    def slack(self) -> float:
+    def read_delay(self) -> float:
         """Seconds for which no child needs attention: half the work that waits in the shortest
         pipe. Reading reports in batches saves a thread switch for each job."""
         waiting = min((len(c.outstanding) for c in self._children.values()), default=0) - 1
-        slack = waiting * (self.runtimes.mean or 0.0) / 2
-        return min(slack, MAX_SLACK) if slack >= MIN_SLACK else 0.0
+        delay = waiting * (self.runtimes.mean or 0.0) / 2
+        return min(delay, MAX_READ_DELAY) if delay >= MIN_READ_DELAY else 0.0
 
     def rebalance(self, slots: int) -> None:
         """Move deliveries that wait behind a long job to an idle child."""
@@ -95,7 +97,7 @@ class Dispatcher:
             return
         before = time.monotonic() - LONG_JOB
         for child in self._children.values():
-            if len(child.outstanding) > 1 and child.current and child.since < before:
+            if len(child.outstanding) > 1 and child.current and child.job_started_at < before:
                 self.recall(child)
                 self.dispatch(slots)
 

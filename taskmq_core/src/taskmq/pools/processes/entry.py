@@ -22,7 +22,7 @@ def fork_server(method: str, parent: int, descriptor: int) -> None:
     """Serve the worker at the other end. With ``forkserver`` the app is imported once, here."""
     ignore_terminal_and_terminate()
     die_with_parent(parent)
-    os.set_inheritable(descriptor, False)  # or a child would hold it open when this is dead
+    os.set_inheritable(descriptor, False)  # or a child would keep it open after this process exits
     sock = socket.socket(fileno=descriptor)
     if method == "spawn":
         serve(sock, Spawn())
@@ -40,7 +40,7 @@ def fork_server(method: str, parent: int, descriptor: int) -> None:
 
 
 def child(parent: int, fds: Fds) -> None:
-    """Live as a child that was spawned."""
+    """Run a child that was started with ``spawn``."""
     ignore_terminal_and_terminate()
     die_with_parent(parent)
     for descriptor in fds:

@@ -16,8 +16,9 @@ __all__ = ["forking"]
 
 
 def forking(settings: ChildSettings, *, is_prepared: bool = False) -> Fork:
-    """Makes children that are forks of this process. ``is_prepared``: the `before_fork` hooks have
-    run for the first child, in the worker that this process is a fork of."""
+    """Return a spawner that forks this process. ``is_prepared`` means that the worker has already
+    run the `before_fork` hooks for the first child, before it forked this process.
+    """
     parent = os.getpid()
 
     def prepare() -> None:
@@ -27,9 +28,9 @@ def forking(settings: ChildSettings, *, is_prepared: bool = False) -> Fork:
             flush_standard_streams()
         is_prepared = False
 
-    def live(fds: Fds) -> NoReturn:
+    def run_child(fds: Fds) -> NoReturn:
         die_with_parent(parent)
         run_after_fork_hooks()
         Child(fds, settings).run()
 
-    return Fork(prepare, live)
+    return Fork(prepare, run_child)

@@ -1,16 +1,16 @@
 """The fork server: a single-threaded process that starts, reaps and kills children.
 
-Forking a process that runs several threads copies their locks in whatever state they are. A worker
-has threads by the time a child has to be replaced, hence this: one process without any thread, made
-before the worker starts its own. It is a fork of the worker (``fork``), or a fresh interpreter that
-imports the app once (``forkserver``) or never (``spawn``).
+Forking a multi-threaded process copies its locks in whatever state they are in, and a worker has
+threads by the time a child must be replaced. So children come from this single-threaded process,
+which is created before the worker starts its threads. It is a fork of the worker (``fork``), or a
+new interpreter that imports the app once (``forkserver``) or never (``spawn``).
 
-It is also what makes killing safe. It alone waits for the children, so the process of a child that
-it has not seen end cannot be a stranger's that got the number again.
+It also makes killing safe. Only the fork server reaps the children, so the process id of a child
+that it has not reaped cannot have been reused.
 
-Requests are one operation and a child's number, and for a spawn its descriptors. Answers are
-read by `forkserver_client`. The end of the socket is the end of the fork server and of its
-children.
+A request is an opcode and a child's number, plus the child's descriptors for a spawn.
+`forkserver_client` reads the answers. When the socket closes, the fork server kills its children
+and exits.
 """
 
 from __future__ import annotations
@@ -46,9 +46,7 @@ __all__ = [
 logger = logging.getLogger("taskmq.pools")
 
 REQUEST = struct.Struct("!BI")  # opcode, number of the child
-ANSWER = struct.Struct(
-    "!BIi"
-)  # opcode, number of the child, process id, wait status or size of text
+ANSWER = struct.Struct("!BIi")  # opcode, number of the child, value (see `Opcode`)
 DESCRIPTORS = 3
 NO_CHILD = -1
 ENTRY = "taskmq.pools.processes.entry"
@@ -67,7 +65,7 @@ class Opcode(IntEnum):
     SPAWN = 1  # request, with descriptors
     KILL = 2  # request: SIGKILL
     STARTED = 3  # answer: process id
-    EXITED = 4  # answer: wait status, NO_CHILD if it never lived
+    EXITED = 4  # answer: wait status, or NO_CHILD if it never started
     BROKEN = 5  # answer: children cannot be started; a text of that size follows
     SIGNALLED = 6  # answer: the number of a signal that the fork server has received
 
@@ -82,8 +80,9 @@ class Fds(NamedTuple):
 
 Handler = Callable[[int, FrameType | None], object] | int | None
 SpawnChild = Callable[[Fds, Callable[[], None]], int]
-"""Makes one child; gives its process id. The function is for a child that is a fork: it closes what
-is the fork server's."""
+"""Starts one child and returns its process id. A forked child calls the second argument to close
+the fork server's resources.
+"""
 
 
 class ForkServer:
@@ -113,18 +112,18 @@ class ForkServer:
             readable, _, _ = select.select([fd for fd in sources if fd is not None], [], [])
             if self._signal_fd is not None and self._signal_fd in readable:
                 for number, sender in read_signals(self._signal_fd):
-                    self._pass_on(number, sender)
+                    self._relay_signal(number, sender)
             if self._wakeup_reader in readable:
                 for number in os.read(self._wakeup_reader, 4096):
                     if number in RELAYED_SIGNALS:
-                        self._pass_on(number, sender=None)
+                        self._relay_signal(number, sender=None)
                 self._reap()
-            if self._sock.fileno() in readable and not self._serve():
+            if self._sock.fileno() in readable and not self._handle_request():
                 break
         for pid in self._numbers:
             os.kill(pid, signal.SIGKILL)
 
-    def _pass_on(self, number: int, sender: int | None) -> None:
+    def _relay_signal(self, number: int, sender: int | None) -> None:
         """The worker sees this process as its child, and a task sees it as its parent."""
         if sender == os.getppid():
             for pid in self._numbers:
@@ -132,7 +131,7 @@ class ForkServer:
         else:
             self._answer(Opcode.SIGNALLED, 0, number)
 
-    def _serve(self) -> bool:
+    def _handle_request(self) -> bool:
         try:
             data, descriptors, _, _ = socket.recv_fds(self._sock, REQUEST.size, DESCRIPTORS)
         except ConnectionError:
@@ -157,7 +156,7 @@ class ForkServer:
     def _kill(self, number: int) -> None:
         for pid, known in self._numbers.items():
             if known == number:
-                os.kill(pid, signal.SIGKILL)  # not waited for yet, so it cannot be another's
+                os.kill(pid, signal.SIGKILL)  # not reaped yet, so the id cannot have been reused
                 with contextlib.suppress(OSError):  # the group exists if its task created it
                     os.killpg(pid, signal.SIGKILL)
 
@@ -194,17 +193,18 @@ class ForkServer:
 
 
 def serve(sock: socket.socket, spawn: SpawnChild) -> None:
-    """The life of a fork server."""
+    """Run a fork server until the worker closes the socket."""
     ForkServer(sock, spawn).run()
 
 
 def _ignore_signal(number: int, frame: object) -> None:
-    """A handler rather than SIG_IGN: that would be inherited by what tasks start."""
+    """Used instead of SIG_IGN, which the subprocesses of tasks would inherit."""
 
 
 def ignore_terminal_and_terminate() -> None:
-    """Ctrl-C goes to every process of a terminal, and a service manager's SIGTERM to all of a
-    service: what they mean is the worker's business alone."""
+    """Leave these signals to the worker. Ctrl-C reaches every process of a terminal, and a service
+    manager's SIGTERM every process of the service.
+    """
     signal.signal(signal.SIGINT, _ignore_signal)
     signal.signal(signal.SIGTERM, _ignore_signal)
     for number in (signal.SIGHUP, signal.SIGQUIT):
@@ -213,20 +213,20 @@ def ignore_terminal_and_terminate() -> None:
 
 
 class Fork:
-    """Makes children by forking the fork server: calls ``prepare`` here, then ``live`` there."""
+    """Starts children by forking: calls ``prepare`` before the fork, ``run_child`` in the child."""
 
-    def __init__(self, prepare: Callable[[], None], live: Callable[[Fds], NoReturn]) -> None:
+    def __init__(self, prepare: Callable[[], None], run_child: Callable[[Fds], NoReturn]) -> None:
         self._prepare = prepare
-        self._live = live
+        self._run_child = run_child
 
-    def __call__(self, fds: Fds, leave: Callable[[], None]) -> int:
+    def __call__(self, fds: Fds, close_inherited: Callable[[], None]) -> int:
         self._prepare()
         pid = os.fork()
         if pid:
             return pid
         try:
-            leave()
-            self._live(fds)
+            close_inherited()
+            self._run_child(fds)
         except BaseException:
             logger.exception("a child of the worker failed")
         finally:
@@ -234,11 +234,11 @@ class Fork:
 
 
 class Spawn:
-    """Makes children as interpreters of their own."""
+    """Starts each child as a new interpreter."""
 
-    def __call__(self, fds: Fds, leave: Callable[[], None]) -> int:
+    def __call__(self, fds: Fds, close_inherited: Callable[[], None]) -> int:
         for descriptor in fds:
             os.set_inheritable(descriptor, True)
-        # Not subprocess: that waits for children, which here is the fork server's business.
+        # Not `subprocess`, which reaps children itself: only the fork server may do that.
         command = [sys.executable, "-m", ENTRY, "child", *map(str, (os.getpid(), *fds))]
         return os.posix_spawn(sys.executable, command, os.environ, setsigmask=())

@@ -30,7 +30,9 @@ __all__ = ["ForkServerClient", "ForkServerLost", "Opcode", "choose_method", "des
 logger = logging.getLogger("taskmq.pools")
 
 Method = Literal["fork", "forkserver", "spawn"]
-END_TIMEOUT = 5.0
+EXIT_TIMEOUT = 5.0
+READ_SIZE = 65536
+REAP_INTERVAL = 0.001
 
 
 class ForkServerLost(Exception):
@@ -47,7 +49,7 @@ class ChildStarted:
 class ChildExited:
     number: int
     status: int
-    """As of ``os.waitpid``; negative for a child that never started."""
+    """The wait status from ``os.waitpid``; negative for a child that never started."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,10 +60,10 @@ class Signalled:
 
 
 def choose_method(wanted: Method | None) -> Method:
-    """``fork`` if nobody wants anything else and this process is fit for it.
+    """Return ``wanted``. The default is ``fork``, or ``forkserver`` if other threads are running.
 
-    A fork has only the thread that forks; what the others held (a lock of a logger, of an
-    allocator, of a connection) stays locked in it for ever.
+    A fork contains only the thread that forked. Locks that other threads held (of a logger, an
+    allocator or a connection) stay locked in it forever.
     """
     others = [thread.name for thread in threading.enumerate() if thread is not _this_thread()]
     if wanted == "fork" and others:
@@ -78,36 +80,35 @@ def _this_thread() -> threading.Thread:
 
 
 class ForkServerClient:
-    """Starts the fork server. To be called before the worker starts a thread. Raises
-    `ConfigError`."""
+    """Starts the fork server. Create it before the worker's threads. Raises `ConfigError`."""
 
     def __init__(self, settings: ChildSettings, method: Method) -> None:
         self._hello = hello_for(settings) if method == "spawn" else None
         self._settings = settings
         self.was_killed = False
         """After `close`: whether SIGKILL from another process ended the fork server."""
-        self.socket, far = socket.socketpair()
+        self.socket, server_socket = socket.socketpair()
         self._buffer = b""
         self._process: subprocess.Popen[bytes] | None = None
         self.pid = 0
         try:
             if method == "fork":
-                self._fork(settings, far)
+                self._fork(settings, server_socket)
             else:
-                self._execute(method, far)
+                self._execute(method, server_socket)
                 if method == "forkserver":
                     self.socket.sendall(encode(hello_for(settings)))
         except BaseException:
             self.close()
             raise
         finally:
-            far.close()
+            server_socket.close()
         self.socket.setblocking(False)
 
-    def _fork(self, settings: ChildSettings, far: socket.socket) -> None:
+    def _fork(self, settings: ChildSettings, server_socket: socket.socket) -> None:
         parent = os.getpid()
-        # Here rather than in the fork server, so that what the hooks do (`gc.freeze`) also holds
-        # for the worker, which shares its memory with the children.
+        # Run the hooks here rather than in the fork server, so that their effects (`gc.freeze`)
+        # also apply to the worker, which shares its memory with the children.
         settings.call_hooks("before_fork")
         flush_standard_streams()
         self.pid = os.fork()
@@ -117,13 +118,13 @@ class ForkServerClient:
             ignore_terminal_and_terminate()
             die_with_parent(parent)
             self.socket.close()
-            serve(far, forking(settings, is_prepared=True))
+            serve(server_socket, forking(settings, is_prepared=True))
         finally:
             os._exit(0)
 
-    def _execute(self, method: Method, far: socket.socket) -> None:
+    def _execute(self, method: Method, server_socket: socket.socket) -> None:
         command = [sys.executable, "-m", ENTRY, "forkserver", method, str(os.getpid())]
-        descriptor = far.fileno()
+        descriptor = server_socket.fileno()
         self._process = subprocess.Popen([*command, str(descriptor)], pass_fds=[descriptor])
         self.pid = self._process.pid
 
@@ -137,11 +138,11 @@ class ForkServerClient:
         return replace(self._hello, environment=dict(os.environb))
 
     def spawn(self, number: int, fds: Fds) -> None:
-        """Ask for a child."""
+        """Request a new child."""
         self._request(Opcode.SPAWN, number, fds)
 
     def kill(self, number: int) -> None:
-        """End a child by force, if it still lives."""
+        """Kill a child, if it is still alive."""
         self._request(Opcode.KILL, number, ())
 
     def _request(self, opcode: Opcode, number: int, fds: tuple[int, ...]) -> None:
@@ -155,9 +156,9 @@ class ForkServerClient:
     # -- answers -----------------------------------------------------------------------------
 
     def receive(self) -> list[ChildStarted | ChildExited | Signalled]:
-        """What has happened. Raises `ForkServerLost`."""
+        """Return the fork server's new messages. Raises `ForkServerLost`."""
         try:
-            data = self.socket.recv(65536)
+            data = self.socket.recv(READ_SIZE)
         except BlockingIOError:
             return []
         except ConnectionError:
@@ -170,7 +171,7 @@ class ForkServerClient:
             opcode, number, value = ANSWER.unpack_from(self._buffer)
             self._buffer = self._buffer[ANSWER.size :]
             if opcode == Opcode.BROKEN:
-                raise ConfigError(f"cannot start child processes: {self._text(value)}")
+                raise ConfigError(f"cannot start child processes: {self._read_text(value)}")
             if opcode == Opcode.SIGNALLED:
                 messages.append(Signalled(value))
             elif opcode == Opcode.STARTED:
@@ -179,19 +180,19 @@ class ForkServerClient:
                 messages.append(ChildExited(number, value))
         return messages
 
-    def _text(self, size: int) -> str:
+    def _read_text(self, size: int) -> str:
         self.socket.setblocking(True)
-        self.socket.settimeout(END_TIMEOUT)
-        while len(self._buffer) < size and (data := self.socket.recv(65536)):
+        self.socket.settimeout(EXIT_TIMEOUT)
+        while len(self._buffer) < size and (data := self.socket.recv(READ_SIZE)):
             self._buffer += data
         return self._buffer[:size].decode()
 
     def close(self) -> None:
-        """Let the fork server end, and wait for that."""
+        """Close the socket and wait for the fork server to exit."""
         self.socket.close()
         if self._process is not None:
             try:
-                self.was_killed = self._process.wait(END_TIMEOUT) == -signal.SIGKILL
+                self.was_killed = self._process.wait(EXIT_TIMEOUT) == -signal.SIGKILL
             except subprocess.TimeoutExpired:
                 self._process.kill()
                 self._process.wait()
@@ -202,20 +203,20 @@ class ForkServerClient:
 
 def _wait_for(pid: int) -> int | None:
     """Reap the fork server and return its exit code, or kill it if it does not exit in time."""
-    until = time.monotonic() + END_TIMEOUT
+    until = time.monotonic() + EXIT_TIMEOUT
     with contextlib.suppress(ChildProcessError):  # other code in this process has reaped it
         while time.monotonic() < until:
             reaped, status = os.waitpid(pid, os.WNOHANG)
             if reaped:
                 return os.waitstatus_to_exitcode(status)
-            time.sleep(0.001)
+            time.sleep(REAP_INTERVAL)
         os.kill(pid, signal.SIGKILL)
         os.waitpid(pid, 0)
     return None
 
 
 def describe_exit(status: int) -> str:
-    """In words: ``was killed by signal 11 (SIGSEGV)``."""
+    """Describe a wait status, such as ``was killed by signal 11 (SIGSEGV)``."""
     if status < 0:
         return "could not be started"
     if os.WIFSIGNALED(status):

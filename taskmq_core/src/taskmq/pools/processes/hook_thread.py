@@ -1,4 +1,4 @@
-"""Run user code about a child's jobs in the worker: task hooks of lost jobs, and worker hooks.
+"""Run hooks in the worker for a child's jobs: task hooks of lost jobs, and worker hooks.
 
 Hooks may be slow, so they have their own thread and the supervisor never waits for them. They run
 in the order in which they were requested.

@@ -14,7 +14,7 @@ PAGE = resource.getpagesize()
 
 
 class SoftLimit:
-    """Raises ``error`` in a task when the worker says that its time is up.
+    """Raises ``error`` in a task when the worker signals its soft time limit.
 
     The timer is the worker's, so tasks are free to use ``signal.alarm``.
     """
@@ -44,7 +44,7 @@ class SoftLimit:
 
 
 def resident_bytes() -> int:
-    """Resident memory of this process, or the most that it ever had where only that is known."""
+    """The resident memory of this process, or its peak if the current value is unavailable."""
     if sys.platform == "linux":
         descriptor = os.open("/proc/self/statm", os.O_RDONLY)
         try:

@@ -15,11 +15,11 @@ PR_SET_PDEATHSIG = 1
 def die_with_parent(parent: int) -> None:
     """Let the kernel kill this process when its parent, process ``parent``, is gone.
 
-    On Linux only. Everywhere the end of a pipe says the same, but that takes an interpreter that
-    gets to look at it: not one whose task is inside a library.
+    Linux only. On every platform a closed pipe also signals the parent's exit, but Python must run
+    to notice it, which it cannot while a task is in native code.
     """
     if sys.platform != "linux":
         return
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
-    if os.getppid() != parent:  # it ended before the kernel was told
+    if os.getppid() != parent:  # the parent exited before the prctl call
         os._exit(1)

@@ -22,15 +22,14 @@ logger = logging.getLogger("taskmq.pools")
 
 START_TIMEOUT = 120.0
 KILL_TIMEOUT = 5.0
-"""Seconds for killed processes to be gone; they need milliseconds."""
+"""Seconds to wait for killed processes to exit; they need milliseconds."""
 
 
 class ProcessPool:
     """``slots`` child processes, each of which runs one job at a time in its main thread.
 
-    A job that crashes, hangs or leaks does it in a process that can be spared. The children are
-    forks of a small process of its own, or of an interpreter that imports the app anew; see
-    `forkserver`. The store and the leases stay with the worker.
+    A job that crashes, hangs or leaks affects only a replaceable process. The children are started
+    by a separate small process; see `forkserver`. The worker keeps the store and the leases.
     """
 
     runs_coroutines = False
@@ -43,7 +42,7 @@ class ProcessPool:
         self._supervisor: Supervisor | None = None
         self._hooks: HookThread | None = None
         self.remote: dict[str, RemoteJob] = {}
-        """What runs in the children, by job id."""
+        """The jobs running in the children, by id."""
 
     @property
     def slots(self) -> int:
@@ -51,16 +50,16 @@ class ProcessPool:
 
     @property
     def children(self) -> tuple[int, ...]:
-        """Their process ids."""
+        """The process ids of the children."""
         return () if self._supervisor is None else self._supervisor.children()
 
     @property
     def fork_server_pid(self) -> int:
-        """Process id of the fork server, whose children the children are."""
+        """The process id of the fork server, which is the parent of the children."""
         return self._started.fork_server_pid
 
     def prepare(self) -> None:
-        """Make the fork server. Before the worker starts threads. Raises `ConfigError`."""
+        """Start the fork server, before the worker starts its threads. Raises `ConfigError`."""
         setting = self._setting
         app, config = setting.app, setting.config
         settings = ChildSettings(
@@ -91,8 +90,9 @@ class ProcessPool:
         )
 
     def start(self, execute: Execute, done: Done) -> None:
-        """Make the children; returns when one is ready. Raises `ConfigError`. ``execute`` is not
-        called: children have an executor of their own."""
+        """Start the children, and return when one is ready. Raises `ConfigError`. ``execute`` is
+        unused: each child has its own executor.
+        """
         if self._supervisor is None:
             self.prepare()
         executor = Executor(self._setting.app, worker=self._setting.worker)
@@ -116,17 +116,17 @@ class ProcessPool:
             raise self._started.failure
 
     def stop(self, timeout: float) -> bool:
-        """Every child is gone afterwards: what still runs then is killed."""
+        """Stop every child. Children still running a job after ``timeout`` are killed."""
         supervisor = self._supervisor
         if supervisor is None:
             return True
         if not supervisor.stop(timeout):
-            supervisor.abort(KILL_TIMEOUT)  # left to their leases, like all that nobody waits for
+            supervisor.abort(KILL_TIMEOUT)  # their jobs are redelivered when the leases expire
             supervisor.stop(KILL_TIMEOUT)
         return self._hooks is None or self._hooks.stop(KILL_TIMEOUT)
 
     def abort(self) -> list[Delivery]:
-        """Kill the children that run something: these deliveries."""
+        """Kill the busy children and return their deliveries."""
         return self._started.abort(KILL_TIMEOUT)
 
     def terminate(self, job_id: str) -> None:
@@ -140,7 +140,7 @@ class ProcessPool:
         self._started.restart()
 
     def resize(self, slots: int) -> None:
-        """From now on so many children; those too many end after the job that they run."""
+        """Set the number of children. Surplus children exit after their running job."""
         self._started.resize(slots)
 
     @property

@@ -4,27 +4,28 @@ from __future__ import annotations
 
 __all__ = ["RuntimeAverage"]
 
-AHEAD = 0.004
-"""Seconds of work to have in a child's pipe, beside the job that runs."""
-MOST = 64
+HORIZON = 0.004
+"""Seconds of work to queue in a child's pipe, in addition to the running job."""
+MAX_AHEAD = 64
 WEIGHT = 0.05
-LONG = 0.05
-"""Longer than this is as good as this, and sooner forgotten."""
+MAX_SAMPLE = 0.05
+"""Caps each runtime sample, so that one slow job does not skew the average."""
 
 
 class RuntimeAverage:
-    """A moving average of how long jobs take. Jobs of more than `AHEAD` wait in the parent, where
-    whichever child is free first gets them; short ones must not wait for the parent."""
+    """A moving average of job runtimes. Jobs longer than `HORIZON` wait in the parent for the first
+    free child. Short jobs are sent ahead, so a child never waits for the parent.
+    """
 
     def __init__(self) -> None:
         self.mean: float | None = None
 
     def add(self, runtime: float) -> None:
-        runtime = min(runtime, LONG)
+        runtime = min(runtime, MAX_SAMPLE)
         self.mean = runtime if self.mean is None else self.mean + (runtime - self.mean) * WEIGHT
 
     def ahead(self) -> int:
-        """Beside the one that runs."""
+        """How many deliveries to send in addition to the running one."""
         if self.mean is None:
             return 0
-        return MOST if self.mean * MOST <= AHEAD else int(AHEAD / self.mean)
+        return MAX_AHEAD if self.mean * MAX_AHEAD <= HORIZON else int(HORIZON / self.mean)

@@ -76,7 +76,7 @@ class ReplyReader:
             return
         for report in reports:
             if isinstance(report, Started):
-                child.current, child.since = report.seq, report.at
+                child.current, child.job_started_at = report.seq, report.at
             elif isinstance(report, Ended):
                 delivery = child.take(report.seq)
                 child.current = 0
@@ -120,7 +120,7 @@ class ReplyReader:
             self._running.pop(child.running.delivery.job_id, None)
             child.running = None
         if delivery is not None and child.running is None:
-            started_at = self._clock.now() - (time.monotonic() - child.since)
+            started_at = self._clock.now() - (time.monotonic() - child.job_started_at)
             number = child.current
 
             def on_cancel(job: RemoteJob) -> None:

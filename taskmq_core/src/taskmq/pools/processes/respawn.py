@@ -68,8 +68,8 @@ class Respawner:
     def record_crash(self, child: ChildState, exited: ChildExited, *, was_ready: bool) -> None:
         """Log an unexpected exit and back off. Raises `ConfigError` if no child can start."""
         job = child.running
-        doing = f"while it ran job {job.delivery.job_id} of task {job.task}" if job else "idle"
-        logger.error("child %d %s, %s", child.pid, describe_exit(exited.status), doing)
+        activity = f"while it ran job {job.delivery.job_id} of task {job.task}" if job else "idle"
+        logger.error("child %d %s, %s", child.pid, describe_exit(exited.status), activity)
         wait = self.crash_backoff.failed(lived=bool(child.finished))
         if wait:
             logger.warning("child processes keep crashing; starting the next in %.2f s", wait)
@@ -99,11 +99,11 @@ class Respawner:
         child = ChildState(next(self._numbers), channel, index)
         channel.send_command(Command.SET_INDEX, 0, index)
         try:
-            self.fork_server.spawn(child.number, channel.far)
+            self.fork_server.spawn(child.number, channel.child_fds)
         except ForkServerLost:
             channel.close()
             return False  # the supervisor sees its socket close
-        channel.hand_over()
+        channel.close_child_fds()
         self._children[child.number] = child
         self._selector.register(channel.socket, selectors.EVENT_READ, child)
         return True

@@ -7,7 +7,9 @@ from collections.abc import Callable
 
 __all__ = ["RespawnBackoff"]
 
-FIRST, LONGEST = 0.1, 5.0
+FIRST_DELAY, MAX_DELAY = 0.1, 5.0
+MAX_DOUBLINGS = 16
+"""Caps the exponent, which would overflow after many crashes."""
 
 
 class RespawnBackoff:
@@ -29,7 +31,7 @@ class RespawnBackoff:
         self.failures = 1 if lived else self.failures + 1
         if self.failures < 2:
             return 0.0
-        wait = min(LONGEST, FIRST * 2.0 ** min(self.failures - 2, 16))
+        wait = min(MAX_DELAY, FIRST_DELAY * 2.0 ** min(self.failures - 2, MAX_DOUBLINGS))
         self.until = self._monotonic() + wait
         return wait
 

@@ -1,8 +1,8 @@
 """The thread that supervises child processes and settles the jobs of those that exit.
 
-It alone talks with children and fork server, and it never blocks but in one `select`. What the
-pool's owner may do meanwhile (submit, withdraw, count) takes the lock that this thread holds while
-it works, which is never for long.
+Only this thread communicates with the children and the fork server, and it blocks only in one
+`select`. Calls from the pool's owner (submit, withdraw, count) are synchronized by a lock that this
+thread holds briefly while it works.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from taskmq.model.progress import Report
 from taskmq.pools.base import Done
 from taskmq.transport import Defer, Delivery, Nack
 
-from .child_state import ChildState, RemoteJob, is_given_up_when_lost
+from .child_state import ChildState, RemoteJob, is_at_most_once
 from .dispatcher import LONG_JOB, Dispatcher
 from .forkserver_client import (
     ChildExited,
@@ -112,9 +112,8 @@ class Supervisor:
             wake=self.wake,
         )
         self.pending = self._dispatcher.pending
-        self._wakeup_reader, self._wakeup_writer = (
-            socket.socketpair()
-        )  # not a pipe: a closed one is known to be
+        # Not a pipe: a closed socket raises an error, but a closed descriptor may be reused.
+        self._wakeup_reader, self._wakeup_writer = socket.socketpair()
         for end in (self._wakeup_reader, self._wakeup_writer):
             end.setblocking(False)
         self._thread = threading.Thread(target=self._run, name="taskmq-supervisor", daemon=True)
@@ -130,7 +129,7 @@ class Supervisor:
         self._thread.start()
 
     def wait_until_ready(self, timeout: float) -> None:
-        """Block until there is a child that can work. Raises what prevents it."""
+        """Block until a child is ready. Raises the error that prevents it."""
         with self.changed:
             ready = self.changed.wait_for(lambda: self.failure or self._replies.was_ready, timeout)
         if self.failure is not None:
@@ -144,7 +143,7 @@ class Supervisor:
 
     @property
     def fork_server_pid(self) -> int:
-        """Its process id."""
+        """The process id of the fork server."""
         return self._respawner.fork_server.pid
 
     def children(self) -> tuple[int, ...]:
@@ -198,7 +197,7 @@ class Supervisor:
             return aborted
 
     def stop(self, timeout: float) -> bool:
-        """Let every child end when it has run what it has, then the fork server and this thread."""
+        """Stop each child after its running job, then the fork server and this thread."""
         with self.lock:
             self._stopping = True
         self.wake()
@@ -212,7 +211,7 @@ class Supervisor:
 
     def _run(self) -> None:
         try:
-            while not self._is_over():
+            while not self._is_finished():
                 if pause := self._round():
                     time.sleep(pause)
         except Exception as error:
@@ -221,7 +220,7 @@ class Supervisor:
         finally:
             self._close()
 
-    def _is_over(self) -> bool:
+    def _is_finished(self) -> bool:
         return self._stopping and not self._children and self._subprocesses.kill_at() is None
 
     def _round(self) -> float:
@@ -253,7 +252,7 @@ class Supervisor:
                 self._dispatcher.dispatch(self.slots)
                 self._dispatcher.rebalance(self.slots)
             self._flush()
-            pause = self._dispatcher.slack()
+            pause = self._dispatcher.read_delay()
         self._publish()
         return pause
 
@@ -266,7 +265,7 @@ class Supervisor:
                 self._done(outcome)
 
     def _emit_events(self) -> None:
-        """The children's events, to the sinks."""
+        """Pass the children's events to the sinks."""
         if self._replies.events:
             events, self._replies.events = self._replies.events, []
             self._emit(*events)
@@ -316,14 +315,14 @@ class Supervisor:
     # -- writing -----------------------------------------------------------------------------
 
     def _flush(self) -> None:
-        """Send what there is, and listen for room where there was too little."""
+        """Send buffered data, and wait for writability on the sockets that are full."""
         for child in self._children.values():
             if child.disconnected:
                 continue
             try:
                 sent = child.channel.flush()
             except ConnectionError:
-                continue  # it is dying; shutdown of what it said comes first
+                continue  # the child is exiting; its last reports are read before it is reaped
             wanted = selectors.EVENT_READ | (0 if sent else selectors.EVENT_WRITE)
             if self._selector.get_key(child.channel.socket).events != wanted:
                 self._selector.modify(child.channel.socket, wanted, child)
@@ -340,13 +339,13 @@ class Supervisor:
             self._replies.read(child)
             if before == (child.finished, child.current) and not child.disconnected:
                 self._selector.unregister(child.channel.socket)
-                break  # some process that its task has started holds the other end
+                break  # a subprocess of its task still holds the other end
         self._dispatcher.recall(child)
         self._start_timeout.forget(child)
         self._subprocesses.terminate(child.subprocesses)
         if not child.exit_reason and child.killed_for is None:
             self._respawner.record_crash(child, exited, was_ready=self._replies.was_ready)
-        self._emit_events()  # that it started comes before how it ended
+        self._emit_events()  # a job's start event must precede its outcome
         for number in list(child.outstanding):
             self._settle_lost(child, number, exited)
         child.current = 0
@@ -356,21 +355,21 @@ class Supervisor:
 
     def _settle_lost(self, child: ChildState, number: int, exited: ChildExited) -> None:
         """Settle a delivery that the child had started when it exited."""
-        runtime = time.monotonic() - child.since if number == child.current else 0.0
+        runtime = time.monotonic() - child.job_started_at if number == child.current else 0.0
         delivery = child.take(number)
         if child.killed_for == ABORTED:
             self._aborted.append(delivery)
         elif child.killed_for is None:
-            how = f"child {child.pid} {describe_exit(exited.status)}"
-            self._replies.hooks.settle(delivery, WorkerLost(how), runtime)
+            description = f"child {child.pid} {describe_exit(exited.status)}"
+            self._replies.hooks.settle(delivery, WorkerLost(description), runtime)
         elif child.cause is not None and child.killed_for == number:
             logger.warning("job %s was killed: %s", delivery.job_id, child.cause)
             self._replies.hooks.settle(delivery, child.cause, runtime)
-        elif is_given_up_when_lost(delivery.envelope):
+        elif is_at_most_once(delivery.envelope):
             self._replies.outcomes.append(
                 Outcome(Nack(delivery, detail="its process was ended"), runtime)
             )
-        else:  # through no fault of its own: it runs again at once
+        else:  # the job is not at fault, so it runs again immediately
             self._replies.outcomes.append(Outcome(Defer(delivery, 0.0)))
 
     # -- shutdown -----------------------------------------------------------------------------

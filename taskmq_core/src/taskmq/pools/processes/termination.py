@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 from taskmq.errors import HardTimeLimit, JobCancelled
 
-from .child_state import ChildState, is_given_up_when_lost
+from .child_state import ChildState, is_at_most_once
 from .control import Command
 from .dispatcher import Dispatcher
 from .forkserver_client import ForkServerLost
@@ -67,7 +67,7 @@ class Terminator:
             if child.killed_for is not None:
                 self.kill(child, child.killed_for, child.cause)
             else:
-                limit = child.limits[child.current]
+                limit = child.hard_limits[child.current]
                 cause = HardTimeLimit(f"hard_timeout of {limit:g} s is over", limit)
                 if self._hard_limit_grace:
                     self._kill_later(child, cause, self._hard_limit_grace)
@@ -81,7 +81,7 @@ class Terminator:
             job = child.running
             if job is None or not job.lease_lost or child.killed_for is not None:
                 continue
-            if not is_given_up_when_lost(job.delivery.envelope):
+            if not is_at_most_once(job.delivery.envelope):
                 self.kill(child, child.current, None)
 
     def _kill_later(

@@ -1,8 +1,8 @@
 """The messages between a worker and its children: length-prefixed msgpack, never pickle.
 
-A frame is a length and a list of messages, so that what comes together costs one decode. To a child
-go `Work`, each delivery with a number; from it come reports, which name a delivery by its number:
-the parent still has it. Settlements travel as verdicts, which are settlements without the delivery.
+A frame is a length followed by a list of messages, so a batch costs one decode. A child receives
+`Work`: a delivery with a sequence number. Its reports refer to a delivery by that number, because
+the parent still has the delivery. A settlement is sent as a verdict, which omits the delivery.
 """
 
 from __future__ import annotations
@@ -62,14 +62,14 @@ LENGTH = struct.Struct("!I")
 
 
 class Work(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A delivery, with the number by which both sides know it."""
+    """A delivery, with the sequence number that identifies it on both sides."""
 
     seq: int
     delivery: Delivery
 
 
 class Hello(msgspec.Struct, frozen=True, kw_only=True):
-    """What a process that was started afresh has to know."""
+    """The settings for a process that starts as a new interpreter."""
 
     spec: str
     """``module:attribute`` of the app."""
@@ -79,7 +79,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     worker: str
     log_level: int
     events: bool
-    """Whether anybody in the parent wants events."""
+    """Whether the parent has an event sink."""
     shared: bool
     """Whether the store can be opened by a child."""
     factory_argument: bytes | None = None
@@ -87,7 +87,7 @@ class Hello(msgspec.Struct, frozen=True, kw_only=True):
     imports: list[str] = []
     """Further modules that set the app up."""
     environment: dict[bytes, bytes] = {}
-    """The worker's variables, which may have changed since the fork server started."""
+    """The worker's environment, which may have changed since the fork server started."""
 
 
 # -- from a child: verdicts ------------------------------------------------------------------------
@@ -145,7 +145,7 @@ Verdict = (
 
 
 def verdict_of(settlement: Settlement) -> Verdict:
-    """What a settlement says, without the delivery."""
+    """Convert a settlement to its wire form, which omits the delivery."""
     if isinstance(settlement, Ack):
         return Acked(settlement.result, [sealed.data for sealed in settlement.spawn])
     if isinstance(settlement, Delegate):
@@ -209,17 +209,17 @@ RELAYED = frozenset(RelayedEvent.__args__)
 
 
 class Ready(msgspec.Struct, frozen=True, array_like=True, tag="ready"):
-    """The app is there and the hooks have run: work may come."""
+    """The child has loaded the app and run its hooks, and accepts work."""
 
 
 class Broken(msgspec.Struct, frozen=True, array_like=True, tag="broken"):
-    """It cannot become ready; ``text`` says why, in one line."""
+    """The child cannot start. ``text`` gives the reason in one line."""
 
     text: str
 
 
 class Started(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="started"):
-    """``at`` is of the monotonic clock, which all processes of a machine share."""
+    """``at`` is from the monotonic clock, which all processes of a host share."""
 
     seq: int
     at: float
@@ -250,7 +250,7 @@ class JobMessage(msgspec.Struct, frozen=True, array_like=True, tag="message"):
 
 
 class Exiting(msgspec.Struct, frozen=True, array_like=True, tag="leaving"):
-    """It takes nothing more and ends now, in order. ``reason`` is for the log."""
+    """The child accepts no more work and is exiting normally. ``reason`` is for the log."""
 
     reason: str
 
@@ -266,7 +266,7 @@ decode_hello = msgspec.msgpack.Decoder(Hello).decode
 
 
 def encode(message: Hello | Sequence[Work] | Sequence[Report]) -> bytearray:
-    """One frame."""
+    """Encode one frame."""
     frame = bytearray(LENGTH.size)
     _encoder.encode_into(message, frame, LENGTH.size)
     LENGTH.pack_into(frame, 0, len(frame) - LENGTH.size)
@@ -274,7 +274,7 @@ def encode(message: Hello | Sequence[Work] | Sequence[Report]) -> bytearray:
 
 
 class Frames:
-    """Takes bytes as they come and gives whole frames, without their lengths."""
+    """Splits a byte stream into complete frames, without their length prefixes."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()

@@ -121,7 +121,7 @@ class CoroutinePool(SlotPool):
         """Cancel all; those that do not let themselves be cancelled are left."""
         given_back: list[Delivery] = []
         for strand in list(self._running):
-            strand.canceller.give_back(given_back)
+            strand.canceller.cancel_for_shutdown(given_back)
             self._resume(strand)
         return given_back
 
@@ -150,8 +150,8 @@ class CoroutinePool(SlotPool):
         cause = strand.canceller.ended_by
         if cause is not None:
             self._script.ended(strand.delivery, *_settlements(cause, strand))
-        if isinstance(cause, ReleaseJob) and strand.canceller.given_back is not None:
-            strand.canceller.given_back.append(strand.delivery)
+        if isinstance(cause, ReleaseJob) and strand.canceller.released is not None:
+            strand.canceller.released.append(strand.delivery)
         else:
             self._done(outcome)
 

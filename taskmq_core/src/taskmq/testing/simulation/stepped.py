@@ -34,7 +34,7 @@ class SteppedWorker:
         app: App,
         name: str,
         queues: Sequence[str],
-        pace: Timing,
+        timing: Timing,
         side: WorkerSide,
         make_pool: MakePool,
     ) -> None:
@@ -47,7 +47,7 @@ class SteppedWorker:
         self._side = side
         self._guarded = False
         self._app = app
-        self._pace = pace
+        self._timing = timing
         self._make_pool = make_pool
         self._inbox = Inbox()
         self._listener: Listener | None = None
@@ -62,12 +62,12 @@ class SteppedWorker:
             queues=self.queues,
             inbox=self._inbox,
             on_deliveries=None,
-            pace=self._pace,
+            timing=self._timing,
             pools=self._make_pool,
         )
         if listen:
             self._listener = self._side.listen(self.queues)
-        self._session.enter()
+        self._session.start_pool_and_register()
 
     @property
     def record(self) -> WorkerRecord:
@@ -93,7 +93,7 @@ class SteppedWorker:
     def notice(self) -> None:
         """Let it be woken: the store may have something new, and it will look as soon as it has
         room. What is signalled later counts."""
-        self._inbox.notice()
+        self._inbox.signal_change()
         self._side.sleeps_until = None
         if self._listener is not None:
             self._listener.clear()
@@ -121,7 +121,7 @@ class SteppedWorker:
         if self.dead:
             return True
         if finished:
-            self._session.loop.leave()
+            self._session.loop.finish()
             self._session.heartbeat.deregister()
         return finished
 
@@ -137,7 +137,7 @@ class SteppedWorker:
         """What its watchdog does when a task takes long: others may have what waits behind it."""
         if self.busy and self.slots is None:
             self._guarded = True
-            self._session.watchdog.give_back()
+            self._session.watchdog.release_waiting()
 
     def trouble(self) -> str | None:
         """What is wrong with its books between two steps, if anything."""
