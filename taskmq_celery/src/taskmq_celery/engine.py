@@ -35,7 +35,7 @@ from .configuration.engine_config import native_config
 from .execution.rate_limits import rate_of_task
 from .execution.received_job import ReceivedJob
 from .execution.run_job import MEMBER_TASK, TASK_REPORTING, call_unreached, run_job, run_member
-from .message import remaining_countdown
+from .message import ERRBACKS_TASK, remaining_countdown
 from .wire.mode import BrokerKind, is_redis, wire_of
 from .wire.opening import connection_settings, open_transport
 from .wire.policy import WorkerPolicy
@@ -147,7 +147,6 @@ def lost_error(told: object, ctx: taskmq.TaskContext) -> Exception:
     return error
 
 
-ERRBACKS_TASK = "taskmq_celery.errbacks"
 OWN_TASKS = frozenset({ERRBACKS_TASK, MEMBER_TASK, COLLECT, MAP})
 """What canvases are held together by: no tasks of the program's, so nobody is told of them."""
 

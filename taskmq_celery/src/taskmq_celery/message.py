@@ -23,6 +23,9 @@ from .codec import codec_name
 from .wire.priorities import engine_priority
 
 __all__ = [
+    "ERRBACKS_TASK",
+    "REVOKED_HEADER",
+    "SAVED_GROUP",
     "Message",
     "are_listed",
     "call_of",
@@ -93,6 +96,11 @@ EDITED = "an edit of request.chain or request.callbacks"
 """``revoked_by`` of the jobs that such an edit has removed."""
 TYPED = "taskmq_typed"
 """The headers whose types JSON lacks, in kombu's tagged JSON."""
+REVOKED_HEADER = "taskmq_revoked"
+"""Set by a transport on a delivery whose task was revoked while its message was in the broker."""
+ERRBACKS_TASK = "taskmq_celery.errbacks"
+SAVED_GROUP = "celery.group"
+"""The kind of document that holds a saved ``GroupResult``."""
 TOMBSTONE = "taskmq_celery.revoked"
 """The task and queue of a job that stands for a revoked message which is still in Redis."""
 NO_JOB_ID = "taskmq_celery.nobody"

@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from taskmq import App, Config, ConfigError, Rate
+from taskmq import App, Config, Rate
 from taskmq.envelope import limits_of, load
 from taskmq.errors import MessageError, TransportError
 from taskmq.hooks import MOST_HELD
@@ -19,15 +19,14 @@ from taskmq.transport import Ack, DeadLetter, Delegate, Delivery, Nack, RetryLat
 from taskmq.worker import Worker, WorkerHook, WorkerReport
 
 from .control.inspection import Inspection
-from .control.revocation import REVOKED_HEADER
 from .engine import OWN_TASKS, close_engine, engine_for
 from .execution.custom_strategies import TakenJob, TakenJobs
 from .execution.dropped_tasks import report_dropped, report_skipped
 from .execution.received_job import ANNOUNCED_HEADER, ReceivedJob
-from .message import limits
+from .message import REVOKED_HEADER, limits
 from .wire.mode import is_redis
 from .wire.policy import at_most_once_tasks
-from .wire.polling import check_interval, idle_interval
+from .wire.polling import check_interval, idle_interval, lease_settings
 
 __all__ = [
     "MOST_HELD",
@@ -45,9 +44,6 @@ logger = logging.getLogger("celery.worker")
 
 RUN = (Ack, DeadLetter, Delegate, Nack, RetryLater)
 """How a job ends that was started."""
-
-HEARTBEAT = 10.0
-"""Longest pause in seconds between two signs of life."""
 
 POOLS = {
     "solo": "solo",
@@ -163,21 +159,6 @@ class WorkerObserver(Protocol):
 
     def on_child_stop(self) -> None:
         """In a child process, after its last."""
-
-
-def lease_settings(conf: Any) -> dict[str, float]:
-    """The lease in seconds, if one is configured: how long an unresponsive worker keeps its jobs.
-    ``TASKMQ_LEASE`` overrides the transport option ``lease``. A live worker renews its leases, so
-    this does not limit a task's run time. Celery's ``visibility_timeout`` does, and so is not used.
-    Raises `taskmq.ConfigError`."""
-    text = os.environ.get("TASKMQ_LEASE") or (conf.broker_transport_options or {}).get("lease")
-    if text is None:
-        return {}
-    try:
-        lease = float(text)
-    except (TypeError, ValueError):
-        raise ConfigError(f"lease must be a number of seconds, got {text!r}") from None
-    return {"lease": lease, "heartbeat_interval": min(HEARTBEAT, lease / 3)}
 
 
 def _with_idle_intervals(conf: Any, timing: dict[str, float]) -> dict[str, float]:

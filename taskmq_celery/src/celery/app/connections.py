@@ -111,7 +111,9 @@ class Connected:
         conf, either = self.conf, self.either
         make: Callable[..., Any] = self.amqp.Connection
         if store := store_connection(self, url):
-            return make(**store)
+            from taskmq_celery.wire.store_channel import Transport
+
+            return make(transport=Transport, **store)
         login: dict[str, Any] = {
             "userid": userid or conf.broker_user,
             "password": password or conf.broker_password,

@@ -21,7 +21,8 @@ from celery.utils.dispatch import Signal
 from celery.utils.functional import maybe_list
 from celery.utils.saferepr import saferepr
 from taskmq_celery.engine import engine_for
-from taskmq_celery.graph import Graph, Inherited, Place, free_ids
+from taskmq_celery.graph import Graph, Inherited, Place
+from taskmq_celery.graph.id_reuse import free_ids
 from taskmq_celery.graph.submission import LAST_CHANCE, Policy, like, submit, submit_call
 from taskmq_celery.message import CHORD, PRIORITY, REPRS, Message
 from taskmq_celery.wire.messages import EMBEDDED

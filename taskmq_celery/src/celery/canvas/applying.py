@@ -11,7 +11,7 @@ from celery.app.publishing import in_messages, publish_canvas
 from celery.app.stepwise import as_steps, in_steps
 from celery.result import EagerResult, GroupResult
 from celery.states import IGNORED, REJECTED
-from taskmq_celery.graph import free_ids
+from taskmq_celery.graph.id_reuse import free_ids
 
 from .messages import publish_messages, travels_in_messages, travels_in_steps
 from .signatures import Signature, maybe_signature

@@ -19,8 +19,8 @@ from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
 from celery.utils.shutdown_requests import shutdown_on_exit
 from celery.utils.time import timezone
-from taskmq_celery.control.revocation import REVOKED_HEADER
 from taskmq_celery.execution.request_state import as_given
+from taskmq_celery.message import REVOKED_HEADER
 from taskmq_celery.wire.messages import BrokerMessage
 
 from . import state

@@ -230,18 +230,17 @@ def tls_from_url(url: Any) -> dict[str, Any] | None:
 
 
 CONNECTED_APPS: WeakValueDictionary[int, Any] = WeakValueDictionary()
-"""Lets `taskmq_celery.wire.store_channel` find its app: transport options must be plain data."""
+"""Lets the kombu transport over a store find its app: its options must be plain data."""
 
 
 def store_connection(app: Any, url: Any) -> dict[str, Any] | None:
-    """The arguments of a kombu connection, if ``url`` is a store that kombu does not know."""
+    """The hostname and options of a kombu connection, if ``url`` names a database store."""
     url = first_url(url)
     if url.partition(":")[0] not in DATABASE_SCHEMES:
         return None
     CONNECTED_APPS[id(app)] = app
     return {
         "hostname": without_passwords(url.partition("?")[0]),
-        "transport": "taskmq_celery.wire.store_channel:Transport",
         "transport_options": {"app_id": id(app)},
     }
 

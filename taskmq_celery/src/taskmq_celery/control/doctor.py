@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from importlib import import_module
 from typing import Any, Literal, NamedTuple
 
 from kombu.utils.uuid import uuid
@@ -13,7 +12,6 @@ from taskmq_celery.configuration.checks import PREFORK_ONLY, check_settings, unu
 from taskmq_celery.configuration.engine_config import is_wanted
 from taskmq_celery.engine import engine_for
 from taskmq_celery.wire.mode import first_url, is_redis_without_lua, wire_of
-from taskmq_celery.wire.opening import PACKAGES
 from taskmq_celery.wire.policy import at_most_once_tasks
 
 __all__ = ["Finding", "examine"]
@@ -103,9 +101,21 @@ def _broker(app: Any) -> Iterator[Finding]:
     for each in depths:
         counts = f"{each.ready} ready, {each.delayed} delayed, {each.dead} dead letters"
         yield Finding("ok", f"queue {each.queue}", counts)
-    if kind != "store":
-        for text in import_module(PACKAGES[kind]).findings(app):
-            yield Finding("warning", "broker", text)
+    for text in _broker_risks(app, kind):
+        yield Finding("warning", "broker", text)
+
+
+def _broker_risks(app: Any, kind: str) -> list[str]:
+    """Each package needs its broker's client library, so only one is imported."""
+    if kind == "redis":
+        from taskmq_celery.wire import redis
+
+        return redis.findings(app, engine_for(app).transport)
+    if kind == "kombu":
+        from taskmq_celery.wire import broker
+
+        return broker.findings(app)
+    return []
 
 
 def _backend(app: Any) -> Iterator[Finding]:

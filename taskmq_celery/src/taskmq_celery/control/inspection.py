@@ -3,27 +3,25 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
-
-from msgspec.structs import replace
 
 from taskmq import App, JobState
 from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError
 from taskmq.records import JobFilter, JobRecord
-from taskmq.transport import Delivery, Transport
+from taskmq.transport import Delivery
 from taskmq.worker import Worker
 from taskmq_celery.engine import translated
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of
+from taskmq_celery.wire.job_pages import pages
 from taskmq_celery.wire.policy import WorkerPolicy
 
-__all__ = ["Active", "Inspection", "pages"]
+__all__ = ["Active", "Inspection"]
 
 DELAYED = (JobState.QUEUED, JobState.RETRYING)
-PAGE = 1000
 MAX_SCANNED = 10_000
 """Jobs of a queue that are looked at for those which wait for a time."""
 
@@ -138,14 +136,3 @@ class Inspection:
         if envelope.eta is not None and envelope.eta > self._engine.clock.now():
             eta = envelope.eta  # the store's due time can be a round trip later
         return ReceivedJob(self._engine, delivery, envelope, self._worker.name, eta=eta)
-
-
-def pages(store: Transport, wanted: JobFilter, most: int | None = None) -> Iterator[JobRecord]:
-    """All that match, page by page, or the first ``most``."""
-    after, seen = None, 0
-    while most is None or seen < most:
-        page = store.find(replace(wanted, after=after, limit=PAGE))
-        yield from page
-        if len(page) < PAGE:
-            return
-        after, seen = page[-1].id, seen + len(page)

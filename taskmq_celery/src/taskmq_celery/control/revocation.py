@@ -21,11 +21,9 @@ from taskmq_celery.graph.pauses import through_pauses
 from taskmq_celery.message import stamp_values, stamps_of
 from taskmq_celery.results import custom_states
 from taskmq_celery.results.records import records_of
-
-from .inspection import pages
+from taskmq_celery.wire.job_pages import MAX_REVOKED, UNFINISHED, pages
 
 __all__ = [
-    "REVOKED_HEADER",
     "claim_unannounced",
     "requested_signal",
     "revoke",
@@ -33,11 +31,7 @@ __all__ = [
     "revoked_ids",
 ]
 
-REVOKED_HEADER = "taskmq_revoked"
-"""Set by a transport on a delivery whose task was revoked while its message was in the broker."""
-UNFINISHED = (JobState.WAITING, JobState.QUEUED, JobState.RUNNING, JobState.RETRYING)
 SIGNALS, UNANNOUNCED = "celery.signal", "celery.unannounced"
-MAX_REVOKED = 50_000
 DEFER_TIMEOUT = 1.0
 
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 import time
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
-from importlib import import_module
 from typing import Any
 
 from kombu.exceptions import EncodeError
@@ -22,12 +21,11 @@ from taskmq_celery.codec import PREFIX
 from taskmq_celery.engine import OWN_TASKS, engine_for
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of
+from taskmq_celery.wire.job_pages import pages
 from taskmq_celery.wire.mode import wire_of
-from taskmq_celery.wire.opening import PACKAGES
 from taskmq_celery.wire.policy import at_most_once_tasks
 from taskmq_celery.wire.republishing import publish_job
 
-from .inspection import pages
 from .revocation import UNFINISHED
 
 __all__ = ["Report", "roll_back"]
@@ -55,8 +53,15 @@ def roll_back(app: Any, *, dry_run: bool = False) -> Report:
         )
     app.loader.import_default_modules()
     app.finalize(auto=True)
-    broker, report = import_module(PACKAGES[kind]), Report()
-    stores = broker.job_stores(app)
+    report = Report()
+    if kind == "redis":  # each package needs its broker's client library
+        from taskmq_celery.wire import redis
+
+        stores = redis.job_stores(engine_for(app).transport)
+    else:
+        from taskmq_celery.wire import broker
+
+        stores = broker.job_stores(app)
     if not dry_run:
         if kind == "kombu":
             _reclaim_messages(engine_for(app).transport)
@@ -68,7 +73,7 @@ def roll_back(app: Any, *, dry_run: bool = False) -> Report:
             for store in stores:
                 _return_jobs(app, store, producer, report)
     if kind == "redis" and not dry_run:
-        broker.delete_revoked_messages(app)
+        redis.delete_revoked_messages(engine_for(app).transport)
     return report
 
 

@@ -9,7 +9,6 @@ from typing import Any
 
 from taskmq import JobState
 from taskmq.records import JobFilter, JobRecord
-from taskmq_celery.control.inspection import pages
 from taskmq_celery.engine import OWN_TASKS, engine_for
 from taskmq_celery.message import ERRBACKS, JOINS, LINKS, TOMBSTONE
 from taskmq_celery.results.meta import (
@@ -23,6 +22,7 @@ from taskmq_celery.results.meta import (
     meta_of,
 )
 from taskmq_celery.results.records import records_of
+from taskmq_celery.wire.job_pages import pages
 
 from .received_job import ReceivedJob
 from .request_fields import delivery_of

@@ -35,6 +35,7 @@ from taskmq.errors import RejectJob, RetryJob
 from taskmq.model.ids import new_id
 from taskmq.states import JobState
 from taskmq_celery.codec import codec_name
+from taskmq_celery.graph import Graph
 from taskmq_celery.message import (
     BODY,
     LINKS,
@@ -187,8 +188,14 @@ def _reached_soft_limit(ctx: TaskContext, answer: Any) -> bool:
 
 def _replacement(ctx: TaskContext, celery_task: Any, graph: Any) -> Replacement:
     """The engine stores the jobs in the step that settles this one."""
-    calls = graph.calls(celery_task.app, ctx.app, ctx.envelope.workflow or ctx.id)
+    calls = _calls_of(celery_task.app, ctx, graph)
     return Replacement(tuple(calls), graph.end.job)
+
+
+def _calls_of(app: Any, ctx: TaskContext, graph: Graph) -> list[Call[Any]]:
+    from taskmq_celery.engine import job_named  # its jobs call this module
+
+    return graph.calls(partial(job_named, app, ctx.app), ctx.app, ctx.envelope.workflow or ctx.id)
 
 
 def _extended(ctx: TaskContext, growth: WorkflowAdditions, kept: Payload | None) -> Any:
@@ -215,7 +222,7 @@ def _member_call(ctx: TaskContext, member: Member) -> Call[Any]:
 def run_member(app: Any, ctx: TaskContext, signature: str, place: dict[str, Any]) -> Replacement:
     """Delegate to a canvas that was added to a group."""
     graph = import_module(REPLACING).member_graph(app, signature, place)
-    calls = graph.calls(app, ctx.app, ctx.envelope.workflow or ctx.id)
+    calls = _calls_of(app, ctx, graph)
     return Replacement(tuple(calls), graph.end.job)
 
 

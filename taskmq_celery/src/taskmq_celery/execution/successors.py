@@ -11,41 +11,24 @@ from __future__ import annotations
 import base64
 from contextlib import suppress
 from functools import cached_property
-from importlib import import_module
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 from kombu.exceptions import OperationalError
 
-from taskmq import App, JobState, TaskContext
+from taskmq import JobState, TaskContext
 from taskmq.codec import Payload
 from taskmq.envelope import load
+from taskmq_celery.graph.segments import Segment
 from taskmq_celery.message import EDITED, LINKS, NEXT
+from taskmq_celery.results import custom_states
 
-__all__ = ["Segment", "Successors"]
+__all__ = ["Successors"]
 
-NOTES = "taskmq_celery.results.custom_states"
 JOINED_CHAIN = (
     "request.chain can be cleared here but not changed, because a chord or a replaced task waits "
     "for this chain. Use self.replace(), or set taskmq_stepwise=True where the canvas is sent."
 )
-
-
-class Segment(NamedTuple):
-    """Some successors of a job."""
-
-    signatures: Any
-    """A list; in a header, its codec and its base64 text."""
-    jobs: list[str]
-    end: str | None = None
-    """The job whose own segment continues the chain."""
-    is_awaited: bool = False
-    """Whether a job outside the chain waits for it."""
-
-    def as_header(self, engine: App, codec: str) -> list[Any]:
-        """Raises `taskmq.errors.EncodeError`."""
-        payload = engine.codecs.encode(self.signatures, codec)
-        return [[payload.codec, base64.b64encode(payload.data).decode()], *self[1:]]
 
 
 class Successors:
@@ -58,8 +41,9 @@ class Successors:
     @cached_property
     def _detached(self) -> dict[str, list[Segment]]:
         """What an earlier delivery began to remove. It has to be published, edited or not."""
-        notes = import_module(NOTES)
-        noted = self._ctx.deliveries > 1 and notes.read(self._app, notes.CANVAS, self._ctx.id)
+        noted = self._ctx.deliveries > 1 and custom_states.read(
+            self._app, custom_states.CANVAS, self._ctx.id
+        )
         return msgspec.json.decode(noted, type=dict[str, list[Segment]]) if noted else {}
 
     def load(self, field: str) -> list[Any] | None:
@@ -92,9 +76,8 @@ class Successors:
     def forget_removed(self) -> None:
         """Call this once the edited successors are published."""
         if self._detached:
-            notes = import_module(NOTES)
             with suppress(OperationalError):  # it expires
-                notes.delete(self._app, notes.CANVAS, self._ctx.id)
+                custom_states.delete(self._app, custom_states.CANVAS, self._ctx.id)
 
     def _encoded(self, signatures: Any) -> Payload:
         return self._ctx.app.codecs.encode(signatures, self._ctx.envelope.codec)
@@ -110,9 +93,11 @@ class Successors:
         return self._segments[field]
 
     def _remove(self, field: str, *, forget: bool) -> None:
-        notes, store = import_module(NOTES), self._ctx.app.transport
+        store = self._ctx.app.transport
         self._detached[field] = self._segments[field]
-        notes.write(self._app, notes.CANVAS, self._ctx.id, msgspec.json.encode(self._detached))
+        custom_states.write(
+            self._app, custom_states.CANVAS, self._ctx.id, msgspec.json.encode(self._detached)
+        )
         jobs = [job for segment in self._segments[field] for job in segment.jobs]
         records = [record for record in store.get(jobs) if record is not None]
         waiting = [record.id for record in records if record.state is JobState.WAITING]

@@ -14,7 +14,6 @@ What is no task of the user's, where it is needed:
 
 from .calls import ttl_of
 from .compiler import Graph
-from .id_reuse import free_ids
 from .signatures import Inherited, Place, ids_of
 
-__all__ = ["Graph", "Inherited", "Place", "free_ids", "ids_of", "ttl_of"]
+__all__ = ["Graph", "Inherited", "Place", "ids_of", "ttl_of"]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
@@ -12,11 +12,13 @@ from taskmq.call import Options
 from taskmq.errors import EncodeError
 from taskmq.execution.builtin_tasks import COLLECT
 from taskmq_celery.codec import codec_name
-from taskmq_celery.engine import ERRBACKS_TASK, job_named
-from taskmq_celery.execution.successors import Segment
-from taskmq_celery.message import CHILDREN, JOINS, SPREAD, Message, call_of
+from taskmq_celery.graph.segments import Segment
+from taskmq_celery.message import CHILDREN, ERRBACKS_TASK, JOINS, SPREAD, Message, call_of
 
-__all__ = ["Node", "calls_of", "ttl_of"]
+__all__ = ["Node", "TaskLookup", "calls_of", "ttl_of"]
+
+TaskLookup = Callable[[str], taskmq.Task[..., Any]]
+"""Returns the engine's task for a name, whether or not this process has registered it."""
 
 UNREACHED = 3600.0
 """Seconds for which a job without a result is kept that had to wait for others."""
@@ -39,7 +41,7 @@ class Node(NamedTuple):
 
 
 def calls_of(
-    app: Any,
+    task_named: TaskLookup,
     engine: taskmq.App,
     nodes: Sequence[Node],
     *,
@@ -64,7 +66,7 @@ def calls_of(
     for node in nodes:
         feeds = node.id in feeding
         if node.kind != "task":
-            calls.append(_other(app, engine, node, workflow, feeds=feeds))
+            calls.append(_other(task_named, engine, node, workflow, feeds=feeds))
             continue
         message = node.message
         if node.id in children:
@@ -73,7 +75,7 @@ def calls_of(
             message = message.with_header(header, value)
         calls.append(
             call_of(
-                job_named(app, engine, message.task),
+                task_named(message.task),
                 message,
                 after=node.after,
                 feeds=feeds,
@@ -104,7 +106,7 @@ def _successor_headers(
 
 
 def _other(
-    app: Any, engine: taskmq.App, node: Node, workflow: str, *, feeds: bool
+    task_named: TaskLookup, engine: taskmq.App, node: Node, workflow: str, *, feeds: bool
 ) -> taskmq.Call[Any]:
     message = node.message
     options = Options(
@@ -115,11 +117,11 @@ def _other(
         headers={JOINS: SPREAD} if node.kind == "gather" else None,
     )
     if node.kind == "gather":
-        job = job_named(app, engine, COLLECT)
+        job = task_named(COLLECT)
         collects = any(one.into is not None for one in node.after)
         arguments: tuple[Any, ...] = () if collects else ([],)  # of a group without tasks
         return taskmq.Call(job, arguments, {}, options, node.after, feeds=feeds, workflow=workflow)
-    job = job_named(app, engine, ERRBACKS_TASK)
+    job = task_named(ERRBACKS_TASK)
     return taskmq.Call(
         job,
         (

@@ -11,7 +11,7 @@ from kombu.utils.uuid import uuid
 
 import taskmq
 from taskmq import Dependency
-from taskmq_celery.execution.successors import Segment
+from taskmq_celery.graph.segments import Segment
 from taskmq_celery.message import (
     ABOVE,
     JOINED,
@@ -24,7 +24,7 @@ from taskmq_celery.message import (
     with_id,
 )
 
-from .calls import Node, calls_of
+from .calls import Node, TaskLookup, calls_of
 from .outputs import End, Many, One, Source, as_tuple, empty_result_of, leaves, waited_for
 from .signatures import (
     CHAIN,
@@ -415,7 +415,7 @@ class Graph:
 
     def calls(
         self,
-        app: Any,
+        task_named: TaskLookup,
         engine: taskmq.App,
         workflow: str | None = None,
         *,
@@ -428,7 +428,7 @@ class Graph:
         self._stored = len(self.nodes)
         end = [self.end.job] if workflow is not None and isinstance(self.end, One) else []
         return calls_of(
-            app,
+            task_named,
             engine,
             nodes,
             workflow=workflow or self.nodes[0].id,

@@ -19,9 +19,9 @@ import taskmq
 from taskmq.errors import IdempotencyConflict, TransportUnavailable
 from taskmq.states import TERMINAL
 from taskmq_celery.engine import CeleryEngine, engine_for, job_named, translated
+from taskmq_celery.graph import Graph, ttl_of
 from taskmq_celery.message import Message, call_of, renamed
 
-from . import Graph, ttl_of
 from .pauses import through_pauses
 
 __all__ = ["LAST_CHANCE", "Policy", "like", "model_for", "submit", "submit_call"]
@@ -53,7 +53,7 @@ def submit(app: Any, graph: Graph, *, unfinished: bool = False, policy: Policy =
         if len(graph.nodes) == 1 and not unfinished:
             submit_call(engine, call_for(app, engine, graph.nodes[0].message), policy)
             return
-        calls = graph.calls(app, engine, unfinished=unfinished)
+        calls = graph.calls(partial(job_named, app, engine), engine, unfinished=unfinished)
         if calls:
             store = partial(through_pauses, app.conf, partial(engine.submit_many, calls))
             try:

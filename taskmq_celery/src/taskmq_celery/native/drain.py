@@ -11,7 +11,6 @@ from taskmq.context import active_context, current_task
 from taskmq_celery.codec import PREFIX, JsonCodec
 from taskmq_celery.engine import engine_for
 from taskmq_celery.message import MESSAGE
-from taskmq_celery.wire.opening import PACKAGES
 
 from .counterpart import register_counterpart
 
@@ -40,7 +39,9 @@ class CeleryJobs:
         url = self._app.config.transport
         if not url.startswith(("redis://", "rediss://")):
             return None
-        transport: Transport | None = import_module(PACKAGES["redis"]).open_lists(self._celery, url)
+        from taskmq_celery.wire.redis import open_lists  # needs redis-py
+
+        transport: Transport | None = open_lists(self._celery, url)
         return transport
 
     def task_for(self, envelope: Envelope) -> Task[..., Any] | None:

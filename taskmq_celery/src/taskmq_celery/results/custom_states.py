@@ -20,6 +20,7 @@ from taskmq.model.ids import new_id
 from taskmq.transport import Documents
 from taskmq_celery.configuration.engine_config import result_ttl
 from taskmq_celery.engine import engine_for, translated
+from taskmq_celery.message import SAVED_GROUP
 
 __all__ = [
     "CANVAS",
@@ -35,7 +36,6 @@ __all__ = [
     "write",
 ]
 
-SAVED_GROUP = "celery.group"
 CANVAS, PROGRESS = "celery.canvas", "celery.progress"
 LIFETIMES = {CANVAS: 30 * 86_400.0, PROGRESS: 60.0}
 """Seconds, for the kinds that do not follow ``result_expires``."""

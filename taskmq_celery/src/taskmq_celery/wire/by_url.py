@@ -9,7 +9,6 @@ from taskmq_celery.configuration.broker_urls import BROKERS
 from taskmq_celery.engine import engine_for
 
 from .mode import is_redis, wire_of
-from .opening import PACKAGES
 
 __all__ = ["open_queues"]
 
@@ -23,9 +22,10 @@ def open_queues(url: str) -> Transport | None:
     wire = wire_of(app)
     if not wire.tasks:
         return None
+    if wire.broker == "kombu" and not is_redis(app.conf):
+        return engine_for(app).transport
+    from taskmq_celery.wire import redis  # needs redis-py
+
     if wire.broker == "kombu":
-        redis = import_module(PACKAGES["redis"]) if is_redis(app.conf) else None
-        has_queues = redis is None or redis.has_declared_queues(app, url)
-        return engine_for(app).transport if has_queues else None
-    transport: Transport | None = import_module(PACKAGES["redis"]).open_if_declared(app, url)
-    return transport
+        return engine_for(app).transport if redis.has_declared_queues(app, url) else None
+    return redis.open_if_declared(app, url)

@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-from importlib import import_module
 from typing import Any
 
 from taskmq import Transport
 
 from .mode import Wire
 
-__all__ = ["PACKAGES", "connection_settings", "open_transport"]
+__all__ = ["connection_settings", "open_transport"]
 
-PACKAGES = {"redis": "taskmq_celery.wire.redis", "kombu": "taskmq_celery.wire.broker"}
-"""Imported on demand: each needs its broker's client library."""
 CONNECTION_SETTINGS = (
     *("broker_read_url", "broker_transport", "broker_transport_options", "broker_use_ssl"),
     *("broker_user", "broker_password", "broker_port", "broker_vhost"),
@@ -23,8 +20,13 @@ def open_transport(app: Any, wire: Wire) -> Transport | None:
     """The transport over Celery's queues; ``None`` for a store that the engine opens by URL."""
     if wire.broker == "store":
         return None
-    transport: Transport = import_module(PACKAGES[wire.broker]).open_transport(app)
-    return transport
+    if wire.broker == "redis":  # each package needs its broker's client library
+        from . import redis
+
+        return redis.open_transport(app)
+    from . import broker
+
+    return broker.open_transport(app)
 
 
 def connection_settings(conf: Any, wire: Wire) -> tuple[Any, ...]:

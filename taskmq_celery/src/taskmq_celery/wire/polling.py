@@ -1,15 +1,19 @@
-"""How often an idle worker may send commands to a Redis broker.
+"""A worker's lease, and how often it may send commands to a Redis broker while idle.
 
 Celery's worker sends one command per ``polling_interval``. These intervals add up to no more.
 """
 
 from __future__ import annotations
 
+import os
 from typing import Any
 
 from taskmq import ConfigError
 
-__all__ = ["check_interval", "idle_interval", "polling_interval"]
+__all__ = ["check_interval", "idle_interval", "lease_settings", "polling_interval"]
+
+HEARTBEAT = 10.0
+"""The longest time in seconds between two heartbeats."""
 
 
 def polling_interval(conf: Any) -> float | None:
@@ -34,3 +38,18 @@ def check_interval(conf: Any) -> float:
 def idle_interval(conf: Any) -> float:
     """Seconds between two rounds of maintenance and heartbeats of a worker that nothing wakes."""
     return min(max(100.0, 30 * (polling_interval(conf) or 0)), 3600.0)
+
+
+def lease_settings(conf: Any) -> dict[str, float]:
+    """The lease in seconds, if one is configured: how long an unresponsive worker keeps its jobs.
+    ``TASKMQ_LEASE`` overrides the transport option ``lease``. A live worker renews its leases, so
+    this does not limit a task's run time. Celery's ``visibility_timeout`` does, and so is not used.
+    Raises `taskmq.ConfigError`."""
+    text = os.environ.get("TASKMQ_LEASE") or (conf.broker_transport_options or {}).get("lease")
+    if text is None:
+        return {}
+    try:
+        lease = float(text)
+    except (TypeError, ValueError):
+        raise ConfigError(f"lease must be a number of seconds, got {text!r}") from None
+    return {"lease": lease, "heartbeat_interval": min(HEARTBEAT, lease / 3)}

@@ -10,10 +10,9 @@ from msgspec.structs import replace
 from taskmq import TaskContext
 from taskmq.envelope import Sealed
 from taskmq.states import TERMINAL
-from taskmq_celery.control.revocation import REVOKED_HEADER
 from taskmq_celery.engine import engine_for, translated
 from taskmq_celery.graph.pauses import through_pauses
-from taskmq_celery.message import job_priority
+from taskmq_celery.message import REVOKED_HEADER, job_priority
 
 from .messages import BrokerMessage, MessageReader
 from .priorities import engine_priority

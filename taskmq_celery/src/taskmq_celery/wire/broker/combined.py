@@ -13,8 +13,8 @@ from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import JobFilter
 from taskmq.states import JobState
 from taskmq.transport import Capabilities, Delivery, Enqueued, Listener, Transport
-from taskmq_celery.control.revocation import UNFINISHED
-from taskmq_celery.results.custom_states import SAVED_GROUP
+from taskmq_celery.message import SAVED_GROUP
+from taskmq_celery.wire.job_pages import UNFINISHED
 from taskmq_celery.wire.merged import MergedTransport
 from taskmq_celery.wire.mode import is_redis
 

@@ -14,8 +14,8 @@ from taskmq import JobState
 from taskmq.envelope import Sealed
 from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import Delivery, LeaseStatus
-from taskmq_celery.control.revocation import REVOKED_HEADER
 from taskmq_celery.execution.received_job import ANNOUNCED_HEADER
+from taskmq_celery.message import REVOKED_HEADER
 
 from .fetched import Fetched
 

@@ -8,7 +8,6 @@ import time
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from importlib import import_module
 from typing import Any, NamedTuple
 
 import msgspec
@@ -16,8 +15,7 @@ import msgspec
 from taskmq.errors import TransportError
 from taskmq.transport import LeaseStatus
 from taskmq_celery.configuration.engine_config import is_wanted
-from taskmq_celery.control.revocation import MAX_REVOKED
-from taskmq_celery.execution.run_job import EXCEPTIONS
+from taskmq_celery.wire.job_pages import MAX_REVOKED
 
 from .admin import BrokerAdmin
 from .drivers.base import REVOKED_QUEUE, REVOKED_TTL, Driver, NotPermitted
@@ -116,10 +114,9 @@ class Revocations:
             return
         backend = self._app.backend
         reason = "terminated" if status is LeaseStatus.TERMINATE_REQUESTED else "revoked"
-        error = import_module(EXCEPTIONS).TaskRevokedError(reason)
         for task_id in task_ids:
             if backend.get_state(task_id) not in ("SUCCESS", "FAILURE"):
-                backend.store_result(task_id, error, "REVOKED")
+                backend.mark_as_revoked(task_id, reason)
 
 
 def _entries(messages: Sequence[Fetched]) -> dict[Fetched, _Entry]:

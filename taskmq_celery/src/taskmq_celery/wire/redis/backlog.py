@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from taskmq import JobState, Transport
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.transports.redis.inbound import InboundStore, wrapped_message
-from taskmq_celery.control.inspection import pages
+from taskmq_celery.wire.job_pages import pages
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
 
 from .payloads import parse_payload

@@ -7,7 +7,7 @@ from typing import Any
 
 from redis.exceptions import ResponseError
 
-from taskmq_celery.engine import engine_for
+from taskmq import Transport
 from taskmq_celery.wire.mode import wire_of
 
 __all__ = ["connection_findings", "findings"]
@@ -19,12 +19,12 @@ GENERAL_OPTIONS = frozenset(
 """Transport options that are read outside kombu's Redis channel."""
 
 
-def findings(app: Any) -> list[str]:
+def findings(app: Any, transport: Transport) -> list[str]:
     """Risks of this configuration on this server, as sentences. Connects."""
     with app.connection_for_read() as connection:
         found = connection_findings(app, connection)
     if not wire_of(app).canvases:
-        ours = {worker.id for worker in engine_for(app).transport.workers()}
+        ours = {worker.id for worker in transport.workers()}
         if others := sorted({name for reply in app.control.ping() for name in reply} - ours):
             found.append(
                 f"Celery workers are running ({', '.join(others)}): set TASKMQ_WIRE=celery until "

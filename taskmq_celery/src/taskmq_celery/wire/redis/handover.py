@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any, cast
+from typing import cast
 
 from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import Transport
-from taskmq_celery.engine import engine_for
 from taskmq_celery.wire.forwarding import ForwardingTransport
 
 from .transport import RedisWire
@@ -25,15 +24,11 @@ class _StoredJobs(ForwardingTransport):
         return [self._readable(each) for each in self.inner.find(filter)]
 
 
-def job_stores(app: Any) -> list[Transport]:
+def job_stores(transport: Transport) -> list[Transport]:
     """The stores that hold jobs which Celery cannot see."""
-    return [_StoredJobs(_wire(app))]
+    return [_StoredJobs(cast("RedisWire", transport))]
 
 
-def delete_revoked_messages(app: Any) -> None:
+def delete_revoked_messages(transport: Transport) -> None:
     """Celery workers do not know what was revoked here, and would run it."""
-    _wire(app).backlog.delete_revoked()
-
-
-def _wire(app: Any) -> RedisWire:
-    return cast("RedisWire", engine_for(app).transport)
+    cast("RedisWire", transport).backlog.delete_revoked()

@@ -28,9 +28,8 @@ from taskmq.transport import (
     Settlement,
 )
 from taskmq.transports.redis.inbound import InboundStore, taken_at, wrapped_message
-from taskmq_celery.control.revocation import REVOKED_HEADER
 from taskmq_celery.execution.backend_record import NO_RECORD
-from taskmq_celery.message import ID, KEY, MESSAGE
+from taskmq_celery.message import ID, KEY, MESSAGE, REVOKED_HEADER
 from taskmq_celery.wire.forwarding import ForwardingTransport, with_fields
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
 

@@ -20,7 +20,7 @@ from sqlalchemy.exc import DBAPIError
 from taskmq import Config
 from taskmq_celery.wire.broker.fetched import Fetched
 from taskmq_celery.wire.messages import BrokerMessage
-from taskmq_celery.worker import lease_settings
+from taskmq_celery.wire.polling import lease_settings
 
 from .claiming import ClaimingDriver
 

@@ -1,0 +1,28 @@
+"""List a store's jobs page by page."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from taskmq import JobState, Transport
+from taskmq.records import JobFilter, JobRecord
+
+__all__ = ["MAX_REVOKED", "UNFINISHED", "pages"]
+
+UNFINISHED = (JobState.WAITING, JobState.QUEUED, JobState.RUNNING, JobState.RETRYING)
+MAX_REVOKED = 50_000
+"""The most revoked ids that are listed."""
+PAGE = 1000
+
+
+def pages(store: Transport, wanted: JobFilter, most: int | None = None) -> Iterator[JobRecord]:
+    """Yield the matching jobs; stop after the page that reaches ``most``."""
+    after, seen = None, 0
+    while most is None or seen < most:
+        page = store.find(replace(wanted, after=after, limit=PAGE))
+        yield from page
+        if len(page) < PAGE:
+            return
+        after, seen = page[-1].id, seen + len(page)
