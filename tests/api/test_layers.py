@@ -125,7 +125,7 @@ WITH_EXTRAS = (
 OPTIONAL = {"objgraph"}
 """Imported only by the control command of that name."""
 WITH_DRIVERS = (
-    "taskmq_celery.tracing",
+    "celery._bridge.tracing",
     "taskmq_celery.wire.broker.drivers.kafka",
     "taskmq_celery.wire.broker.drivers.pubsub",
     "taskmq_celery.wire.broker.drivers.redis",

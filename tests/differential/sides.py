@@ -12,8 +12,8 @@ from typing import Any, Protocol
 
 from tests import services
 
+from celery._bridge.engine import engine_for
 from taskmq.worker import Worker
-from taskmq_celery.engine import engine_for
 
 from .canvases import Canvas
 from .observed import STUCK, Outcome, run_batch

@@ -18,10 +18,10 @@ from collections.abc import Callable
 from types import FrameType
 
 from celery import Celery
+from celery._bridge.engine import engine_for
 from taskmq.execution.executor import Executor
 from taskmq.transport import Reservation
 from taskmq.worker import Worker
-from taskmq_celery.engine import engine_for
 
 
 def functions_of(work: Callable[[], object]) -> int:

@@ -22,7 +22,7 @@ import pytest
 from tests.waiting import PATIENCE
 
 from celery import Celery
-from taskmq_celery import engine
+from celery._bridge import engine
 
 TASKS = """
 from celery import Celery

@@ -12,8 +12,8 @@ import pytest
 from kombu.messaging import Producer
 
 from celery import Celery, chain, group
+from celery._bridge.engine import engine_for
 from taskmq.worker import Worker
-from taskmq_celery.engine import engine_for
 
 pytestmark = pytest.mark.unit
 
@@ -112,7 +112,7 @@ def test_nothing_of_kombus_is_used_as_long_as_nothing_is_replaced(
         raise AssertionError("a producer was made")
 
     made: Callable[..., None] = refuse
-    monkeypatch.setattr("celery.app.patched_producer.LocalChannel", made)
+    monkeypatch.setattr("celery._bridge.publishing.patched_producer.LocalChannel", made)
     app.tasks["t.add"].delay(1)
 
 

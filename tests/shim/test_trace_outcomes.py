@@ -13,9 +13,9 @@ import pytest
 from kombu.exceptions import EncodeError
 
 from celery import Celery, Task, signals
+from celery._bridge.engine import engine_for
 from celery.exceptions import Ignore, Reject
 from taskmq.worker import Worker
-from taskmq_celery.engine import engine_for
 
 pytestmark = pytest.mark.unit
 

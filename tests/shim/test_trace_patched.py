@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from celery import Celery, Task
+from celery._bridge.engine import engine_for
 from celery.app import trace
 from celery.app.task import Task as BaseTask
 from taskmq.worker import Worker
-from taskmq_celery.engine import engine_for
 
 pytestmark = pytest.mark.unit
 

@@ -8,7 +8,6 @@ says and not, as with Celery, to a broker on localhost that nobody runs. Not for
 
 from __future__ import annotations
 
-import importlib
 import os
 import sys
 import threading
@@ -128,7 +127,9 @@ def _register_app(app: Celery) -> None:
 def adopt_native_task(task: Any) -> None:
     """Called by the engine for each app-less ``@taskmq.task``: it is shared by all Celery apps."""
     if _apps:
-        importlib.import_module("taskmq_celery.native.adoption").adopt(task)
+        from celery._bridge.native.adoption import adopt
+
+        adopt(task)
 
 
 def _deregister_app(app: Celery) -> None:

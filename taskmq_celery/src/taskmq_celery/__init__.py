@@ -1,0 +1,8 @@
+"""Celery's wire formats, broker drivers and graph compiler, on the engine.
+
+Nothing here imports ``celery``. The code that needs both is in ``celery._bridge``.
+"""
+
+from . import _moved_modules
+
+_moved_modules.install()

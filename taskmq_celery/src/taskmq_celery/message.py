@@ -24,6 +24,7 @@ from .wire.priorities import engine_priority
 
 __all__ = [
     "ERRBACKS_TASK",
+    "MEMBER_TASK",
     "REVOKED_HEADER",
     "SAVED_GROUP",
     "Message",
@@ -91,7 +92,7 @@ MESSAGE, BODY = "taskmq_message", "taskmq_body"
 PRIORITY = "taskmq_priority"
 """The priority that the caller gave, where the engine's differs (Redis runs 0 first)."""
 NEXT, LINKS = "taskmq_next", "taskmq_links"
-"""A native job's successors as signatures: see `taskmq_celery.execution.successors`."""
+"""A native job's successors as signatures: see `celery._bridge.execution.successors`."""
 EDITED = "an edit of request.chain or request.callbacks"
 """``revoked_by`` of the jobs that such an edit has removed."""
 TYPED = "taskmq_typed"
@@ -99,6 +100,7 @@ TYPED = "taskmq_typed"
 REVOKED_HEADER = "taskmq_revoked"
 """Set by a transport on a delivery whose task was revoked while its message was in the broker."""
 ERRBACKS_TASK = "taskmq_celery.errbacks"
+MEMBER_TASK = "taskmq_celery.member"
 SAVED_GROUP = "celery.group"
 """The kind of document that holds a saved ``GroupResult``."""
 TOMBSTONE = "taskmq_celery.revoked"

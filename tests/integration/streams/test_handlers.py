@@ -11,6 +11,7 @@ from starlette.testclient import TestClient
 from tests.waiting import wait_for
 
 from celery import Celery
+from celery._bridge.native.app import EngineApp
 from taskmq import ConfigError, Retry, current_task
 from taskmq.cli.status import Snapshot
 from taskmq.errors import EncodeError, ReleaseJob, TransportError
@@ -18,7 +19,6 @@ from taskmq.observability.store_metrics import StoreCollector
 from taskmq.streams import Entry, Streams, current_entry
 from taskmq.testing import FakeClock, worker_for
 from taskmq.web import create_app
-from taskmq_celery.native.app import EngineApp
 
 TRACE = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 AT_ONCE = Retry(max_attempts=3, base=0.001, jitter=False)

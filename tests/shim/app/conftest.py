@@ -9,8 +9,8 @@ import pytest
 from tests.waiting import PATIENCE
 
 from celery import Celery, _state
+from celery._bridge.engine import engine_for
 from taskmq.worker import Worker
-from taskmq_celery.engine import engine_for
 
 
 @pytest.fixture(autouse=True)

@@ -19,6 +19,7 @@ from typing import Any
 import pytest
 
 from celery import states
+from celery._bridge.worker import EngineWorker, WorkerPlan
 from celery.app import backends
 from celery.app.task import Context
 from celery.backends.base import (
@@ -39,7 +40,6 @@ from celery.exceptions import (
     TaskRevokedError,
     TimeoutError,
 )
-from taskmq_celery.worker import EngineWorker, WorkerPlan
 
 MakeApp = Callable[..., Any]
 

@@ -13,13 +13,13 @@ from typing import Any
 import pytest
 
 from celery import chain, signals
+from celery._bridge.engine import engine_for
 from celery.exceptions import TaskRevokedError
 from taskmq import Dependency, JobState
 from taskmq.envelope import load
 from taskmq.records import JobFilter
 from taskmq.testing import TransportWrapper
 from taskmq.worker import Worker
-from taskmq_celery.engine import engine_for
 
 pytestmark = pytest.mark.unit
 

@@ -13,9 +13,9 @@ import pytest
 from kombu.entity import Exchange, Queue
 
 from celery import Celery, signals
+from celery._bridge.engine import engine_for
 from celery.app.amqp import AMQP
 from taskmq.envelope import Envelope, load
-from taskmq_celery.engine import engine_for
 
 pytestmark = pytest.mark.unit
 
@@ -198,7 +198,7 @@ def test_messages_of_another_class_are_made_for_each_call(make_app: Callable[...
 def test_names_of_tasks_without_end_are_not_all_kept(
     app: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("celery.app.drafts.MOST", 10)
+    monkeypatch.setattr("celery._bridge.publishing.drafts.MOST", 10)
     for number in range(25):
         app.send_task(f"made.up.{number}")
     assert len(engine_for(app).drafts) == 5

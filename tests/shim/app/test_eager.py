@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from celery import chain, chord, signals
+from celery._bridge.engine import engine_for
 from celery.exceptions import Ignore, MaxRetriesExceededError, Reject, Retry
 from celery.result import EagerResult
-from taskmq_celery.engine import engine_for
 
 pytestmark = pytest.mark.unit
 

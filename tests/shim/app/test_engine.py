@@ -17,13 +17,13 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 import pytest
 from kombu.exceptions import ContentDisallowed, OperationalError
 
+from celery._bridge.engine import engine_for
 from taskmq import ConfigError, TransportError
 from taskmq.errors import TransportUnavailable
 from taskmq.testing import TransportWrapper, worker_for
 from taskmq_celery.codec import JsonCodec, KombuCodec
 from taskmq_celery.configuration.checks import unused_settings
 from taskmq_celery.configuration.engine_config import broker_url
-from taskmq_celery.engine import engine_for
 
 pytestmark = pytest.mark.unit
 

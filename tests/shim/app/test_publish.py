@@ -15,9 +15,9 @@ from kombu.entity import Exchange, Queue
 from kombu.exceptions import EncodeError
 
 from celery import signals
+from celery._bridge.engine import engine_for
 from celery.exceptions import AlwaysEagerIgnored, ImproperlyConfigured, QueueNotFound
 from taskmq.envelope import Envelope, load
-from taskmq_celery.engine import engine_for
 
 pytestmark = pytest.mark.unit
 

@@ -7,8 +7,8 @@ import pytest
 from kombu.exceptions import OperationalError
 
 from celery import Celery, chain
+from celery._bridge.engine import engine_for
 from taskmq.errors import TransportUnavailable
-from taskmq_celery.engine import engine_for
 
 MakeApp = Callable[..., Celery]
 AT_ONCE = {"max_retries": 2, "interval_start": 0, "interval_step": 0, "interval_max": 0}

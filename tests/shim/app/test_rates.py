@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 
 from celery import Celery
+from celery._bridge.engine import engine_for
 from taskmq import ConfigError, Rate
-from taskmq_celery.engine import engine_for
 from taskmq_celery.execution.rate_limits import rate_for
 
 MakeApp = Callable[..., Celery]

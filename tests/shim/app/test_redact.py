@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from celery import Celery
-from celery.app.redact import sanitize_url
+from celery._bridge.app.redact import sanitize_url
 from celery.app.utils import filter_hidden_settings
 
 pytestmark = pytest.mark.unit

@@ -15,13 +15,13 @@ from unittest.mock import patch
 import pytest
 
 from celery import states, uuid
+from celery._bridge.engine import engine_for
+from celery._bridge.results.exceptions import rebuild_exception
 from celery.backends.base import DisabledBackend
 from celery.exceptions import Reject, TaskRevokedError, TimeoutError
 from celery.result import AsyncResult, EagerResult, result_from_tuple
 from taskmq.records import Failure
 from taskmq.transport import Nack, Reservation
-from taskmq_celery.engine import engine_for
-from taskmq_celery.results.exceptions import rebuild_exception
 
 pytestmark = pytest.mark.unit
 

@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 from celery import Celery, _state, beat
+from celery._bridge.engine import engine_for
 from celery.beat import BeatLazyFunc, PersistentScheduler, ScheduleEntry, Scheduler
 from celery.schedules import crontab, schedule
-from taskmq_celery.engine import engine_for
 
 pytestmark = pytest.mark.unit
 

@@ -13,12 +13,12 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from kombu.exceptions import OperationalError
 
+from celery._bridge.control.beat_state import KIND, LastRuns
+from celery._bridge.engine import engine_for
 from celery.beat import PersistentScheduler
 from celery.schedules import crontab
 from taskmq.errors import SchemaMismatch
 from taskmq.model.documents import DocumentChange
-from taskmq_celery.control.beat_state import KIND, LastRuns
-from taskmq_celery.engine import engine_for
 
 EVERY_MINUTE = crontab()
 

@@ -11,7 +11,7 @@ from tests import services
 from tests.waiting import wait_for
 
 from celery import Celery
-from taskmq_celery.engine import engine_for
+from celery._bridge.engine import engine_for
 
 PROJECT = """
 import os, pathlib, signal, time

@@ -28,7 +28,7 @@ SERVERS = {
 }
 AVAILABLE = [*FAKES, *([*SERVERS, "pgmq"] if os.environ.get("KOMBU_SERVERS") else [])]
 KAFKA = {"session.timeout.ms": 6000, "heartbeat.interval.ms": 500, "max.poll.interval.ms": 7000}
-DEAD_LETTERS = "from taskmq_celery.engine import engine_for; dead = engine_for(app).dead_letters; "
+DEAD_LETTERS = "from celery._bridge.engine import engine_for; dead = engine_for(app).dead_letters; "
 
 
 def on(*names):

@@ -15,8 +15,8 @@ from tests import services
 from tests.waiting import PATIENCE
 
 from celery import Celery
+from celery._bridge.engine import engine_for
 from taskmq.worker import Worker
-from taskmq_celery.engine import engine_for
 
 
 @pytest.fixture(params=["memory", "sqlite", "redis"])

@@ -9,9 +9,9 @@ import pytest
 from tests.waiting import PATIENCE
 
 from celery import Celery, chain, chord, current_task, group, signals
+from celery._bridge.engine import engine_for
 from celery.exceptions import ChordError, Reject, Retry
 from taskmq.worker import Worker
-from taskmq_celery.engine import engine_for
 
 
 @pytest.fixture(params=["sqlite", "postgres", "redis", "redis+redis"])

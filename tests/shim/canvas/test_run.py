@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from celery import chain, chord, group, signature
+from celery._bridge.engine import engine_for
 from celery.canvas import _chain
-from taskmq_celery.engine import engine_for
 
 Value = Callable[[Any], Any]
 

@@ -11,11 +11,11 @@ from tests.shim.control.working import NAME
 from tests.waiting import PATIENCE, wait_for
 
 from celery import signals, uuid
+from celery._bridge.engine import engine_for
 from celery.app.control import flatten_reply
 from celery.exceptions import DuplicateNodenameWarning, TaskRevokedError
 from celery.worker import state as worker_state
 from celery.worker.control import Panel, control_command, inspect_command
-from taskmq_celery.engine import engine_for
 
 pytestmark = pytest.mark.integration
 

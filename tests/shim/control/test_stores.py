@@ -10,8 +10,8 @@ from kombu import Exchange, Queue
 from tests.shim.control.working import NAME, make_app, worker_of
 from tests.waiting import PATIENCE
 
+from celery._bridge.control import store_channel
 from celery.worker import state
-from taskmq_celery.wire import store_channel
 
 
 @pytest.fixture(params=["sqlite", "postgres"])

@@ -181,7 +181,7 @@ def test_a_task_is_sent_though_nobody_can_be_told(
 ) -> None:
     app = make_app(task_send_sent_event=True)
     monkeypatch.setattr(app.amqp._event_dispatcher, "publish", Broken().publish)
-    with caplog.at_level(logging.WARNING, "celery.app.sent_events"):
+    with caplog.at_level(logging.WARNING, "celery._bridge.publishing.sent_events"):
         called = app.send_task("proj.add", (1,))
     assert "Cannot send the task-sent events of 1 tasks: gone" in caplog.text
     assert app.AsyncResult(called.id).state == "PENDING"

@@ -1,8 +1,8 @@
 """Backends with a plain counter, such as memcached, under duplicate deliveries."""
 
 from celery import Celery, uuid
-from celery.app.context import Context
-from celery.app.outcomes import record_success
+from celery._bridge.execution.context import Context
+from celery._bridge.execution.outcomes import record_success
 from taskmq_celery.execution.request_state import FROM_MESSAGE
 
 

@@ -11,8 +11,8 @@ from tests import services
 from tests.waiting import wait_for
 
 from celery import Celery
+from celery._bridge.engine import engine_for
 from taskmq.transport import Reservation
-from taskmq_celery.engine import engine_for
 
 TASKS = """
 import os

@@ -7,9 +7,9 @@ import pytest
 import redis
 from tests.waiting import PATIENCE
 
+from celery._bridge.engine import engine_for
 from celery.exceptions import OperationalError
 from celery.worker.reconnecting import stop_if_out_of_retries
-from taskmq_celery.engine import engine_for
 
 pytestmark = pytest.mark.integration
 

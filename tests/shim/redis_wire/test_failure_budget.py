@@ -3,11 +3,11 @@
 import pytest
 from tests.waiting import PATIENCE
 
+from celery._bridge.engine import engine_for
 from taskmq import ConfigError
 from taskmq.errors import DecodeError
 from taskmq.records import Failure, JobFilter
 from taskmq.transport import DeadLetter
-from taskmq_celery.engine import engine_for
 
 pytestmark = pytest.mark.integration
 

@@ -4,9 +4,9 @@ import pytest
 from tests.waiting import wait_for
 
 from celery import chord
+from celery._bridge.control.inspection import pages
 from taskmq.records import Failure, JobFilter
 from taskmq.transport import Ack, DeadLetter, Release, Settled
-from taskmq_celery.control.inspection import pages
 
 pytestmark = pytest.mark.integration
 

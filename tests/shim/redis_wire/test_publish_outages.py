@@ -12,8 +12,8 @@ from tests.shim.redis_wire.conftest import Site
 from tests.waiting import PATIENCE, wait_for
 
 from celery import chain, chord, group
-from celery.app import outages
-from celery.app.context import Context
+from celery._bridge.execution import outages
+from celery._bridge.execution.context import Context
 from taskmq.transports.redis.options import Options
 from taskmq_celery.wire.redis import pushes
 

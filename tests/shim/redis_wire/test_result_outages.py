@@ -10,9 +10,9 @@ from tests.shim.redis_wire.conftest import Site
 from tests.waiting import PATIENCE, wait_for
 
 from celery import chain, chord, group
+from celery._bridge.results import fallback
 from celery.exceptions import TimeoutError
 from celery.result import single
-from taskmq_celery.results import fallback
 
 pytestmark = pytest.mark.integration
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+import taskmq_celery  # noqa: F401  # keeps the old paths of moved modules importable
 from celery import _state
 from celery._state import app_or_default, disable_trace, enable_trace
 from celery.local import Proxy

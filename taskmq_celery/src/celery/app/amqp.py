@@ -18,15 +18,17 @@ from kombu.connection import Connection
 from kombu.entity import Exchange, Queue
 from kombu.messaging import Consumer, Producer
 
+from celery._bridge.publishing.publish import Sent, arguments_of, publish
+from celery._bridge.publishing.republishing import (
+    _callback_publish_retry as _callback_publish_retry,
+)
+from celery._bridge.publishing.republishing import retry_publish
+from celery._bridge.publishing.sending import send_task_message
 from celery.utils.nodenames import anon_nodename
 from celery.utils.saferepr import saferepr
 from celery.utils.time import maybe_iso8601
 
 from . import routes
-from .publishing import Sent, arguments_of, publish
-from .republishing import _callback_publish_retry as _callback_publish_retry
-from .republishing import retry_publish
-from .sending import send_task_message
 
 if TYPE_CHECKING:
     from .base import Celery
@@ -476,11 +478,11 @@ class AMQP:
     def send_task_message(
         self, producer: Any, name: str, message: task_message, **options: Any
     ) -> Any:
-        """Publish a task message with a kombu producer: see `celery.app.sending`."""
+        """Publish a task message with a kombu producer: see `celery._bridge.publishing.sending`."""
         return send_task_message(self, producer, name, message, **options)
 
     def _retry_publish(self, publish: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        """Call what publishes for a task that has ended: see `celery.app.republishing`."""
+        """Publish a finished task's follow-up message, with retries."""
         return retry_publish(self, publish, *args, **kwargs)
 
     def instant(self, when: Any, now: float) -> float | None:

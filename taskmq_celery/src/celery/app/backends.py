@@ -13,11 +13,10 @@ from typing import TYPE_CHECKING, Any
 
 from kombu.utils.imports import symbol_by_name
 
+from celery._bridge.app.configured import properly_configured
 from celery._state import current_app
 from celery.exceptions import ImproperlyConfigured
 from taskmq_celery.configuration.engine_config import is_native, is_wanted
-
-from .configured import properly_configured
 
 if TYPE_CHECKING:
     from celery.backends.base import Backend
@@ -55,8 +54,6 @@ BACKEND_ALIASES: dict[str, str] = {
     "s3": "celery.backends.s3:S3Backend",
     "sentinel": "celery.backends.redis:SentinelBackend",
 }
-
-NATIVE = "celery.backends.native:NativeBackend"
 
 
 def by_name(
@@ -109,7 +106,9 @@ def backend_for(app: Celery, spec: Any) -> Backend:
         spec = None
     url: str | None
     if isinstance(spec, str) and is_native(spec):
-        kind, url = symbol_by_name(NATIVE), spec
+        from celery.backends.native import NativeBackend
+
+        kind, url = NativeBackend, spec
     else:
         try:
             kind, url = by_url(spec, app.loader)

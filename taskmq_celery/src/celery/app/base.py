@@ -20,6 +20,10 @@ from kombu.clocks import LamportClock
 from kombu.utils.imports import symbol_by_name
 from kombu.utils.uuid import uuid
 
+from celery._bridge.app.configuration import Configured
+from celery._bridge.app.connections import Connected
+from celery._bridge.app.declared import Declared
+from celery._bridge.publishing.reply_queues import reply_queue_name
 from celery._state import (
     _deregister_app,
     _register_app,
@@ -35,10 +39,6 @@ from celery.utils.dispatch import Signal
 from celery.utils.time import timezone, to_utc
 
 from . import builtins  # noqa: F401  # the tasks of every app
-from .configuration import Configured
-from .connections import Connected
-from .declared import Declared
-from .reply_queues import reply_queue_name
 from .utils import DEPRECATED, Settings, appstr
 
 if TYPE_CHECKING:
@@ -195,7 +195,9 @@ class Celery(Configured, Connected, Declared, Subscriptable):
     def close(self) -> None:
         """Release the connections to store and broker; the next use opens them again."""
         if self._engine is not None:
-            symbol_by_name("taskmq_celery.engine:close_engine")(self)
+            from celery._bridge.engine import close_engine
+
+            close_engine(self)
         self._close_pool()
         backend = vars(self._backends).pop("backend", None)
         if backend is not None:
@@ -254,9 +256,10 @@ class Celery(Configured, Connected, Declared, Subscriptable):
 
     def start(self, argv: list[str] | None = None) -> None:
         """Run the ``celery`` command with these arguments, or those of the process."""
-        command = symbol_by_name("celery.bin.celery:celery")
+        from celery.bin.celery import celery
+
         try:
-            command.main(
+            celery.main(
                 args=argv,
                 prog_name="celery",
                 standalone_mode=False,
@@ -411,7 +414,9 @@ class Celery(Configured, Connected, Declared, Subscriptable):
             backend._caller_waits = False
         is_awaited = is_awaited or _reports_progress(task_type)
         if is_awaited and not options["ignore_result"] and parent is None:
-            symbol_by_name("celery.app.message_publishing:subscribe")(backend, task_id)
+            from celery._bridge.publishing.message_publishing import subscribe
+
+            subscribe(backend, task_id)
         options.update(
             countdown=countdown,
             eta=eta,
@@ -449,21 +454,28 @@ class Celery(Configured, Connected, Declared, Subscriptable):
     @cached_property
     def engine(self) -> Any:
         """The app's native API, a ``taskmq.App``: ``@app.engine.task`` makes a native task."""
-        return symbol_by_name("taskmq_celery.native.app:EngineApp")(self)
+        from celery._bridge.native.app import EngineApp
+
+        return EngineApp(self)
 
     def __taskmq_run__(self, command: str, arguments: Any) -> int:
         """``taskmq worker -A proj:app`` and ``taskmq beat``."""
-        run = symbol_by_name("taskmq_celery.native.commands:run_celery_app")
-        return int(run(self, command, arguments))
+        from celery._bridge.native.commands import run_celery_app
+
+        return int(run_celery_app(self, command, arguments))
 
     def __taskmq_app__(self) -> Any:
         """The engine app, for ``taskmq status -A proj:app`` and the other store commands."""
-        return symbol_by_name("taskmq_celery.engine:engine_for")(self)
+        from celery._bridge.engine import engine_for
+
+        return engine_for(self)
 
     def signature(self, *args: Any, **kwargs: Any) -> Signature:
         """A signature bound to this app."""
         kwargs["app"] = self
-        made: Signature = symbol_by_name("celery.canvas:signature")(*args, **kwargs)
+        from celery.canvas import signature
+
+        made: Signature = signature(*args, **kwargs)
         return made
 
     @cached_property
@@ -515,7 +527,9 @@ class Celery(Configured, Connected, Declared, Subscriptable):
             shared = True  # or each task would build a client and connect
         made: Any = self._shared_backend if shared else self._backends
         if getattr(made, "key", None) != (os.getpid(), spec):
-            made.backend = symbol_by_name("celery.app.backends:backend_for")(self, spec)
+            from celery.app.backends import backend_for
+
+            made.backend = backend_for(self, spec)
             made.key = os.getpid(), spec
         return made.backend
 
@@ -555,7 +569,9 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         serializer: str = "json",
     ) -> None:
         """Sign messages, and refuse those that are not signed: see `celery.security`."""
-        symbol_by_name("celery.security:setup_security")(
+        from celery.security import setup_security
+
+        setup_security(
             allowed_serializers, key, key_password, cert, store, digest, serializer, app=self
         )
 
@@ -565,7 +581,9 @@ class Celery(Configured, Connected, Declared, Subscriptable):
 
     def bugreport(self) -> str:
         """Versions and settings, for a report of a bug; without passwords and keys."""
-        report: str = symbol_by_name("celery.app.report:bugreport")(self)
+        from celery._bridge.app.report import bugreport
+
+        report: str = bugreport(self)
         return report
 
     # -- schedules ---------------------------------------------------------------------------

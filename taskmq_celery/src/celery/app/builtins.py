@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from kombu.utils.imports import symbol_by_name
-
 from celery._state import connect_on_app_finalize
 
 if TYPE_CHECKING:
@@ -47,7 +45,9 @@ def add_unlock_chord_task(app: Celery) -> Any:
         **polling,
     )  # type: ignore[untyped-decorator]
     def unlock_chord(self: Any, group_id: str, callback: Any, *args: Any, **kwargs: Any) -> None:
-        symbol_by_name("celery.app.chord_unlock:unlock")(self, group_id, callback, *args, **kwargs)
+        from celery._bridge.app.chord_unlock import unlock
+
+        unlock(self, group_id, callback, *args, **kwargs)
 
     return unlock_chord
 
@@ -76,7 +76,9 @@ def add_starmap_task(app: Celery) -> Any:
 def add_chunk_task(app: Celery) -> Any:
     @app.task(name="celery.chunks", shared=False, lazy=False)  # type: ignore[untyped-decorator]
     def chunks(task: Any, it: Any, n: int) -> Any:
-        return symbol_by_name("celery.canvas:chunks").apply_chunks(task, it, n, app=app)
+        from celery.canvas import chunks
+
+        return chunks.apply_chunks(task, it, n, app=app)
 
     return chunks
 
@@ -101,7 +103,9 @@ def add_group_task(app: Celery) -> Any:
         partial_args: Any,
         add_to_parent: bool = True,
     ) -> Any:
-        canvas = symbol_by_name("celery.canvas:group")(tasks, app=app)
+        from celery.canvas import group
+
+        canvas = group(tasks, app=app)
         return canvas.apply_async(partial_args, task_id=group_id, add_to_parent=add_to_parent)
 
     return group
@@ -111,11 +115,15 @@ def add_group_task(app: Celery) -> Any:
 def add_chord_task(app: Celery) -> Any:
     @app.task(name="celery.chord", bind=True, shared=False, lazy=False)  # type: ignore[untyped-decorator]
     def chord(self: Any, header: Any, body: Any, partial_args: Any = (), **options: Any) -> Any:
-        made = symbol_by_name("celery.canvas:chord")(header, body, app=app)
+        from celery.canvas import chord
+
+        made = chord(header, body, app=app)
         return made.apply_async(partial_args)
 
     return chord
 
 
 def _task_of(app: Celery, task: Any) -> Any:
-    return symbol_by_name("celery.canvas:signature")(task, app=app).type  # a task is one as well
+    from celery.canvas import signature
+
+    return signature(task, app=app).type  # a task is one as well

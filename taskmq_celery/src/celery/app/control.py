@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING, Any
 from kombu import pidbox
 from kombu.matcher import match
 
-from celery.app.configured import properly_configured
+from celery._bridge.app.configured import properly_configured
+from celery._bridge.control.revocation import revoke, revoke_stamped
+from celery._bridge.engine import purge
 from celery.exceptions import DuplicateNodenameWarning, ImproperlyConfigured
 from celery.platforms import signals as os_signals
 from celery.utils.text import pluralize
 from taskmq_celery.configuration.broker_urls import carries_control
-from taskmq_celery.control.revocation import revoke, revoke_stamped
-from taskmq_celery.engine import purge
 
 if TYPE_CHECKING:
     from .base import Celery

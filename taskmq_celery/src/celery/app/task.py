@@ -10,10 +10,12 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
 from kombu.exceptions import OperationalError
 from kombu.serialization import dumps, loads
-from kombu.utils.imports import symbol_by_name
 from kombu.utils.uuid import uuid
 
 from celery import states
+from celery._bridge.execution.context import Context
+from celery._bridge.execution.eager import eager_request
+from celery._bridge.execution.retrying import changes_of, raise_from_handled, signature_of
 from celery._state import _task_stack, get_current_app
 from celery.exceptions import MaxRetriesExceededError, Retry
 from celery.local import Subscriptable, class_property
@@ -23,15 +25,12 @@ from celery.utils.threads import LocalStack
 from taskmq_celery.execution.request_state import PENDING_RETRY
 
 from .annotations import resolve_all as resolve_all_annotations
-from .context import Context
-from .eager import eager_request
 from .registry import _unpickle_task_v2
-from .retrying import changes_of, raise_from_handled, signature_of
 from .utils import appstr
 
 if TYPE_CHECKING:
     from celery.canvas import Signature
-    from celery.result import AsyncResult, EagerResult
+    from celery.result import AsyncResult
 
     from .base import Celery
 
@@ -355,8 +354,9 @@ class Task(Subscriptable):
         serializer = options.get("serializer") or self.serializer
         if serializer in ("pickle", "application/x-python-serialize"):
             return args, kwargs
-        dump = symbol_by_name("celery.app.validation:dump_arguments")
-        sent: tuple[Any, Any] = dump(self.run, args, kwargs)
+        from celery._bridge.app.validation import dump_arguments
+
+        sent: tuple[Any, Any] = dump_arguments(self.run, args, kwargs)
         return sent
 
     def _as_sent(self, args: Any, kwargs: Any, options: Mapping[str, Any]) -> tuple[Any, Any]:
@@ -407,7 +407,8 @@ class Task(Subscriptable):
             loglevel=loglevel or 0,
             **({} if headers is None else {"headers": copy(headers)}),
         )
-        build_tracer = symbol_by_name("celery.app.trace:build_tracer")  # patched by libraries
+        from celery.app.trace import build_tracer  # at each use, since libraries replace it
+
         tracer = build_tracer(self.name, self, eager=True, propagate=throw, app=app)
         ended = tracer(task_id, args, kwargs, request)
         retval, traceback = ended.retval, None
@@ -418,8 +419,9 @@ class Task(Subscriptable):
         if isinstance(retval, Retry) and retval.sig is not None:
             return retval.sig.apply(retries=request["retries"] + 1)
         state = states.SUCCESS if ended.info is None else ended.info.state
-        make: type[EagerResult] = symbol_by_name("celery.result:EagerResult")
-        return make(task_id, retval, state, traceback=traceback, name=self.name)
+        from celery.result import EagerResult
+
+        return EagerResult(task_id, retval, state, traceback=traceback, name=self.name)
 
     # -- running again -----------------------------------------------------------------------
 
@@ -469,7 +471,9 @@ class Task(Subscriptable):
         when = self.app.amqp.moment(eta) or countdown
         retry = Retry(exc=exc, when=when, is_eager=request.is_eager, sig=signature)
         if PENDING_RETRY in vars(request):  # in a worker
-            symbol_by_name("celery.app.outcomes:publish_retry")(self, request, retry)
+            from celery._bridge.execution.outcomes import publish_retry
+
+            publish_retry(self, request, retry)
             vars(request)[PENDING_RETRY].append(retry)  # counts even if the body catches it
         if throw:
             raise retry
@@ -498,14 +502,18 @@ class Task(Subscriptable):
         visitor = options.pop("visitor", None)
         if options:
             raise TypeError(f"replace() takes no {', '.join(options)}")
-        sig = symbol_by_name("celery.app.replacing:replacement")(self, sig)
+        from celery._bridge.execution.replacing import replacement
+
+        sig = replacement(self, sig)
         if visitor is not None:
             sig.stamp(visitor=visitor)
         return self.on_replace(sig)
 
     def on_replace(self, sig: Any) -> Any:
         """Called by `replace` with what will run: the last chance to change it."""
-        return symbol_by_name("celery.app.replacing:start_replacement")(self, sig)
+        from celery._bridge.execution.replacing import start_replacement
+
+        return start_replacement(self, sig)
 
     def add_to_chord(self, sig: Any, lazy: bool = False) -> Any:
         """Add a task or a canvas to the header of the chord that this task is in: the body gets
@@ -514,7 +522,9 @@ class Task(Subscriptable):
         It is stored in the step that settles this task. Raises ``ValueError`` if there is no
         chord.
         """
-        return symbol_by_name("celery.app.replacing:add_member")(self, sig, lazy=lazy)
+        from celery._bridge.execution.replacing import add_member
+
+        return add_member(self, sig, lazy=lazy)
 
     # -- results and signatures --------------------------------------------------------------
 
@@ -528,8 +538,10 @@ class Task(Subscriptable):
     def signature(self, args: Any = None, *starargs: Any, **starkwargs: Any) -> Signature:
         """A signature: ``signature(args, kwargs, **options)``."""
         starkwargs.setdefault("app", self.app)
-        make: Callable[..., Signature] = symbol_by_name("celery.canvas:signature")
-        return make(self, args, *starargs, **starkwargs)
+        from celery.canvas import signature
+
+        made: Signature = signature(self, args, *starargs, **starkwargs)
+        return made
 
     subtask = signature
 
@@ -543,17 +555,23 @@ class Task(Subscriptable):
 
     def map(self, it: Any) -> Signature:
         """A signature that calls this task with every item of ``it``, as one task."""
-        made: Signature = symbol_by_name("celery.canvas:xmap")(self.s(), it, app=self.app)
+        from celery.canvas import xmap
+
+        made: Signature = xmap(self.s(), it, app=self.app)
         return made
 
     def starmap(self, it: Any) -> Signature:
         """`map` for items that are several arguments each."""
-        made: Signature = symbol_by_name("celery.canvas:xstarmap")(self.s(), it, app=self.app)
+        from celery.canvas import xstarmap
+
+        made: Signature = xstarmap(self.s(), it, app=self.app)
         return made
 
     def chunks(self, it: Any, n: int) -> Signature:
         """A signature of a group of starmaps, of ``n`` items each."""
-        made: Signature = symbol_by_name("celery.canvas:chunks")(self.s(), it, n, app=self.app)
+        from celery.canvas import chunks
+
+        made: Signature = chunks(self.s(), it, n, app=self.app)
         return made
 
     # -- as an object ------------------------------------------------------------------------

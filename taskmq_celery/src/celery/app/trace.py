@@ -13,8 +13,8 @@ Around the body, in this order: ``task_prerun``, ``before_start``; the body; the
 * `Ignore` and `Reject`: the log line;
 
 and ``task_postrun`` last of all. What the tracer gives back becomes one settlement in the engine
-(`taskmq_celery.execution.run_job`). A result backend that is not the engine's own store is written
-before that settlement, from here or in a batch (`celery.app.batched_results`).
+(`celery._bridge.execution.run_job`). A result backend that is not the engine's own store is written
+before that settlement, from here or in a batch (`celery._bridge.execution.batched_results`).
 """
 
 from __future__ import annotations
@@ -37,13 +37,16 @@ from kombu.serialization import prepare_accept_content
 from kombu.utils.encoding import safe_repr
 
 from celery import signals
-from celery._state import _task_stack, get_current_app
-from celery.app.batched_results import batch_result, has_result_observers, note_written
-from celery.app.callbacks import call_errbacks as _call_errbacks
-from celery.app.callbacks import follow_up, leave_successors
-from celery.app.coroutines import run_coroutine
-from celery.app.duplicates import successful_requests
-from celery.app.log_policies import (
+from celery._bridge.execution.batched_results import (
+    batch_result,
+    has_result_observers,
+    note_written,
+)
+from celery._bridge.execution.callbacks import call_errbacks as _call_errbacks
+from celery._bridge.execution.callbacks import follow_up, leave_successors
+from celery._bridge.execution.coroutines import run_coroutine
+from celery._bridge.execution.duplicates import successful_requests
+from celery._bridge.execution.log_policies import (
     LOG_FAILURE,
     LOG_IGNORED,
     LOG_INTERNAL_ERROR,
@@ -56,7 +59,7 @@ from celery.app.log_policies import (
     log_policy_t,
     log_policy_unexpected,
 )
-from celery.app.outcomes import (
+from celery._bridge.execution.outcomes import (
     deferring_exit,
     is_from_message,
     is_reported,
@@ -68,6 +71,7 @@ from celery.app.outcomes import (
     send_failure,
     stores_errors,
 )
+from celery._state import _task_stack, get_current_app
 from celery.app.task import Context
 from celery.app.task import Task as BaseTask
 from celery.canvas import group

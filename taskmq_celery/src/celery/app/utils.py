@@ -15,12 +15,10 @@ import types
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping
 from typing import Any
 
-from kombu.utils.imports import symbol_by_name
-
+from celery._bridge.app.redact import MASK, sanitize_url
 from taskmq_celery.configuration.catalog import NEW_NAMES, SETTINGS, WITHOUT_DEFAULT
 
 from .defaults import find, searchresult
-from .redact import MASK, sanitize_url
 
 __all__ = (
     "Settings",
@@ -476,13 +474,17 @@ def _new_key_to_old(key: str) -> str | None:
 
 def bugreport(app: Any) -> str:
     """Versions and settings, for a report of a bug."""
-    report: str = symbol_by_name("celery.app.report:bugreport")(app)
+    from celery._bridge.app.report import bugreport
+
+    report: str = bugreport(app)
     return report
 
 
 def find_app(app: str, *args: Any, **kwargs: Any) -> Any:
-    """The app that the text after ``-A`` means: see `celery.app.lookup.find_app`."""
-    return symbol_by_name("celery.app.lookup:find_app")(app, *args, **kwargs)
+    """The app that the text after ``-A`` means: see `celery._bridge.app.lookup.find_app`."""
+    from celery._bridge.app.lookup import find_app
+
+    return find_app(app, *args, **kwargs)
 
 
 def appstr(app: Any) -> str:

@@ -10,8 +10,8 @@ import threading
 import time
 from collections.abc import Callable
 
+from celery._bridge.worker import EngineWorker
 from celery.utils.log import get_logger
-from taskmq_celery.worker import EngineWorker
 
 __all__ = ("watch_shutdown",)
 

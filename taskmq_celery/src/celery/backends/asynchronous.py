@@ -22,10 +22,10 @@ from weakref import WeakValueDictionary
 from kombu.utils.compat import detect_environment
 
 from celery import states
+from celery._bridge.results import fallback
 from celery.exceptions import TimeoutError
 from celery.result.bulk import read_together
 from celery.utils.log import get_logger
-from taskmq_celery.results import fallback
 
 from .waiting import EngineWaits
 

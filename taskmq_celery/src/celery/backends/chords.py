@@ -11,8 +11,8 @@ from kombu.utils.functional import maybe_list
 from kombu.utils.uuid import uuid
 
 from celery import states
-from celery.app.context import Context
-from celery.app.outages import can_requeue, reraise_outage
+from celery._bridge.execution.context import Context
+from celery._bridge.execution.outages import can_requeue, reraise_outage
 from celery.canvas import _chain, _chord, group
 from celery.canvas.message_form import message_steps, queue_of
 from celery.canvas.walking import all_tasks, header_of, is_canvas, last_tasks

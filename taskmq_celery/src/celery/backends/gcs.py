@@ -18,7 +18,7 @@ from typing import Any
 from kombu.utils.encoding import bytes_to_str
 from kombu.utils.url import url_to_parts
 
-from celery.app.outages import can_requeue
+from celery._bridge.execution.outages import can_requeue
 from celery.canvas import maybe_signature
 from celery.exceptions import ChordError, ImproperlyConfigured
 from celery.result import GroupResult, allow_join_result

@@ -12,13 +12,13 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from celery import states
-from celery.app.configured import properly_configured
-from celery.app.outcomes import is_from_message
+from celery._bridge.app.configured import properly_configured
+from celery._bridge.execution.outcomes import is_from_message
+from celery._bridge.results import custom_states, progress, records, waiting
+from celery._bridge.results.retries import retried
 from celery.exceptions import TimeoutError
 from celery.result import result_from_tuple
 from celery.result.polling import poll
-from taskmq_celery.results import custom_states, progress, records, waiting
-from taskmq_celery.results.retries import retried
 from taskmq_celery.wire.mode import Wire, broker_kind, wire_of
 
 from .store_chords import StoreChords

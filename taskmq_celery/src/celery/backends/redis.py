@@ -19,14 +19,14 @@ from kombu.utils.functional import retry_over_time
 from kombu.utils.imports import symbol_by_name
 from kombu.utils.url import maybe_sanitize_url
 
-from celery import states
+from celery import __version__, states
+from celery._bridge.execution.outages import can_requeue, reraise_outage
+from celery._bridge.results.retries import is_waiting, limited_pause
 from celery._state import task_join_will_block
-from celery.app.outages import can_requeue, reraise_outage
 from celery.canvas import maybe_signature
 from celery.exceptions import BackendStoreError, ChordError, ImproperlyConfigured
 from celery.utils.log import get_logger
 from celery.utils.time import humanize_seconds
-from taskmq_celery.results.retries import is_waiting, limited_pause
 
 from . import base, redis_transactions
 from .asynchronous import AsyncBackendMixin
@@ -57,9 +57,6 @@ CHORD_REMEMBERED = 24 * 3600
 GREEN_CONNECTIONS = 32
 """Connections that the greenlets of a worker share, unless ``redis_max_connections`` is set."""
 CLAIM_POLL = 0.1
-LUA_OPTION = "taskmq.transports.redis.options:lua_option"
-DENIES_COMMAND = "taskmq.transports.redis.errors:denies_command"
-"""Imported on use, because they need redis-py."""
 
 _LUA = Path(__file__).with_name("lua")
 STORE_RESULT_LUA = _LUA.joinpath("store_result.lua").read_text()
@@ -121,7 +118,7 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         self.connparams: dict[str, Any] = {
             **conf_params(conf, host, port, db, password),
             "max_connections": self.max_connections,
-            **driver_params(symbol_by_name("celery:__version__")),
+            **driver_params(__version__),
         }
         use_ssl = conf.get("redis_backend_use_ssl", None)
         if use_ssl:
@@ -292,7 +289,9 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         """True until the server refuses a script, unless the option ``lua`` is off."""
         in_url = dict(parse_qsl((self.url or "").partition(";")[0].partition("?")[2]))
         option = {**self._transport_options, **in_url}.get("lua")
-        return option is None or symbol_by_name(LUA_OPTION)(option, "result_backend") is not False
+        from taskmq.transports.redis.options import lua_option
+
+        return option is None or lua_option(option, "result_backend") is not False
 
     def _atomically(
         self, script: Callable[..., Any], transaction: Callable[..., Any], keys: Any, args: Any
@@ -302,7 +301,9 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
             try:
                 return script(keys=keys, args=args, client=self.client)
             except _redis.ResponseError as error:
-                if not symbol_by_name(DENIES_COMMAND)(error):
+                from taskmq.transports.redis.errors import denies_command
+
+                if not denies_command(error):
                     raise
                 self._runs_lua = False
         return transaction(self.client, keys, args)

@@ -6,7 +6,7 @@ import time
 from functools import cache
 from typing import TYPE_CHECKING, Any, TypeAlias
 
-from celery.app.outages import is_outage
+from celery._bridge.execution.outages import is_outage
 from taskmq_celery.execution import shutdown_deadline
 
 __all__ = ("interruptible",)

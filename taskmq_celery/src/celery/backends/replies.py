@@ -14,8 +14,8 @@ from typing import Any
 from kombu.messaging import Consumer
 
 from celery import states
+from celery._bridge.results.retries import limited_pause
 from celery.utils.log import get_logger
-from taskmq_celery.results.retries import limited_pause
 
 __all__ = ("Inbox", "inbox_for")
 

@@ -14,12 +14,12 @@ from typing import Any
 from kombu import entity, messaging
 
 from celery import states
+from celery._bridge.execution.outcomes import is_from_message
+from celery._bridge.publishing.reply_queues import is_shim_caller
+from celery._bridge.results import records
 from celery._state import get_current_task, task_join_will_block
-from celery.app.outcomes import is_from_message
-from celery.app.reply_queues import is_shim_caller
 from celery.result.polling import FIRST_PAUSE, engine_wakeups, pauses
 from celery.utils.log import get_logger
-from taskmq_celery.results import records
 
 from .native import NativeBackend
 from .replies import Inbox, inbox_for

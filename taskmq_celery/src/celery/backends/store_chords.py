@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from celery import states
-from taskmq_celery.results import custom_states
+from celery._bridge.results import custom_states
 
 from .added_parts import is_added
 from .base import BaseBackend, _create_chord_error_with_cause

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from celery._bridge.results import fallback
 from celery.exceptions import ImproperlyConfigured
 from celery.result import AsyncResult, ResultSet
 from celery.result.polling import poll
-from taskmq_celery.results import fallback
 from taskmq_celery.wire.mode import first_url
 
 from .payloads import Payloads

@@ -16,8 +16,8 @@ from click_didyoumean import DYMGroup
 from click_plugins import with_plugins
 
 from celery import VERSION_BANNER
+from celery._bridge.app.lookup import find_app
 from celery.app.base import Celery
-from celery.app.lookup import find_app
 from celery.bin import native_app
 from celery.bin.amqp import amqp
 from celery.bin.base import (
@@ -48,7 +48,7 @@ from celery.bin.worker import worker
 from celery.exceptions import CeleryCommandException, ImproperlyConfigured
 from celery.loaders import get_loader_cls
 from celery.platforms import EX_CANTCREAT, LockFailed
-from celery.utils.imports import import_from_cwd, symbol_by_name
+from celery.utils.imports import import_from_cwd
 
 __all__ = ["celery", "main"]
 
@@ -90,7 +90,9 @@ class CeleryGroup(DYMGroup):  # type: ignore[misc]  # click-didyoumean carries n
             raise CeleryCommandException(_one_line(error), os.EX_CONFIG) from None
         except Exception as error:
             # Loaded when it is needed: `celery --help` needs no engine.
-            problem = symbol_by_name("taskmq_celery.configuration.errors:explain")(error)
+            from taskmq_celery.configuration.errors import explain
+
+            problem = explain(error)
             if problem is None:
                 raise
             raise CeleryCommandException(*problem) from None

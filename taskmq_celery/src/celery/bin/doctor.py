@@ -8,7 +8,6 @@ from typing import Any
 import click
 
 from celery.bin.base import CeleryCommand, handle_preload_options, option
-from celery.utils.imports import symbol_by_name
 from celery.utils.text import printable
 
 __all__ = ["doctor"]
@@ -25,7 +24,9 @@ def doctor(ctx: click.Context, as_json: bool, **_: Any) -> None:
 
     Loads the app, and connects to its broker and result backend. Exits with 1 if it cannot run.
     """
-    findings = symbol_by_name("taskmq_celery.control.doctor:examine")(ctx.obj.app)
+    from celery._bridge.control.doctor import examine
+
+    findings = examine(ctx.obj.app)
     if as_json:
         click.echo(json.dumps([each._asdict() for each in findings], indent=2))
     else:

@@ -18,7 +18,6 @@ from celery.bin.base import (
     option,
 )
 from celery.bin.daemons import become, daemonize, writable
-from celery.utils.imports import symbol_by_name
 from celery.utils.nodenames import host_format
 
 __all__ = ["events"]
@@ -96,16 +95,20 @@ def _heard(run: Callable[..., None], *args: Any, **options: Any) -> None:
 
 def _run_evdump(app: Any) -> None:
     # Loaded when it is needed: `celery --help` needs no engine.
-    evdump = symbol_by_name("celery.events.dumper:evdump")
+    from celery.events.dumper import evdump
+
     evdump(app=app, out=sys.stdout)
 
 
 def _run_evtop(app: Any) -> None:
     if not sys.stdout.isatty():
         raise UsageError("the event monitor needs a terminal: use --dump or --camera.")
-    symbol_by_name("celery.events.cursesmon:evtop")(app)
+    from celery.events.cursesmon import evtop
+
+    evtop(app)
 
 
 def _run_evcam(camera: str, **options: Any) -> None:
-    evcam = symbol_by_name("celery.events.snapshot:evcam")
+    from celery.events.snapshot import evcam
+
     evcam(camera, **options)

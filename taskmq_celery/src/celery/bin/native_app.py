@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from importlib import import_module
 from typing import Any
 
 import click
@@ -13,7 +12,8 @@ __all__ = ("take_over",)
 
 def take_over(ctx: click.Context, app: object, spec: str) -> bool:
     """Let the subcommand start taskmq's own, if ``app`` is a native app; whether it is one."""
-    commands = import_module("taskmq_celery.native.commands")
+    from celery._bridge.native import commands
+
     if not commands.is_native_app(app):
         return False
     name = str(ctx.invoked_subcommand)

@@ -7,7 +7,6 @@ from typing import Any
 import click
 
 from celery.bin.base import COMMA_SEPARATED_LIST, CeleryCommand, handle_preload_options, option
-from celery.utils.imports import symbol_by_name
 from celery.utils.text import pluralize
 
 __all__ = ["purge"]
@@ -56,7 +55,9 @@ def purge(
             abort=True,
         )
     # Loaded when it is needed: `celery --help` needs no engine.
-    gone = symbol_by_name("taskmq_celery.engine:purge")(app, sorted(names))
+    from celery._bridge.engine import purge
+
+    gone = purge(app, sorted(names))
     if gone:
         ctx.obj.echo(f"Purged {gone} {pluralize(gone, 'message')} from {count} known task {where}.")
     else:

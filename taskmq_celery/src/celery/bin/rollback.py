@@ -7,7 +7,6 @@ from typing import Any
 import click
 
 from celery.bin.base import CeleryCommand, handle_preload_options, option
-from celery.utils.imports import symbol_by_name
 from celery.utils.text import pluralize, printable
 
 __all__ = ["rollback"]
@@ -23,9 +22,9 @@ def rollback(ctx: click.Context, dry_run: bool, **_: Any) -> None:
     Run it after the last taskmq worker has stopped. Exits with 1 if unfinished workflows or other
     tasks stay behind; they are listed.
     """
-    report = symbol_by_name("taskmq_celery.control.rollback:roll_back")(
-        ctx.obj.app, dry_run=dry_run
-    )
+    from celery._bridge.control.rollback import roll_back
+
+    report = roll_back(ctx.obj.app, dry_run=dry_run)
     total, verb = report.returned.total(), "Would return" if dry_run else "Returned"
     lines = [f"{verb} {total} {pluralize(total, 'task')} to Celery's queues."]
     lines += [f"  {queue}: {count}" for queue, count in sorted(report.returned.items())]

@@ -6,12 +6,12 @@ from typing import Any
 
 from kombu.utils.functional import maybe_list
 
+from celery._bridge.publishing.id_reuse import free_ids
+from celery._bridge.publishing.publish import in_messages, publish_canvas
+from celery._bridge.publishing.stepwise import as_steps, in_steps
 from celery._state import get_current_worker_task
-from celery.app.publishing import in_messages, publish_canvas
-from celery.app.stepwise import as_steps, in_steps
 from celery.result import EagerResult, GroupResult
 from celery.states import IGNORED, REJECTED
-from taskmq_celery.graph.id_reuse import free_ids
 
 from .messages import publish_messages, travels_in_messages, travels_in_steps
 from .signatures import Signature, maybe_signature

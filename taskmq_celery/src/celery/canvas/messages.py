@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from celery.app.configured import properly_configured
-from celery.app.hooks import has_publish_hooks
-from celery.app.publishing import as_messages, in_messages, publish_canvas
-from celery.app.stepwise import in_steps
+from celery._bridge.app.configured import properly_configured
+from celery._bridge.publishing.hooks import has_publish_hooks
+from celery._bridge.publishing.publish import as_messages, in_messages, publish_canvas
+from celery._bridge.publishing.stepwise import in_steps
 from celery.utils.sequences import is_concrete
 from taskmq_celery.graph.compiler import SLOW
 from taskmq_celery.graph.signatures import CHAIN, CHORD, GROUP, listed, tasks_of

@@ -11,7 +11,7 @@ from typing import Any
 
 from kombu.asynchronous import timer
 
-from taskmq_celery.worker import lacks_patches
+from celery._bridge.worker import lacks_patches
 
 from . import thread
 from .base import apply_target

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from taskmq_celery.results import fallback
+from celery._bridge.results import fallback
 
 __all__ = ("asks_engine", "read_together")
 

@@ -7,8 +7,8 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
+from celery._bridge.results import fallback
 from celery.exceptions import TimeoutError
-from taskmq_celery.results import fallback
 from taskmq_celery.wire.mode import broker_kind
 
 __all__ = ("FIRST_PAUSE", "engine_wakeups", "pauses", "poll")

@@ -6,8 +6,6 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Any
 
-from kombu.utils.imports import symbol_by_name
-
 from celery.exceptions import IncompleteStream
 
 __all__ = ("Relatives", "ResultBase", "leaves")
@@ -41,9 +39,9 @@ class Relatives(ResultBase):
 
     def build_graph(self, intermediate: bool = False, formatter: Any = None) -> Any:
         """The graph of results; ``intermediate`` takes tasks that have not ended for leaves."""
-        make = symbol_by_name("celery.utils.graph:DependencyGraph")
-        style = symbol_by_name("celery.utils.graph:GraphFormatter")
-        graph = make(formatter=formatter or style(root=self.id, shape="oval"))
+        from celery.utils.graph import DependencyGraph, GraphFormatter
+
+        graph = DependencyGraph(formatter=formatter or GraphFormatter(root=self.id, shape="oval"))
         for parent, node in self.iterdeps(intermediate=intermediate):
             graph.add_arc(node)
             if parent is not None:

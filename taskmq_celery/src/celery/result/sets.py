@@ -11,9 +11,9 @@ from weakref import proxy
 from vine import barrier, promise
 
 from celery import states
+from celery._bridge.results.retries import waiting
 from celery._state import current_app
 from celery.exceptions import ImproperlyConfigured, TimeoutError
-from taskmq_celery.results.retries import waiting
 
 from .blocking import assert_will_not_block
 from .bulk import read_together

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Any
 from vine import promise
 
 from celery import states
+from celery._bridge.results import fallback
+from celery._bridge.results.retries import waiting
 from celery._state import app_or_default
 from celery.exceptions import TimeoutError
 from celery.local import Subscriptable
 from celery.utils.time import maybe_iso8601
-from taskmq_celery.results import fallback
-from taskmq_celery.results.retries import waiting
 
 from .blocking import assert_will_not_block
 from .bulk import asks_engine, read_together

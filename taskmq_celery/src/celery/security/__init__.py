@@ -11,7 +11,6 @@ from typing import Any
 
 from kombu.serialization import disable_insecure_serializers as _disable_insecure_serializers
 from kombu.serialization import registry
-from kombu.utils.imports import symbol_by_name
 
 import celery
 from celery.exceptions import ImproperlyConfigured
@@ -74,7 +73,9 @@ def setup_security(
 
 def register_auth(*args: Any) -> None:
     """See `celery.security.serialization.register_auth`, which needs the package cryptography."""
-    symbol_by_name("celery.security.serialization:register_auth")(*args)
+    from celery.security.serialization import register_auth
+
+    register_auth(*args)
 
 
 def disable_untrusted_serializers(whitelist: Iterable[str] | None = None) -> None:

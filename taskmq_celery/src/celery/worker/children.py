@@ -21,10 +21,10 @@ from typing import Any
 
 from kombu.utils.imports import symbol_by_name
 
+from celery._bridge.worker import child_engine, spec_of
 from celery.app import trace
 from celery.concurrency import prefork
 from celery.platforms import EX_OK
-from taskmq_celery.worker import child_engine, spec_of
 
 from .events import WorkerEvents
 

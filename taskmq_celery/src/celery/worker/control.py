@@ -19,6 +19,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from io import StringIO
 from typing import Any, NamedTuple, TypeVar
 
+from celery._bridge.control import revocation
+from celery._bridge.control.revocation import revoke_stamped, revoked_ids
+from celery._bridge.execution.dropped_tasks import report_unknown_revoked
+from celery._bridge.results.records import records_of
 from celery.app.control import termination
 from celery.exceptions import WorkerShutdown
 from celery.platforms import EX_OK
@@ -27,11 +31,7 @@ from celery.utils.functional import maybe_list
 from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
 from celery.utils.serialization import jsonify, strtobool
-from taskmq_celery.control import revocation
-from taskmq_celery.control.revocation import revoke_stamped, revoked_ids
-from taskmq_celery.execution.dropped_tasks import report_unknown_revoked
 from taskmq_celery.execution.rate_limits import rate_for
-from taskmq_celery.results.records import records_of
 
 from . import state as worker_state
 from .request import Request

@@ -7,9 +7,9 @@ from threading import Thread
 from typing import TYPE_CHECKING
 
 from celery import signals
+from celery._bridge.execution.custom_strategies import TakenJob
 from celery.app.trace import trace_task_ret
 from celery.utils.shutdown_requests import shutdown_on_exit
-from taskmq_celery.execution.custom_strategies import TakenJob
 from taskmq_celery.execution.received_job import ReceivedJob
 
 from . import state, strategy
@@ -22,7 +22,7 @@ __all__ = ("Observer",)
 
 
 class Observer:
-    """Of one worker; see `taskmq_celery.worker.WorkerObserver`."""
+    """Of one worker; see `celery._bridge.worker.WorkerObserver`."""
 
     def __init__(self, controller: WorkController) -> None:
         self._controller = controller

@@ -20,9 +20,9 @@ from kombu.utils.encoding import safe_repr, safe_str
 from kombu.utils.objects import cached_property
 
 from celery import signals
+from celery._bridge.execution.callbacks import call_errbacks
+from celery._bridge.execution.outcomes import exception_info, send_failure
 from celery.app import trace
-from celery.app.callbacks import call_errbacks
-from celery.app.outcomes import exception_info, send_failure
 from celery.app.task import Context
 from celery.exceptions import (
     Ignore,

@@ -8,12 +8,12 @@ from typing import Any
 from kombu.utils.imports import symbol_by_name
 
 from celery import concurrency
+from celery._bridge.worker import MOST_HELD, WorkerPlan, lacks_patches
 from celery.concurrency.base import BasePool
 from celery.exceptions import ImproperlyConfigured
 from celery.utils.log import mlevel
 from celery.utils.nodenames import node_format, worker_direct
 from taskmq_celery.wire.mode import is_redis
-from taskmq_celery.worker import MOST_HELD, WorkerPlan, lacks_patches
 
 from .sizing import sized
 

@@ -17,8 +17,8 @@ from kombu.serialization import pickle_protocol
 from kombu.utils.objects import cached_property
 
 from celery import __version__
-from celery.app import duplicates
-from celery.app.duplicates import successful_requests
+from celery._bridge.execution import duplicates
+from celery._bridge.execution.duplicates import successful_requests
 from celery.exceptions import ImproperlyConfigured, WorkerShutdown, WorkerTerminate
 from celery.utils.collections import LimitedSet
 from celery.utils.shutdown_requests import request_shutdown

@@ -100,7 +100,7 @@ def is_heard() -> bool:
 
 
 def announce(consumer: Any, jobs: Sequence[Any]) -> None:
-    """Log and signal jobs that have just arrived (each a `taskmq_celery.worker.ReceivedJob`)."""
+    """Log and signal jobs that have just arrived (each a `celery._bridge.worker.ReceivedJob`)."""
     events = consumer.controller.events
     for job in jobs:
         task = consumer.app.tasks.get(job.name)
@@ -179,7 +179,7 @@ def request_of(app: Any, hostname: str, job: Any, task: Any) -> Any:
 
 
 def active_request(app: Any, hostname: str, running: Any) -> Any:
-    """The request of a running job (a `taskmq_celery.control.inspection.Active`)."""
+    """The request of a running job (a `celery._bridge.control.inspection.Active`)."""
     request = request_of(app, hostname, running.job, app.tasks.get(running.job.name))
     request.time_start, request.worker_pid = running.started_at, running.pid
     # In Celery's terms; the engine settles every job at its end.

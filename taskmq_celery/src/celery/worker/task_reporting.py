@@ -11,10 +11,18 @@ from functools import partial
 from typing import Any
 
 from celery import signals, states
-from celery.app.callbacks import call_errbacks
-from celery.app.context import Context
-from celery.app.outages import requeue_on_outage
-from celery.app.outcomes import exception_info, is_from_message, is_reported, send_failure
+from celery._bridge.control.revocation import claim_unannounced
+from celery._bridge.execution.callbacks import call_errbacks
+from celery._bridge.execution.context import Context
+from celery._bridge.execution.dropped_tasks import job_of
+from celery._bridge.execution.outages import requeue_on_outage
+from celery._bridge.execution.outcomes import (
+    exception_info,
+    is_from_message,
+    is_reported,
+    send_failure,
+)
+from celery._bridge.results.records import records_of
 from celery.exceptions import (
     TaskRevokedError,
     Terminated,
@@ -25,9 +33,6 @@ from celery.exceptions import (
 )
 from celery.platforms import EX_FAILURE
 from celery.utils.shutdown_requests import request_shutdown
-from taskmq_celery.control.revocation import claim_unannounced
-from taskmq_celery.execution.dropped_tasks import job_of
-from taskmq_celery.results.records import records_of
 
 from .custom_requests import call_hook, running_request, take_request
 from .strategy import refused

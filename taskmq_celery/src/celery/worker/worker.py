@@ -11,6 +11,8 @@ from functools import partial
 from typing import Any, ClassVar
 
 from celery import bootsteps, signals
+from celery._bridge.control.inspection import Inspection
+from celery._bridge.worker import EngineWorker, WorkerReport
 from celery.concurrency.custom import pool_caller
 from celery.exceptions import TaskRevokedError, WorkerShutdown, WorkerTerminate
 from celery.platforms import EX_FAILURE, EX_OK, Pidfile, create_pidlock
@@ -19,11 +21,9 @@ from celery.utils.nodenames import default_nodename, node_format
 from celery.utils.shutdown_requests import listening
 from celery.utils.text import str_to_list
 from taskmq_celery.configuration.broker_urls import carries_control
-from taskmq_celery.control.inspection import Inspection
 from taskmq_celery.execution.rate_limits import rate_of_task
 from taskmq_celery.wire.mode import is_redis
 from taskmq_celery.wire.scripting import detect
-from taskmq_celery.worker import EngineWorker, WorkerReport
 
 from . import state
 from .children import Children

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from importlib import import_module
 from typing import Any, Literal, NamedTuple
 
 __all__ = ["Scripting", "detect", "known"]
@@ -35,7 +34,9 @@ def detect(app: Any, *, now: bool = False) -> Scripting:
     last = _last_answer(app.conf)
     if last and (last.scripting != "unknown" or (not now and time.monotonic() < last.retry_at)):
         return last.scripting
-    scripting: Scripting = import_module("taskmq_celery.wire.redis.probe").probe(app)
+    from taskmq_celery.wire.redis.probe import probe
+
+    scripting: Scripting = probe(app)
     backoff = min(2 * last.backoff, MAX_BACKOFF) if last else 1.0
     answer = _Answer(_settings(app.conf), scripting, time.monotonic() + backoff, backoff)
     vars(app.conf)["_scripting"] = answer

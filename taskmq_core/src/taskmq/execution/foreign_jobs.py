@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-from importlib import import_module
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 if TYPE_CHECKING:
@@ -14,7 +13,8 @@ __all__ = ["ForeignJobs", "celery_jobs"]
 
 logger = logging.getLogger("taskmq.worker")
 
-PROVIDER = "taskmq_celery.native.drain"
+PROVIDERS = "taskmq.foreign_jobs"
+"""Entry points that take an app and return its `ForeignJobs`."""
 
 
 T_co = TypeVar("T_co", covariant=True)
@@ -32,9 +32,11 @@ class ForeignJobs(Protocol[T_co]):
 
 def celery_jobs(app: object) -> ForeignJobs[Any] | None:
     """Celery's jobs for ``app``; ``None``, with a warning, if the package is not installed."""
+    from importlib.metadata import entry_points  # slow to import, and rarely needed
+
     try:
-        jobs: ForeignJobs[Any] = import_module(PROVIDER).CeleryJobs(app)
-    except ImportError as error:
+        jobs: ForeignJobs[Any] = entry_points(group=PROVIDERS)["celery"].load()(app)
+    except (KeyError, ImportError) as error:
         logger.warning(
             "drain_celery is set, but taskmq's celery package cannot be imported (%s). Celery "
             "messages stay in their queues: install the package, or remove the setting",

@@ -143,8 +143,8 @@ def run_on_celery() -> None:
 
 
 def run_on_the_engine() -> None:
+    from celery._bridge.engine import engine_for
     from taskmq.worker import Worker
-    from taskmq_celery.engine import engine_for
 
     worker = Worker(engine_for(app, pool="solo"), queues=["celery"])
     thread = threading.Thread(target=worker.run)

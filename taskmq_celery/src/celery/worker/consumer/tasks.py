@@ -6,8 +6,8 @@ from functools import partial
 from typing import Any
 
 from celery import bootsteps
+from celery._bridge.engine import engine_for
 from celery.worker.reconnecting import stop_if_out_of_retries
-from taskmq_celery.engine import engine_for
 from taskmq_celery.wire.mode import broker_kind, is_plain_broker
 
 from .broker_link import BrokerLink

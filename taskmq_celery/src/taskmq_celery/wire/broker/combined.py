@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
-from importlib import import_module
 from typing import Any
 
 from taskmq.envelope import Sealed
@@ -54,8 +53,9 @@ class BrokerTransport(MergedTransport):
     def capabilities(self) -> Capabilities:
         """On Redis, native jobs can do what its store without Lua can."""
         if self._is_redis and not self.chosen:
-            found: Capabilities = import_module("taskmq.transports.redis.watch").CAPABILITIES
-            return found
+            from taskmq.transports.redis.watch import CAPABILITIES
+
+            return CAPABILITIES
         return super().capabilities
 
     @property

@@ -8,7 +8,6 @@ import sqlite3
 from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
-from importlib import import_module
 from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, quote, unquote
@@ -33,8 +32,6 @@ __all__ = ["chosen_store", "implicit_stores"]
 SERVER_INTERVAL = 10.0
 """Seconds between two looks for a store that is on a server."""
 REDIS_INTERVAL = 1.0
-REDIS_STORE = "taskmq_celery.wire.redis.native_store"
-"""Imported on demand, because it needs redis-py."""
 ISOLATING_OPTIONS = ("queue_name_prefix", "region", "data_folder_in", "data_folder_out")
 
 _open = partial(open_transport, clock=SystemClock())
@@ -44,7 +41,11 @@ def chosen_store(app: Any) -> Transport | None:
     """The store that the settings name, or that ``taskmq_wire="native"`` implies."""
     conf = app.conf
     if is_redis(conf):
-        return None if wire_of(app).tasks else import_module(REDIS_STORE).open_store(app)
+        if wire_of(app).tasks:
+            return None
+        from taskmq_celery.wire.redis.native_store import open_store  # needs redis-py
+
+        return open_store(app)
     named = named_store(conf)
     if named is None and wire_of(app).tasks:
         return None
@@ -58,8 +59,12 @@ def implicit_stores(app: Any, queues: QueueTransport) -> list[OptionalStore]:
     conf, stores = app.conf, []
     scheme = _scheme(conf)
     if is_redis(conf):
-        redis = import_module(REDIS_STORE)
-        exists, opener = partial(redis.store_exists, app), partial(redis.open_store, app)
+        from taskmq_celery.wire.redis import native_store
+
+        exists, opener = (
+            partial(native_store.store_exists, app),
+            partial(native_store.open_store, app),
+        )
         url = first_url(conf.broker_read_url)
         store = OptionalStore(url, exists, opener, interval=REDIS_INTERVAL)
         store.gate = IdleGate(idle_interval(conf), queues.store_signals)

@@ -1,0 +1,1 @@
+"""Parts of the `Celery` class: its configuration, connections and task declarations."""

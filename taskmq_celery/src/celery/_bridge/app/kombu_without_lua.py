@@ -1,0 +1,62 @@
+"""Let kombu work on a Redis that runs no Lua.
+
+Remote control, events and ``rpc://`` consume through kombu, which uses scripts to release a lock
+and, since 5.7, to expire bindings. kombu has no hook for either, and programs open connections of
+their own, so its methods are wrapped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cache, wraps
+from importlib import import_module
+from typing import Any
+
+__all__ = ("tolerate_denied_scripts",)
+
+
+@cache
+def tolerate_denied_scripts() -> None:
+    """Changes nothing on a server that runs scripts."""
+    redis = import_module("kombu.transport.redis")
+    redis.QoS.restore_visible = _leaving_lock(redis.QoS.restore_visible)
+    if hasattr(redis.Channel, "maybe_refresh_binding_expiry"):
+        for name in ("_queue_bind", "maybe_refresh_binding_expiry"):
+            setattr(redis.Channel, name, _without_expiry(getattr(redis.Channel, name)))
+
+
+def _leaving_lock(restore: Callable[..., Any]) -> Callable[..., Any]:
+    """The messages are restored before the release fails, and the lock expires by itself."""
+
+    @wraps(restore)
+    def call(qos: Any, *args: Any, **kwargs: Any) -> Any:
+        try:
+            return restore(qos, *args, **kwargs)
+        except qos.channel.ResponseError as error:
+            if not _is_denied(error):
+                raise
+        return None
+
+    return call
+
+
+def _without_expiry(method: Callable[..., Any]) -> Callable[..., Any]:
+    """The bindings are then permanent, as in earlier kombu releases."""
+
+    @wraps(method)
+    def call(channel: Any, *args: Any, **kwargs: Any) -> Any:
+        try:
+            return method(channel, *args, **kwargs)
+        except channel.ResponseError as error:
+            if not _is_denied(error):
+                raise
+        channel._expires.clear()
+        return method(channel, *args, **kwargs)
+
+    return call
+
+
+def _is_denied(error: Exception) -> bool:
+    from taskmq.transports.redis.errors import denies_command
+
+    return bool(denies_command(error))

@@ -1,0 +1,70 @@
+"""List and run the entries of a Celery app's ``beat_schedule``, for the dashboard."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import datetime
+from typing import Any
+
+from kombu.exceptions import OperationalError
+
+from taskmq.admin.schedules import ExternalSchedule
+from taskmq.errors import TransportUnavailable, UnknownSchedule
+from taskmq_celery.wire.mode import wire_of
+
+from .beat_state import LastRuns, Run
+
+__all__ = ["BeatEntries"]
+
+
+class BeatEntries:
+    """Implements `taskmq.admin.schedules.ExternalSchedules`."""
+
+    def __init__(self, app: Any) -> None:
+        self._app = app
+
+    def all(self) -> list[ExternalSchedule]:
+        entries = self._entries()
+        runs: list[Run | None] = [None] * len(entries)
+        # On a kombu broker the last runs are messages, and reading them hides them from a beat.
+        if entries and wire_of(self._app).broker != "kombu":
+            with _engine_errors():
+                runs = LastRuns(self._app).read(*entries)
+        return [self._described(entry, run) for entry, run in zip(entries, runs, strict=True)]
+
+    def run(self, name: str) -> str:
+        entry = next((each for each in self._entries() if each.name == name), None)
+        if entry is None:
+            raise UnknownSchedule(f"beat_schedule has no entry {name!r}")
+        signature = self._app.signature(entry.task, entry.args, entry.kwargs)
+        with _engine_errors():
+            return str(signature.apply_async(**entry.options).id)
+
+    def _entries(self) -> list[Any]:
+        self._app.loader.import_default_modules()
+        self._app.finalize(auto=True)
+        from celery.beat import ScheduleEntry
+
+        return [
+            ScheduleEntry(**{**fields, "name": name, "app": self._app})
+            for name, fields in sorted(self._app.conf.beat_schedule.items())
+        ]
+
+    def _described(self, entry: Any, run: Run | None) -> ExternalSchedule:
+        rule, next_run_at = entry.schedule, None
+        # An interval counts from its last run, so without one its next run is unknown.
+        if run is not None or not hasattr(rule, "run_every"):
+            last = rule.now() if run is None else datetime.fromtimestamp(run.at, self._app.timezone)
+            next_run_at = time.time() + rule.remaining_estimate(last).total_seconds()
+        text = repr(rule).strip("<>")
+        return ExternalSchedule(entry.name, entry.task, text, next_run_at, run.at if run else None)
+
+
+@contextmanager
+def _engine_errors() -> Iterator[None]:
+    try:
+        yield
+    except OperationalError as error:
+        raise TransportUnavailable(str(error)) from error

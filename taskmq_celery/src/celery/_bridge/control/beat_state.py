@@ -1,0 +1,121 @@
+"""When each periodic task ran last, shared by all beats of an app.
+
+A beat reads this before it sends a task. If two read at once, the run's key decides: a store takes
+it as an idempotency key, and on a kombu broker the beats claim it in a queue.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from celery._bridge.engine import engine_for, translated
+from taskmq.errors import SchemaMismatch
+from taskmq.model.documents import DocumentChange
+from taskmq.model.ids import new_id
+from taskmq.transport import Documents
+from taskmq_celery.wire.broker.beat_log import BeatLog
+from taskmq_celery.wire.mode import wire_of
+
+__all__ = ["LastRuns", "Run"]
+
+KIND = "celery-beat"
+FORMAT = 1
+"""The format version of a stored run. A run without one has version 1."""
+
+
+class _Note(msgspec.Struct, array_like=True):
+    at: float
+    count: int
+    format: int = FORMAT
+
+
+class _Header(msgspec.Struct, array_like=True):
+    at: Any
+    count: Any
+    format: int = 1
+
+
+_pack, _unpack = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(_Note).decode
+
+
+@dataclass(frozen=True)
+class Run:
+    """The last run of an entry: ``at`` is epoch seconds, ``count`` how many there were."""
+
+    at: float
+    count: int
+    revision: str
+
+
+class LastRuns:
+    """The last runs of the entries of one app: an app of another name, on the same store, has its
+    own. An entry is known by its name and its task. All methods raise
+    `kombu.exceptions.OperationalError` when the store does not answer."""
+
+    def __init__(self, app: Any) -> None:
+        self._app = app
+        self._log: BeatLog | None = None
+        wire = wire_of(app)
+        if wire.broker == "kombu" and wire.tasks:
+            transport: Any = engine_for(app).transport
+            self._log = BeatLog(transport.queues.admin)
+
+    @property
+    def _documents(self) -> Documents:
+        return self._log or engine_for(self._app).transport
+
+    def claim(self, entry: Any, before: Run | None) -> bool:
+        """Whether this beat may send the run that follows ``before``."""
+        with translated():
+            return self._log is None or self._log.claim(self.key_of(entry, before))
+
+    def name_of(self, entry: Any) -> str:
+        """The name of an entry among those of all apps."""
+        return f"{self._app.main or ''}/{entry.name}/{entry.task}"
+
+    def key_of(self, entry: Any, before: Run | None) -> str:
+        """The idempotency key of the run of an entry that follows the run ``before``."""
+        return f"{KIND}/{self.name_of(entry)}/{before.revision if before else 'first'}"
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether other processes can read it."""
+        if self._log is not None:
+            return self._log.is_supported
+        with translated():
+            return bool(engine_for(self._app).transport.capabilities.shared)
+
+    def read(self, *entries: Any) -> list[Run | None]:
+        """The last run of each of these entries; ``None`` if nobody has run it."""
+        names = [self.name_of(entry) for entry in entries]
+        with translated():
+            found = self._documents.documents(KIND, names)
+        known = {one.name: _run(one) for one in found}
+        return [known.get(name) for name in names]
+
+    def note(self, entry: Any, at: float, before: Run | None) -> bool:
+        """Note that an entry has run, after the run ``before``. False: somebody else has."""
+        count = entry.total_run_count
+        change = DocumentChange(
+            kind=KIND,
+            name=self.name_of(entry),
+            data=_pack(_Note(at, count)),
+            revision=new_id(),
+            expected=before.revision if before else None,
+        )
+        with translated():
+            return bool(self._documents.write([change])[0])
+
+
+def _run(document: Any) -> Run:
+    version = msgspec.msgpack.decode(document.data, type=_Header).format
+    if version > FORMAT:
+        raise SchemaMismatch(
+            f"the beat state of {document.name!r} is stored in format version {version}, and this "
+            f"taskmq reads up to version {FORMAT}: upgrade taskmq"
+        )
+    note = _unpack(document.data)
+    return Run(note.at, note.count, document.revision)

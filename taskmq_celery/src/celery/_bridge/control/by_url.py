@@ -1,0 +1,29 @@
+"""Let ``taskmq status --transport URL`` and its kin see Celery's queues, without an app."""
+
+from __future__ import annotations
+
+from celery import Celery
+from celery._bridge.engine import engine_for
+from taskmq import Transport
+from taskmq_celery.configuration.broker_urls import BROKERS
+from taskmq_celery.wire.mode import is_redis, wire_of
+
+__all__ = ["open_queues"]
+
+
+def open_queues(url: str) -> Transport | None:
+    """The entry point in ``taskmq.brokers``. ``None``: the URL has no queues of Celery's."""
+    if url.partition(":")[0] not in ("redis", "rediss", *BROKERS):
+        return None
+    app = Celery(set_as_current=False, fixups=[])
+    app.conf.update(broker_read_url=url, broker_write_url=url)
+    wire = wire_of(app)
+    if not wire.tasks:
+        return None
+    if wire.broker == "kombu" and not is_redis(app.conf):
+        return engine_for(app).transport
+    from taskmq_celery.wire import redis  # needs redis-py
+
+    if wire.broker == "kombu":
+        return engine_for(app).transport if redis.has_declared_queues(app, url) else None
+    return redis.open_if_declared(app, url)

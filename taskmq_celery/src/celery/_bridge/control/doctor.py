@@ -1,0 +1,129 @@
+"""Check an app against its live broker, and list what will differ from Celery."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any, Literal, NamedTuple
+
+from kombu.utils.uuid import uuid
+
+from celery._bridge.engine import engine_for
+from taskmq.support.urls import without_passwords
+from taskmq_celery.configuration.checks import PREFORK_ONLY, check_settings, unused_settings
+from taskmq_celery.configuration.engine_config import is_wanted
+from taskmq_celery.wire.mode import first_url, is_redis_without_lua, wire_of
+from taskmq_celery.wire.policy import at_most_once_tasks
+
+__all__ = ["Finding", "examine"]
+
+MAX_NAMES = 5
+
+
+class Finding(NamedTuple):
+    """One line of the report. With an ``error`` the app does not work as configured."""
+
+    level: Literal["ok", "differs", "warning", "error"]
+    subject: str
+    text: str
+
+
+Check = Callable[[Any], Iterator[Finding]]
+
+
+def examine(app: Any) -> list[Finding]:
+    """Import the app's tasks and connect to its broker and backend. Publishes no task."""
+    findings = _run(app, "settings", _settings)
+    if all(each.level != "error" for each in findings):
+        findings += _run(app, "tasks", _tasks)
+        findings += _run(app, "broker", _broker)
+        findings += _run(app, "result backend", _backend)
+    return findings
+
+
+def _run(app: Any, subject: str, check: Check) -> list[Finding]:
+    findings: list[Finding] = []
+    try:
+        findings.extend(check(app))
+    except Exception as error:  # the app's own modules and any driver may raise
+        text = without_passwords(" ".join(f"{type(error).__name__}: {error}".split()))
+        findings.append(Finding("error", subject, text))
+    return findings
+
+
+def _settings(app: Any) -> Iterator[Finding]:
+    conf, wire = app.conf, wire_of(app)
+    check_settings(conf)
+    if is_redis_without_lua(conf):
+        yield Finding("ok", "lua", "not used: workers claim messages with RPOPLPUSH, under a lease")
+    if wire.canvases:
+        yield Finding("ok", "wire", "tasks, canvases and retries travel as Celery messages")
+    else:
+        native = "chains, chords, links and retries" if wire.tasks else "all tasks"
+        advice = "" if wire.broker == "store" else "; set TASKMQ_WIRE=celery while any are left"
+        text = f"{native} are native jobs, which Celery workers cannot run{advice}"
+        yield Finding("differs", "wire", text)
+        if wire.broker == "redis":
+            text = (
+                "celery purge drops the ready steps of a canvas; deleting the Redis list does not"
+            )
+            yield Finding("differs", "purge", text)
+    for name, reason in unused_settings(conf).items():
+        if name not in PREFORK_ONLY or conf.worker_pool != "prefork":
+            yield Finding("differs", name, f"has no effect: {reason}")
+
+
+def _tasks(app: Any) -> Iterator[Finding]:
+    app.loader.import_default_modules()
+    tasks = {name: task for name, task in app.tasks.items() if not name.startswith("celery.")}
+    yield Finding("ok", "tasks", f"{len(tasks)} registered")
+    if repeated := [name for name, task in tasks.items() if task.acks_late is None]:
+        setting = app.conf.spelling_of("task_acks_late")
+        text = (
+            "a task can now run again after its worker dies or loses its broker connection; "
+            f"set {setting} = False for Celery's behaviour, in which it is lost instead. "
+            f"This applies to {_some(repeated)}"
+        )
+        yield Finding("differs", "delivery", text)
+    if once := list(at_most_once_tasks(app) & tasks.keys()):
+        text = "run at most once (acks_late=False), so their workers do not prefetch"
+        yield Finding("differs", "delivery", f"these tasks {text}: {_some(once)}")
+
+
+def _broker(app: Any) -> Iterator[Finding]:
+    kind, url = wire_of(app).broker, without_passwords(first_url(app.conf.broker_write_url))
+    if kind != "store":
+        for connect in (app.connection_for_read, app.connection_for_write):
+            with connect() as connection:
+                connection.ensure_connection(max_retries=len(connection.alt), interval_start=0)
+                url = connection.as_uri() + (" with TLS" if connection.ssl else "")
+    depths = engine_for(app).transport.stats(list(app.amqp.queues))
+    yield Finding("ok", "broker", f"connected to {url}")
+    for each in depths:
+        counts = f"{each.ready} ready, {each.delayed} delayed, {each.dead} dead letters"
+        yield Finding("ok", f"queue {each.queue}", counts)
+    for text in _broker_risks(app, kind):
+        yield Finding("warning", "broker", text)
+
+
+def _broker_risks(app: Any, kind: str) -> list[str]:
+    """Each package needs its broker's client library, so only one is imported."""
+    if kind == "redis":
+        from taskmq_celery.wire import redis
+
+        return redis.findings(app, engine_for(app).transport)
+    if kind == "kombu":
+        from taskmq_celery.wire import broker
+
+        return broker.findings(app)
+    return []
+
+
+def _backend(app: Any) -> Iterator[Finding]:
+    if is_wanted(app.conf.result_backend):
+        app.backend.get_task_meta(uuid())
+        yield Finding("ok", "result backend", f"{type(app.backend).__name__} answers")
+
+
+def _some(names: list[str]) -> str:
+    more = f" and {len(names) - MAX_NAMES} more" if len(names) > MAX_NAMES else ""
+    return ", ".join(sorted(names)[:MAX_NAMES]) + more

@@ -1,0 +1,138 @@
+"""List a worker's active, reserved and scheduled jobs."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Protocol, runtime_checkable
+
+from celery._bridge.engine import translated
+from taskmq import App, JobState
+from taskmq.envelope import load
+from taskmq.errors import ConfigError, MessageError
+from taskmq.records import JobFilter, JobRecord
+from taskmq.transport import Delivery
+from taskmq.worker import Worker
+from taskmq_celery.execution.received_job import ReceivedJob
+from taskmq_celery.execution.request_fields import delivery_of
+from taskmq_celery.wire.job_pages import pages
+from taskmq_celery.wire.policy import WorkerPolicy
+
+__all__ = ["Active", "Inspection"]
+
+DELAYED = (JobState.QUEUED, JobState.RETRYING)
+MAX_SCANNED = 10_000
+"""Jobs of a queue that are looked at for those which wait for a time."""
+
+
+@dataclass(frozen=True, slots=True)
+class Active:
+    """A job that runs. ``started_at`` is epoch seconds, ``pid`` the process it runs in."""
+
+    job: ReceivedJob
+    started_at: float
+    pid: int
+
+
+@runtime_checkable
+class PrefetchingTransport(Protocol):
+    """A transport that holds a worker's messages before the worker reserves them."""
+
+    def prefetched(self, worker: str) -> list[Delivery]: ...
+
+
+class Inspection:
+    """Looks into one running worker. From any thread."""
+
+    def __init__(self, engine: App, worker: Worker) -> None:
+        self._engine = engine
+        self._worker = worker
+
+    def active(self) -> list[Active]:
+        """What runs, the longest first."""
+        running = sorted(self._worker.running(), key=lambda each: each.started_at)
+        # Of a job in the worker's own process nobody knows the number of the process.
+        return [
+            Active(job, each.started_at, getattr(each, "pid", 0) or os.getpid())
+            for each in running
+            if (job := self._received(each.delivery)) is not None
+        ]
+
+    def interrupted(self) -> list[ReceivedJob]:
+        """The jobs that the shutdown stopped in the middle of their run."""
+        return [job for job in map(self._received, self._worker.interrupted) if job is not None]
+
+    def reserved(self) -> list[ReceivedJob]:
+        """What it holds and has not started."""
+        running = {each.delivery.job_id for each in self._worker.running()}
+        waiting = [each for each in self._worker.in_flight() if each.job_id not in running]
+        transport = self._engine.transport
+        if isinstance(transport, WorkerPolicy):
+            transport = transport.inner
+        if isinstance(transport, PrefetchingTransport):
+            waiting += transport.prefetched(self._worker.name)
+        return [job for each in waiting if (job := self._received(each)) is not None]
+
+    def scheduled(self) -> list[ReceivedJob]:
+        """What waits in the store for its time, in the queues of this worker; of each queue as far
+        as `MAX_SCANNED` jobs go."""
+        with translated():
+            found = [
+                self._waiting(record)
+                for queue in self._worker.queues
+                for record in pages(
+                    self._engine.transport, JobFilter(states=DELAYED, queue=queue), MAX_SCANNED
+                )
+            ]
+        return sorted((job for job in found if job is not None), key=lambda job: job.eta or 0.0)
+
+    def scheduled_among(self, ids: Sequence[str]) -> list[ReceivedJob]:
+        """Those of these that wait for their time, in the queues of this worker."""
+        with translated():
+            records = self._engine.transport.get(ids)
+        mine = [each for each in records if each is not None and each.queue in self._worker.queues]
+        return [job for each in mine if (job := self._waiting(each)) is not None]
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether it holds any job."""
+        return bool(self._worker.in_flight())
+
+    def load(self) -> tuple[int, int]:
+        """How many tasks run, and how many have run since it was started."""
+        return len(self._worker.running()), self._worker.processed()
+
+    def waiting(self) -> int:
+        """How many jobs need a slot: those that it holds, and the ready ones of its queues."""
+        with translated():
+            found = self._engine.transport.stats(list(self._worker.queues))
+        return len(self._worker.in_flight()) + sum(each.ready for each in found)
+
+    def grow(self, slots: int) -> None:
+        """Have more slots, or (below 0) less. Raises ``ValueError`` with the reason why not."""
+        try:
+            if slots < 0:
+                self._worker.shrink(-slots)
+            else:
+                self._worker.grow(slots)
+        except (ConfigError, RuntimeError) as error:
+            raise ValueError(str(error)) from None
+
+    def children(self) -> tuple[int, ...]:
+        """Ids of the processes that its tasks run in."""
+        return self._worker.children() or (os.getpid(),)
+
+    def _waiting(self, record: JobRecord) -> ReceivedJob | None:
+        if record.state not in DELAYED or record.visible_at <= self._engine.clock.now():
+            return None
+        return self._received(delivery_of(record), eta=record.visible_at)
+
+    def _received(self, delivery: Delivery, eta: float | None = None) -> ReceivedJob | None:
+        try:
+            envelope = load(delivery.envelope)
+        except MessageError:  # the worker deals with it; there is nothing to tell
+            return None
+        if envelope.eta is not None and envelope.eta > self._engine.clock.now():
+            eta = envelope.eta  # the store's due time can be a round trip later
+        return ReceivedJob(self._engine, delivery, envelope, self._worker.name, eta=eta)

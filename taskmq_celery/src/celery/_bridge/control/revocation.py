@@ -1,0 +1,119 @@
+"""Revoke tasks in the store, by id or by stamp."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from itertools import compress
+from signal import SIGTERM
+from typing import Any
+
+from kombu.exceptions import OperationalError
+
+from celery._bridge.engine import engine_for, translated
+from celery._bridge.execution.dropped_tasks import job_of, report_dropped
+from celery._bridge.results import custom_states
+from celery._bridge.results.records import records_of
+from taskmq import JobState
+from taskmq.envelope import load
+from taskmq.errors import MessageError
+from taskmq.records import JobFilter, JobRecord
+from taskmq_celery.graph.pauses import through_pauses
+from taskmq_celery.message import stamp_values, stamps_of
+from taskmq_celery.wire.job_pages import MAX_REVOKED, UNFINISHED, pages
+
+__all__ = [
+    "claim_unannounced",
+    "requested_signal",
+    "revoke",
+    "revoke_stamped",
+    "revoked_ids",
+]
+
+SIGNALS, UNANNOUNCED = "celery.signal", "celery.unannounced"
+DEFER_TIMEOUT = 1.0
+
+
+def revoke(app: Any, job_ids: list[str], *, terminate: bool = False, signum: int = SIGTERM) -> None:
+    """Revoke jobs in the store. With ``terminate``, a running one is sent ``signum``."""
+    for job_id in job_ids if terminate and signum != SIGTERM else ():
+        custom_states.write(app, SIGNALS, job_id, str(int(signum)))
+    with translated():
+        store = engine_for(app).transport
+        done = through_pauses(app.conf, lambda: store.revoke(job_ids, terminate=terminate))
+    ended = _ended_records(app, list(compress(job_ids, done)))
+    report_dropped(app, [record.id for record in ended])
+    for record in ended:
+        if job_of(app, record):
+            custom_states.write(app, UNANNOUNCED, record.id, "")
+
+
+def _ended_records(app: Any, job_ids: list[str]) -> list[JobRecord]:
+    """The jobs that their revocation has ended without a run.
+
+    A worker leases an ETA message for a moment, to store it for later. If it is revoked in that
+    moment it ends right afterwards, and the worker does not learn of it.
+    """
+    deadline = time.monotonic() + DEFER_TIMEOUT
+    while True:
+        records = [record for record in records_of(app, job_ids) if record is not None]
+        leased = [job_of(app, record) for record in records if record.state is JobState.RUNNING]
+        is_deferring = any(job and (job.eta or 0.0) > time.time() for job in leased)
+        if not is_deferring or time.monotonic() >= deadline:
+            return [record for record in records if record.state is JobState.REVOKED]
+        time.sleep(0.01)
+
+
+def requested_signal(app: Any, job_id: str) -> int:
+    """The signal that `revoke` was given for a job."""
+    with suppress(OperationalError):
+        return int(custom_states.read(app, SIGNALS, job_id) or SIGTERM)
+    return int(SIGTERM)
+
+
+def claim_unannounced(app: Any) -> list[JobRecord]:
+    """Jobs revoked while no worker held them. One worker that knows the task gets each."""
+    with translated():
+        ids = [each.name for each in engine_for(app).transport.documents(UNANNOUNCED)]
+    records = dict(zip(ids, records_of(app, ids), strict=True)) if ids else {}
+    ours = [job for job, record in records.items() if record is None or record.task in app._tasks]
+    claimed = custom_states.delete(app, UNANNOUNCED, *ours) if ours else []
+    return [record for job in claimed if (record := records[job]) is not None]
+
+
+def revoked_ids(app: Any) -> list[str]:
+    """The tasks that somebody has taken out, and of which the store still knows."""
+    with translated():
+        found = pages(engine_for(app).transport, JobFilter(revoked=True), MAX_REVOKED)
+        return [record.id for record in found]
+
+
+def revoke_stamped(
+    app: Any,
+    headers: Mapping[str, Any],
+    *,
+    terminate: bool,
+    signum: int = SIGTERM,
+    only: Callable[[JobRecord], bool] | None = None,
+) -> list[str]:
+    """Take out the unfinished tasks that have one of these stamps: by name, a value or several of
+    which any will do. ``only`` narrows them further. Returns their ids."""
+    wanted = {name: stamp_values(values) for name, values in headers.items()}
+    with translated():
+        found = list(pages(engine_for(app).transport, JobFilter(states=UNFINISHED)))
+    ids = [record.id for record in filter(only, found) if _has_stamp(record, wanted)]
+    if ids:
+        revoke(app, ids, terminate=terminate, signum=signum)
+    return ids
+
+
+def _has_stamp(record: JobRecord, wanted: Mapping[str, set[str]]) -> bool:
+    try:
+        headers = load(record.envelope).headers
+    except MessageError:
+        return False
+    return any(
+        not wanted.get(name, set()).isdisjoint(values)
+        for name, values in stamps_of(headers).items()
+    )

@@ -1,0 +1,136 @@
+"""Return the jobs that the engine holds to Celery's queues.
+
+Each job is published before it is deleted: an interruption can repeat a task, but not lose one.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter, defaultdict
+from dataclasses import dataclass, field
+from typing import Any
+
+from kombu.exceptions import EncodeError
+
+from celery._bridge.engine import OWN_TASKS, engine_for
+from taskmq import ConfigError, JobState, TaskmqError, Transport
+from taskmq.envelope import load
+from taskmq.errors import MessageError
+from taskmq.records import JobFilter, WorkerRecord
+from taskmq.worker.process_liveness import has_ended, mark_of_this_process
+from taskmq_celery.codec import PREFIX
+from taskmq_celery.execution.received_job import ReceivedJob
+from taskmq_celery.execution.request_fields import delivery_of
+from taskmq_celery.wire.job_pages import pages
+from taskmq_celery.wire.mode import wire_of
+from taskmq_celery.wire.policy import at_most_once_tasks
+from taskmq_celery.wire.republishing import publish_job
+
+from .revocation import UNFINISHED
+
+__all__ = ["Report", "roll_back"]
+
+
+@dataclass
+class Report:
+    """What a rollback did, or would do."""
+
+    returned: Counter[str] = field(default_factory=Counter)
+    """Numbers of jobs, by queue."""
+    workflows: dict[str, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
+    """The tasks that each unfinished workflow has left."""
+    left: dict[str, str] = field(default_factory=dict)
+    """Why other jobs stay, by id."""
+    dead_letters: int = 0
+
+
+def roll_back(app: Any, *, dry_run: bool = False) -> Report:
+    """Raises `ConfigError` without a broker of Celery's, `TaskmqError` while workers still run."""
+    kind = wire_of(app).broker
+    if kind == "store":
+        raise ConfigError(
+            "broker_url names a taskmq store, which has no Celery queues to return to"
+        )
+    app.loader.import_default_modules()
+    app.finalize(auto=True)
+    report = Report()
+    if kind == "redis":  # each package needs its broker's client library
+        from taskmq_celery.wire import redis
+
+        stores = redis.job_stores(engine_for(app).transport)
+    else:
+        from taskmq_celery.wire import broker
+
+        stores = broker.job_stores(app)
+    if not dry_run:
+        if kind == "kombu":
+            _reclaim_messages(engine_for(app).transport)
+        for store in stores:
+            _reclaim(store)
+    with app.connection_for_write(transport_options={"confirm_publish": True}) as connection:
+        producer = None if dry_run else app.amqp.Producer(connection, auto_declare=False)
+        with connection._reraise_as_library_errors():
+            for store in stores:
+                _return_jobs(app, store, producer, report)
+    if kind == "redis" and not dry_run:
+        redis.delete_revoked_messages(engine_for(app).transport)
+    return report
+
+
+def _reclaim_messages(transport: Any) -> None:
+    with transport.queues.admin.driver() as driver:
+        if live := driver.reclaim():
+            raise TaskmqError(
+                f"{live} taskmq workers are still running: stop them first. A worker killed on "
+                "another host counts as gone when its lease has ended"
+            )
+
+
+def _reclaim(store: Transport) -> None:
+    workers = store.workers()
+    if live := [worker.id for worker in workers if not _is_gone(worker)]:
+        raise TaskmqError(
+            f"taskmq workers are still running ({', '.join(live)}) and would take the tasks again: "
+            "stop them first. A worker killed on another host counts as gone after 30 seconds"
+        )
+    for worker in workers:
+        store.reclaim(worker)
+    while store.maintain().reclaimed:
+        pass
+
+
+def _is_gone(worker: WorkerRecord) -> bool:
+    here, there = mark_of_this_process(), worker.process
+    if here and there and (here.boot, here.namespaces) == (there.boot, there.namespaces):
+        return has_ended(worker.pid, there)
+    return worker.is_stale(time.time())
+
+
+def _return_jobs(app: Any, store: Transport, producer: Any, report: Report) -> None:
+    """Without a producer, only fill in the report."""
+    records = list(pages(store, JobFilter(states=UNFINISHED)))
+    waiting = {each.workflow or each.id for each in records if each.state is JobState.WAITING}
+    at_most_once = at_most_once_tasks(app)
+    report.dead_letters += sum(each.dead for each in store.stats())
+    for record in records:
+        try:
+            envelope = load(record.envelope)
+            if not envelope.codec.startswith((PREFIX, "inbound")):
+                continue  # a job of a native app on the same store
+            workflow = record.workflow or record.id
+            if workflow in waiting or envelope.after or record.task in OWN_TASKS:
+                report.workflows[workflow][record.task] += 1
+            elif producer is None:
+                report.returned[record.queue] += 1
+            elif record.state is JobState.RUNNING:
+                report.left[record.id] = "still leased: run this again when the lease has ended"
+            elif record.reclaims and record.task in at_most_once:
+                report.left[record.id] = "it has acks_late=False and may have started"
+            else:
+                job = ReceivedJob(engine_for(app), delivery_of(record), envelope, "")
+                publish_job(app, producer, record, job)
+                store.revoke([record.id], by="rollback")
+                store.forget([record.id])
+                report.returned[record.queue] += 1
+        except (MessageError, EncodeError) as error:
+            report.left[record.id] = f"cannot be converted: {error}"

@@ -1,0 +1,430 @@
+"""One engine `taskmq.App` for each Celery app.
+
+It is made when it is first needed, again when the settings change, and again in a forked child:
+connections do not survive a fork. Every Celery task is registered in it under its name, as a job
+whose body is `celery._bridge.execution.run_job.run_job`. That module builds on this one, and a
+producer never needs it, so the jobs import it when they run.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import signal
+from collections.abc import Sequence
+from functools import cached_property
+from typing import Any, NamedTuple
+from weakref import WeakSet, WeakValueDictionary
+
+from billiard.exceptions import SoftTimeLimitExceeded, WorkerLostError
+from kombu.exceptions import EncodeError, OperationalError
+from kombu.serialization import registry
+
+import taskmq
+from taskmq import JobState, current_task, errors
+from taskmq.codec import Payload
+from taskmq.execution.builtin_tasks import COLLECT, MAP
+from taskmq.model.deliveries import ReleaseInPlace
+from taskmq.pools.forking import flush_standard_streams
+from taskmq.transport import Delivery
+from taskmq_celery.codec import JsonCodec, KombuCodec, StoredResult, codec_name
+from taskmq_celery.configuration.checks import check_settings
+from taskmq_celery.configuration.engine_config import native_config
+from taskmq_celery.execution.rate_limits import rate_of_task
+from taskmq_celery.execution.received_job import ReceivedJob
+from taskmq_celery.execution.worker_lost import worker_lost_message
+from taskmq_celery.message import ERRBACKS_TASK, MEMBER_TASK, remaining_countdown
+from taskmq_celery.wire.mode import BrokerKind, is_redis, wire_of
+from taskmq_celery.wire.opening import connection_settings, open_transport
+from taskmq_celery.wire.policy import WorkerPolicy
+from taskmq_celery.wire.scripting import detect, known
+
+__all__ = [
+    "ERRBACKS_TASK",
+    "OWN_TASKS",
+    "CeleryEngine",
+    "CeleryJob",
+    "close_engine",
+    "engine_for",
+    "job_named",
+    "purge",
+    "register_task",
+    "translated",
+]
+
+
+logger = logging.getLogger("celery.worker.request")
+
+RAISED = "Task handler raised error: %r"
+
+
+class CeleryJob(taskmq.Task[..., Any]):
+    """The engine's side of one Celery task: runs whatever is registered under its name."""
+
+    rate_scope = "worker"
+    shares_context = True
+
+    def __init__(self, app: Any, name: str) -> None:
+        self.name = name
+        self.rate_limit = rate_of_task(app, name)  # type: ignore[misc]  # of one task
+        super().__init__()
+        self._celery_app = app
+        self._late: set[str] = set()
+        self._losses: dict[str, Exception] = {}
+
+    def run(self, /, *args: Any, **kwargs: Any) -> Any:
+        from .execution.run_job import run_job
+
+        ctx = current_task()
+        wait = remaining_countdown(ctx)
+        if wait is None:
+            self._late.add(ctx.id)
+            raise errors.JobCancelled("expired")
+        if wait > 0:
+            raise ReleaseInPlace("countdown", delay=wait)
+        # Looked up at every run: a task may be registered again, and its class be patched.
+        task = self._celery_app._tasks[self.name]
+        exits: list[SystemExit] = []
+        try:
+            return run_job(task, ctx, args, kwargs, exits)
+        except SystemExit as error:
+            if ctx.app.child_index is not None and ctx.cancelled:
+                raise  # terminated: the worker reports it
+            raise self._exited(task, ctx, error) from None
+        finally:
+            if exits:
+                _act_on_exit(ctx, exits[0])
+
+    def _exited(self, task: Any, ctx: taskmq.TaskContext, error: SystemExit) -> BaseException:
+        """The outcome of a task that raised ``SystemExit`` before it had one."""
+        code = error.code if isinstance(error.code, int) else int(error.code is not None)
+        reruns = task.retry_on_worker_lost or (task.acks_late and task.reject_on_worker_lost)
+        if reruns and ctx.app.child_index is not None:
+            flush_standard_streams()
+            os._exit(code)  # the worker counts it as any other lost child
+        if _act_on_exit(ctx, error) and task.acks_late:
+            return ReleaseInPlace("it has stopped its worker", delay=0.0)
+        lost = lost_error(f"exit code {code}", ctx)
+        from celery.worker.task_reporting import report_lost
+
+        report_lost(*self._subject(ctx), lost)
+        return lost
+
+    def on_failure(self, ctx: taskmq.TaskContext, error: BaseException) -> None:
+        # The tracer has reported every other failure, in the process where the task ran.
+        if isinstance(error, errors.HardTimeLimit):
+            from celery.worker.task_reporting import report_hard_limit
+
+            report_hard_limit(*self._subject(ctx), error.seconds)
+        elif isinstance(error, errors.WorkerLost):
+            from celery.worker.task_reporting import report_lost
+
+            report_lost(*self._subject(ctx), lost_error(error, ctx))
+
+    def on_lost(self, ctx: taskmq.TaskContext, error: BaseException) -> None:
+        self._losses[ctx.id] = lost_error(error, ctx)
+
+    def after_return(self, ctx: taskmq.TaskContext, state: JobState) -> None:
+        lost = self._losses.pop(ctx.id, None)
+        if lost is not None and state is JobState.QUEUED:  # `report_lost` logs the last one
+            logger.error(RAISED, lost)
+        if state is JobState.REVOKED:
+            signum = None if ctx.id in self._late else ctx.app.termination_signal(ctx.delivery)
+            self._late.discard(ctx.id)
+            from celery.worker.task_reporting import report_revoked
+
+            report_revoked(*self._subject(ctx), signum)
+
+    def _subject(self, ctx: taskmq.TaskContext) -> tuple[Any, ReceivedJob, str]:
+        job = ReceivedJob(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
+        return self._celery_app._tasks[self.name], job, ctx.worker
+
+
+def _act_on_exit(ctx: taskmq.TaskContext, error: SystemExit) -> bool:
+    """End a prefork child after this job, or stop the worker. Returns whether the worker stops."""
+    if ctx.app.child_index is None:
+        from celery.worker.task_reporting import stop_for_exit
+
+        return bool(stop_for_exit(error, ctx.app.config.pool))
+    if not ctx.cancelled:
+        os.kill(os.getpid(), signal.SIGTERM)
+    return False
+
+
+def lost_error(told: object, ctx: taskmq.TaskContext) -> Exception:
+    """What Celery's users get where the process of a task died, from what the engine says."""
+    error: Exception = WorkerLostError(f"{worker_lost_message(told)} Job: {ctx.id}.")
+    return error
+
+
+OWN_TASKS = frozenset({ERRBACKS_TASK, MEMBER_TASK, COLLECT, MAP})
+"""What canvases are held together by: no tasks of the program's, so nobody is told of them."""
+
+
+class ErrbacksJob(taskmq.Task[..., None]):
+    """Calls the error callbacks of a task that does not run, because of the group before it."""
+
+    def __init__(self, app: Any) -> None:
+        self.name = ERRBACKS_TASK
+        super().__init__()
+        self._celery_app = app
+
+    def run(
+        self,
+        request: dict[str, Any],
+        before: list[str],
+        joins: int,
+        told: dict[str, list[int]] | None = None,
+    ) -> None:
+        from .execution.run_job import call_unreached
+
+        call_unreached(self._celery_app, current_task(), request, before, joins, told or {})
+
+
+class MemberJob(taskmq.Task[..., Any]):
+    """Stands for a canvas that a task has added to its group."""
+
+    def __init__(self, app: Any) -> None:
+        self.name = MEMBER_TASK
+        super().__init__()
+        self._celery_app = app
+
+    def run(self, signature: str, place: dict[str, Any]) -> Any:
+        from .execution.run_job import run_member
+
+        return run_member(self._celery_app, current_task(), signature, place)
+
+
+class NativeSoftTimeLimit(SoftTimeLimitExceeded, errors.SoftTimeLimit):  # type: ignore[misc]
+    """Raised in a native task, which may call code that is not converted yet."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return SoftTimeLimitExceeded, ()
+
+
+# Stored results name the class, and Celery's clients must be able to rebuild it.
+NativeSoftTimeLimit.__name__ = NativeSoftTimeLimit.__qualname__ = SoftTimeLimitExceeded.__name__
+NativeSoftTimeLimit.__module__ = SoftTimeLimitExceeded.__module__
+
+
+class CeleryEngine(taskmq.App):
+    """The engine's side of one Celery app."""
+
+    overlaps_children = False
+    survives_fork_server = False
+    hard_limit_grace = 0.5
+
+    def external_schedules(self) -> Any:
+        """The entries of ``beat_schedule``, as `taskmq.admin.schedules.ExternalSchedules`."""
+        from celery._bridge.control.beat_entries import BeatEntries
+
+        return BeatEntries(self._celery_app)
+
+    def termination_signal(self, delivery: Delivery) -> int:
+        from celery._bridge.control import revocation
+
+        return int(revocation.requested_signal(self._celery_app, delivery.job_id))
+
+    @staticmethod
+    def soft_limit_error(text: str) -> Exception:
+        """What Celery's users catch; they know it without arguments."""
+        is_native = hasattr(current_task(None), "celery_request")
+        error: Exception = NativeSoftTimeLimit() if is_native else SoftTimeLimitExceeded()
+        return error
+
+    def __init__(
+        self,
+        app: Any,
+        config: taskmq.Config,
+        transport: taskmq.Transport | None,
+        result_writer: Any = None,
+    ) -> None:
+        super().__init__(config, transport=transport)
+        self._celery_app = app
+        self.result_writer = result_writer
+        """The `wire.redis.result_writer.ResultWriter` inside the transport, if there is one."""
+        self.drafts: dict[str, Any] = {}
+        """Of calls, by the name of their task: see `celery._bridge.publishing.drafts`."""
+        self.templates: dict[str, Any] = {}
+        """The same for messages: see `celery._bridge.publishing.redis_publishing`."""
+        self.celery_conf = conf = app.conf
+        serializer = registry.type_to_name.get(conf.result_serializer, conf.result_serializer)
+        self.result_codec = (
+            codec_name(serializer) if conf.value_set_for("result_serializer") else None
+        )
+        """The codec of ``result_serializer``, if that is set."""
+        if (native := vars(app).get("engine")) is not None:
+            self.hooks, self.emitter = list(native.hooks), native.emitter
+        for codec in _codecs(conf, conf.accept_content).values():
+            self.add_codec(codec)
+        self._result_codecs = _codecs(conf, conf.result_accept_content or conf.accept_content)
+        self.register(ErrbacksJob(app))
+        self.register(MemberJob(app))
+        if app.finalized:
+            self._register_all()
+
+    def load(self) -> None:
+        """Complete the Celery app: a worker calls this when it starts."""
+        super().load()
+        self._celery_app.finalize(auto=True)
+        self._register_all()
+
+    @cached_property
+    def runs_in_parallel(self) -> bool:
+        """Whether a worker can start a task before the previous one is settled."""
+        return self.config.concurrency > 1 and self.config.pool != "solo"
+
+    def _register_all(self) -> None:
+        for name in list(self._celery_app._tasks):
+            self.add_job(name)
+
+    def kept(self, payload: Payload) -> StoredResult:
+        """A result with what was kept beside it. Raises `taskmq.errors.DecodeError`."""
+        codec = self._result_codecs.get(payload.codec)
+        if codec is None:  # there is nothing beside it
+            return StoredResult(self.codecs.decode(payload), [])
+        try:
+            return codec.decode_kept(payload.data)
+        except Exception as error:
+            raise errors.DecodeError(f"{payload.codec} cannot read a result: {error}") from error
+
+    def add_job(self, name: str) -> None:
+        """Make the Celery task of that name known, unless it is."""
+        if name not in self.tasks:
+            self.register(CeleryJob(self._celery_app, name))
+
+
+class _Built(NamedTuple):
+    """An engine, what it was made from, and the workers' engines on the same store."""
+
+    pid: int
+    revision: int
+    url: str | None
+    engine: CeleryEngine
+    workers: WeakSet[CeleryEngine]
+    connection: tuple[Any, ...]
+    broker: BrokerKind
+    is_provisional: bool
+    """Made before Redis had said whether it runs Lua."""
+
+
+def engine_for(app: Any, **changes: Any) -> CeleryEngine:
+    """The engine of a Celery app.
+
+    ``changes`` are fields of `taskmq.Config`: then it is a new App, for a worker, on the same
+    store. Raises `taskmq.ConfigError` for settings that the engine cannot work with.
+    """
+    conf, built = app.conf, app._engine
+    key = (os.getpid(), conf.revision, _url_of(conf))
+    if built is None or (built.pid, built.revision, built.url) != key:
+        with app._finalize_mutex:  # two threads must not make two stores in memory
+            built = app._engine
+            if built is None or (built.pid, built.revision, built.url) != key:
+                built = app._engine = _build(app, built)
+    elif built.is_provisional and not conf.task_always_eager and detect(app) != "unknown":
+        with app._finalize_mutex:
+            if app._engine is built:
+                app._engine = _build(app, built)
+            built = app._engine
+    engine: CeleryEngine = built.engine
+    if changes:
+        transport = WorkerPolicy.around(app, engine.transport)
+        engine = CeleryEngine(
+            app, engine.config.replace(**changes), transport, engine.result_writer
+        )
+        built.workers.add(engine)
+    return engine
+
+
+def close_engine(app: Any) -> None:
+    """Close the store of an app; the next use opens it again."""
+    built, app._engine = app._engine, None
+    if built is not None and built.pid == os.getpid():
+        built.engine.close()
+
+
+def register_task(app: Any, name: str) -> None:
+    """Make a task that was registered after the engine was made known to it."""
+    if app._engine is None:
+        return
+    for engine in (app._engine.engine, *app._engine.workers):
+        engine.add_job(name)
+
+
+def purge(app: Any, queues: Sequence[str]) -> int:
+    """Delete what waits in these queues; how many jobs there were."""
+    with translated():
+        transport = engine_for(app).transport
+        return sum(transport.purge(queue) for queue in queues)
+
+
+def job_named(app: Any, engine: taskmq.App, name: str) -> taskmq.Task[..., Any]:
+    """The engine's task of that name, known here or not."""
+    found = engine.tasks.find(name)
+    if found is None and name in app._tasks and isinstance(engine, CeleryEngine):
+        engine.add_job(name)  # of an app that nobody has finalized yet
+        found = engine.tasks.find(name)
+    return found or CeleryJob(app, name)
+
+
+class translated:  # noqa: N801  # read as a statement
+    """Lets the engine's errors appear as the ones that Celery's users catch."""
+
+    # A class, not a generator: every task that is sent is sent in such a block.
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if isinstance(error, errors.EncodeError):
+            raise EncodeError(str(error.__cause__ or error)) from error
+        if isinstance(error, (errors.TransportUnavailable, errors.StoreFull)):
+            raise OperationalError(str(error)) from error
+
+
+_memories: WeakValueDictionary[tuple[int, str], taskmq.Transport] = WeakValueDictionary()
+"""Stores in memory, by process and URL: as with kombu, two apps of a process that have the same
+URL have the same queues. A store is there for as long as an app uses it."""
+
+
+def _build(app: Any, before: _Built | None) -> _Built:
+    conf = app.conf
+    conf.load()  # may change the revision
+    check_settings(conf)
+    wire = wire_of(app)
+    is_provisional = is_redis(conf) and known(conf) == "unknown"
+    config, connection = native_config(conf), connection_settings(conf, wire)
+    transport, writer, workers = None, None, WeakSet[CeleryEngine]()
+    if before is not None and before.pid == os.getpid():
+        if before.connection == connection:
+            # The store stays: what is in memory must not go with a changed setting.
+            transport, workers = before.engine.transport, before.workers
+            writer = before.engine.result_writer
+        elif not before.workers:
+            before.engine.close()
+    in_memory = config.transport.startswith("memory://")
+    if in_memory and transport is None:
+        transport = _memories.get((os.getpid(), config.transport))
+    if transport is None:
+        transport = open_transport(app, wire)
+        writer = getattr(transport, "result_writer", None)
+    engine = CeleryEngine(app, config, transport, writer)
+    opened = engine.transport  # opens the store, while no other thread can
+    if in_memory:
+        _memories[os.getpid(), config.transport] = opened
+    key = os.getpid(), conf.revision, _url_of(conf)
+    return _Built(*key, engine, workers, connection, wire.broker, is_provisional)
+
+
+def _url_of(conf: Any) -> str | None:
+    """The URL of the broker, where it may change without a new revision of the settings. As with
+    Celery, its environment variables do not: they were read when it was needed first."""
+    return conf.broker_write_url if conf.is_live else None
+
+
+def _codecs(conf: Any, accept: Sequence[str] | None) -> dict[str, JsonCodec | KombuCodec]:
+    """A codec for each of kombu's serializers. Any can encode; only accepted ones decode."""
+    allowed = tuple(accept or ())
+    configured = (*allowed, conf.task_serializer, conf.result_serializer)
+    names = {*registry.name_to_type, *(registry.type_to_name.get(one, one) for one in configured)}
+    codecs = {codec_name(name): KombuCodec(name, allowed) for name in names if name}
+    return {**codecs, JsonCodec.name: JsonCodec()}

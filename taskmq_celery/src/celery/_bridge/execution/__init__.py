@@ -1,0 +1,1 @@
+"""Run a job as a Celery task, and record its outcome."""

@@ -1,0 +1,144 @@
+"""Start a task's successors: ``link``, the rest of its chain, and ``link_error``.
+
+The store starts the successors of a native job, unless the task has edited them or the worker has
+publish hooks.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from kombu.utils.uuid import uuid
+
+from celery import canvas, states
+from celery._bridge.execution.context import Context
+from celery._bridge.execution.outages import requeue_on_outage
+from celery._bridge.execution.outcomes import continue_canvas, is_from_message
+from celery._bridge.publishing.hooks import has_publish_hooks
+from celery._bridge.publishing.stepwise import as_steps
+from celery.backends.arity import takes_new_style
+from celery.canvas.walking import is_canvas
+from celery.result import result_from_tuple
+from celery.utils.log import get_logger
+from taskmq_celery.execution.request_state import GROWTH, PENDING_RETRY, SUCCESSORS
+from taskmq_celery.wire.mode import wire_of
+
+__all__ = (
+    "call_errbacks",
+    "call_errbacks_of",
+    "follow_up",
+    "leave_successors",
+    "take_over_successors",
+)
+
+logger = get_logger("celery.app.callbacks")
+
+
+def follow_up(app: Any, request: Any, retval: Any, task_id: str) -> None:
+    """Send the callbacks of a task that succeeded, and the next task of its chain. What the
+    engine will start instead is noted down as the task's children."""
+    if vars(request).get(PENDING_RETRY):  # retry(throw=False): the last attempt continues
+        leave_successors(request)
+        return
+    successors = vars(request).get(SUCCESSORS)
+    if successors is not None:
+        # Where canvases are messages, a native one exists only because messages cannot carry it.
+        has_hooks = has_publish_hooks(app) and not wire_of(app).canvases
+        take_over_successors(app, request, has_hooks=has_hooks)
+    if request.callbacks or request.chain:
+        with as_steps(GROWTH in vars(request)):
+            _send_successors(app, request, retval, task_id)
+    else:
+        for child in request.get("_follows") or ():
+            request.children.append(result_from_tuple(child, app))
+    if successors is not None:
+        successors.forget_removed()
+
+
+def take_over_successors(app: Any, request: Any, *, has_hooks: bool = False) -> None:
+    """Leave in ``request.chain`` and ``request.callbacks`` only what the store will not start."""
+    fields = vars(request)
+    if SUCCESSORS in fields:
+        take = partial(fields[SUCCESSORS].take_over, request=fields, has_hooks=has_hooks)
+        taken = requeue_on_outage(request, lambda: (take("chain"), take("callbacks")))
+        del fields[SUCCESSORS]
+        request.chain, request.callbacks = taken
+
+
+def leave_successors(request: Any) -> None:
+    """The task did not succeed: the store deals with a native job's successors."""
+    if vars(request).pop(SUCCESSORS, None) is not None:
+        request.chain = request.callbacks = None
+
+
+def _send_successors(app: Any, request: Any, retval: Any, task_id: str) -> None:
+    options = {"parent_id": task_id, "root_id": request.root_id or task_id, "priority": None}
+    if app.conf.task_inherit_parent_priority:
+        options["priority"] = (request.delivery_info or {}).get("priority")
+    # By name at the time of use, here and below: libraries replace it there.
+    called = [canvas.maybe_signature(each, app=app) for each in request.callbacks or ()]
+    for callback in _together(called, app):
+        _send(app, request, callback, retval, **options)
+    if request.chain and GROWTH in vars(request):  # as written, not yet in message form
+        _send(app, request, canvas._chain(request.chain[::-1], app=app), retval, **options)
+    elif request.chain:
+        *rest, following = request.chain  # the next one is the last of the list
+        following = canvas.maybe_signature(following, app=app)
+        _send(app, request, following, retval, chain=rest, **options)
+
+
+def _send(app: Any, request: Any, signature: Any, argument: Any, **options: Any) -> Any:
+    is_single = type(signature) is canvas.Signature
+    if is_single and is_from_message(request) and not signature.options.get("task_id"):
+        signature.set(task_id=uuid())  # every attempt must publish the same task
+    publish = partial(app.amqp._retry_publish, signature.apply_async, (argument,), **options)
+    return continue_canvas(request, publish)
+
+
+def _together(callbacks: list[Any], app: Any) -> list[Any]:
+    """The same with one group for the single tasks, if there are several: they are stored in one
+    step. Groups are called as they are."""
+    single = [each for each in callbacks if not isinstance(each, canvas.group)]
+    if len(single) < 2:
+        return callbacks
+    groups = [each for each in callbacks if isinstance(each, canvas.group)]
+    return [*groups, canvas.group(single, app=app)]
+
+
+def call_errbacks_of(app: Any, request: dict[str, Any], exc: BaseException) -> None:
+    """`call_errbacks` for a task that never ran, from what its message had. Its record in the
+    result backend says that it failed, and has the callbacks among its children."""
+    context = Context(request)
+    sent = call_errbacks(app, context, exc, "")
+    if sent:
+        context.children.append(app.GroupResult(uuid(), sent))
+    backend = app.backend
+    if getattr(backend, "written_by_worker", False) and not context.ignore_result:
+        try:
+            backend.store_result(context.id, exc, states.FAILURE, request=context)
+        except Exception:
+            logger.exception(
+                "Cannot store the outcome of task %s in the result backend", context.id
+            )
+
+
+def call_errbacks(app: Any, request: Any, exc: BaseException, traceback: str) -> list[Any]:
+    """Call the error callbacks of a task that failed.
+
+    One that is a task of this program and takes request, exception and traceback is run here and
+    now; any other is sent, with the id of the failed task. The results of those that were sent.
+    """
+    sent = []
+    for each in request.errbacks or ():
+        errback = canvas.maybe_signature(each, app=app)
+        task = None if is_canvas(errback) else app.tasks.get(errback.task)
+        if task is not None and takes_new_style(task.run, errback.args, errback.kwargs, errback):
+            try:
+                errback(request, exc, traceback)
+            except Exception:
+                logger.exception("Error callback %s of task %s failed", errback.task, request.id)
+        else:
+            options = {"parent_id": request.id, "root_id": request.root_id or request.id}
+            sent.append(_send(app, request, errback, request.id, **options))
+    return sent

@@ -1,0 +1,123 @@
+"""Report tasks that ended without a run of their own: revoked, expired or lost."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from typing import Any
+
+from celery._bridge.engine import OWN_TASKS, engine_for
+from celery._bridge.execution.context import Context
+from celery._bridge.results.meta import (
+    FAILURE,
+    LOST,
+    PENDING,
+    RETRY,
+    REVOKED,
+    SUCCESS,
+    envelope_of,
+    meta_of,
+)
+from celery._bridge.results.records import records_of
+from taskmq import JobState
+from taskmq.records import JobFilter, JobRecord
+from taskmq_celery.execution.received_job import ReceivedJob
+from taskmq_celery.execution.request_fields import delivery_of
+from taskmq_celery.message import ERRBACKS, JOINS, LINKS, TOMBSTONE
+from taskmq_celery.wire.job_pages import pages
+
+__all__ = ["job_of", "report_dropped", "report_skipped", "report_unknown_revoked"]
+
+logger = logging.getLogger("taskmq_celery.execution.dropped_tasks")
+
+
+def job_of(app: Any, record: JobRecord | None) -> ReceivedJob | None:
+    """The task of a record, if it has a readable one."""
+    envelope = None if record is None else envelope_of(record)
+    if record is None or envelope is None or record.task == TOMBSTONE:
+        return None
+    return ReceivedJob(engine_for(app), delivery_of(record), envelope, record.worker or "")
+
+
+def report_dropped(app: Any, task_ids: Sequence[str]) -> None:
+    """Write the ends of tasks that no run of theirs could tell of (revoked, expired, lost) to the
+    result backend, for those who read there alone. A backend that fails is logged."""
+    for record in records_of(app, task_ids):
+        if record is not None and record.state in LOST:
+            try:
+                _report_outcome(app, record)
+            except Exception:
+                logger.exception(
+                    "Cannot store the outcome of task %s in the result backend", record.id
+                )
+
+
+def report_skipped(app: Any, job_ids: Sequence[str]) -> None:
+    """Store the failure of each workflow step that these jobs kept from running.
+
+    As in Celery, a link gets no result. A chord body with errbacks gets its own when they run.
+    """
+    if not getattr(app.backend, "written_by_worker", False):
+        return
+    engine = engine_for(app)
+    ended = [one for one in records_of(app, job_ids) if one and one.workflow and one.state in LOST]
+    for workflow in {record.workflow for record in ended}:
+        since = min(one.finished_at or 0.0 for one in ended if one.workflow == workflow)
+        found = pages(engine.transport, JobFilter(workflow=workflow, states=(JobState.SKIPPED,)))
+        skipped = [record for record in found if (record.finished_at or 0.0) >= since]
+        jobs = {one.id: job for one in (*ended, *skipped) if (job := job_of(app, one))}
+        links = {link for job in jobs.values() for link in job.headers.get(LINKS, ((), ()))[1]}
+        for record in skipped:
+            job = jobs.get(record.id)
+            if job is not None and record.id not in links and _needs_row(job):
+                _store_skipped(app, job, meta_of(app, engine, record.id, record))
+
+
+def _needs_row(job: ReceivedJob) -> bool:
+    if job.name in OWN_TASKS or job.headers.get("ignore_result"):
+        return False
+    return not (JOINS in job.headers and ERRBACKS in job.headers) and not job.delivery.deliveries
+
+
+def _store_skipped(app: Any, job: ReceivedJob, meta: dict[str, Any]) -> None:
+    if meta["status"] != PENDING:
+        fields = {**job.reported_request, "hostname": None, "delivery_info": None}
+        request = Context(fields)
+        app.backend.store_result(
+            job.id, meta["result"], meta["status"], meta["traceback"], request=request
+        )
+
+
+def _report_outcome(app: Any, record: JobRecord) -> None:
+    engine, job = engine_for(app), job_of(app, record)
+    meta = meta_of(app, engine, record.id, record)
+    state, error = meta["status"], meta["result"]
+    if state == PENDING:
+        return
+    if job is not None:
+        from celery.worker.task_reporting import report_unfinished
+
+        report_unfinished(app, job.reported_request, state, error)
+    elif getattr(app.backend, "written_by_worker", False):
+        if state == REVOKED:
+            stored = app.backend.get_state(record.id)
+            is_started = not record.deliveries and stored not in (PENDING, RETRY)
+            if is_started or stored in (SUCCESS, FAILURE):
+                return  # a Celery worker runs it, or has finished it
+        app.backend.store_result(record.id, error, state, traceback=meta["traceback"])
+
+
+def report_unknown_revoked(app: Any, task_ids: Sequence[str]) -> None:
+    """Write to the result backend that tasks are revoked which the store does not know: they may
+    come yet. What others have written of one that has started stays."""
+    backend = app.backend
+    if not getattr(backend, "written_by_worker", False):
+        return
+    for task_id, record in zip(task_ids, records_of(app, task_ids), strict=True):
+        if record is not None:
+            continue
+        try:
+            if backend.get_state(task_id) == PENDING:
+                backend.mark_as_revoked(task_id, "revoked")
+        except Exception:
+            logger.exception("Cannot store the outcome of task %s in the result backend", task_id)

@@ -1,0 +1,175 @@
+"""Let a running task change its workflow: replace itself by a canvas,
+and add to the group that it is in."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kombu.utils.functional import maybe_list
+from kombu.utils.json import dumps, loads
+
+from celery._bridge.publishing.hooks import has_publish_hooks
+from celery._bridge.publishing.publish import graph_of
+from celery._bridge.publishing.stepwise import as_steps, is_step
+from celery.backends.added_parts import AFTER_HEADER, record_added
+from celery.canvas import _chain, _chord, group, maybe_signature
+from celery.canvas.message_form import derived_id
+from celery.canvas.walking import last_tasks
+from celery.exceptions import Ignore, ImproperlyConfigured
+from taskmq_celery.execution.request_state import GROWTH
+from taskmq_celery.graph import Place
+from taskmq_celery.message import Member
+from taskmq_celery.wire.mode import wire_of
+
+from .callbacks import take_over_successors
+from .outcomes import continue_canvas, is_from_message
+
+__all__ = ("Replaced", "add_member", "member_graph", "replacement", "start_replacement")
+
+
+class Replaced(Ignore):
+    """Ends a task that has replaced itself. The jobs of ``graph`` are stored in the step that
+    settles the task; if that never happens, because the worker is lost, they never were."""
+
+    def __init__(self, graph: Any) -> None:
+        super().__init__("Replaced by new task")
+        self.graph = graph
+
+
+def replacement(task: Any, sig: Any) -> Any:
+    """A canvas made ready to give the result of the running ``task``.
+
+    Raises `ImproperlyConfigured` for a chain of nothing.
+    """
+    request, app = task.request, task.app
+    sig = maybe_signature(sig, app=app)
+    if _is_nothing(sig):
+        raise ImproperlyConfigured("Cannot replace with an empty chain")
+    sig = _with_one_end(app, sig)
+    take_over_successors(app, request)
+    for callback in maybe_list(request.callbacks) or ():
+        sig.link(callback)
+    for errback in maybe_list(request.errbacks) or ():
+        sig.link_error(maybe_signature(errback, app=app, clone=True))
+    nesting = request.get("replaced_task_nesting", 0) + 1
+    sig.set(
+        group_id=request.group,
+        group_index=request.group_index,
+        root_id=request.root_id,
+        replaced_task_nesting=nesting,
+    )
+    if request.chord is not None:
+        sig.set(chord=request.chord)
+    sig.freeze(request.id)
+    if request.reply_to:
+        for last in last_tasks(sig):
+            last["options"]["reply_to"] = request.reply_to
+    if request.chain:
+        rest = [maybe_signature(step, app=app, clone=True) for step in reversed(request.chain)]
+        sig = _chain([sig, *rest], app=app)
+    if isinstance(sig, _chain):
+        for step in sig.tasks:
+            step.set(replaced_task_nesting=nesting)
+    return sig
+
+
+def start_replacement(task: Any, sig: Any) -> Any:
+    """End the running task in favour of ``sig``; eagerly, give the result of that."""
+    request = task.request
+    if request.is_eager:
+        return sig.apply().get()
+    if not _is_replaced_in_engine(task.app, request):
+        with as_steps(GROWTH in vars(request)):
+            continue_canvas(request, sig.delay)
+        raise Ignore("Replaced by new task")
+    raise Replaced(graph_of(task.app, sig, place=_place(request), taken=frozenset({request.id})))
+
+
+def _is_replaced_in_engine(app: Any, request: Any) -> bool:
+    if not is_from_message(request):
+        growth = vars(request).get(GROWTH)
+        return growth is not None and (growth.is_in_workflow or not has_publish_hooks(app))
+    if is_step(request) or has_publish_hooks(app):
+        return False
+    wire = wire_of(app)
+    return wire.broker == "redis" and not (wire.canvases or request.chain or request.chord)
+
+
+def add_member(task: Any, sig: Any, *, lazy: bool) -> Any:
+    """Let whoever waits for the group of the running task wait for ``sig`` too, and get its
+    result. Gives the result to come, or with ``lazy`` the signature, which is added when it is
+    called: by the running task, before it returns.
+
+    Raises ``ValueError`` if nobody waits for the group.
+    """
+    request, app = task.request, task.app
+    if not request.chord:
+        raise ValueError("Current task is not member of any chord")
+    if is_from_message(request):
+        return _add_message(task, _with_one_end(app, sig), lazy=lazy)
+    sig.set(group_id=request.group, chord=request.chord, root_id=request.root_id)
+    result = sig.freeze()
+    growth = vars(request).get(GROWTH)
+    if growth is None:
+        app.backend.add_to_chord(request.group, result)
+        return sig if lazy else sig.delay()
+    place = _place(request)
+
+    def join(args: Any = (), kwargs: Any = None, **options: Any) -> Any:
+        given = sig.clone(args, kwargs, **options)
+        growth.add(Member(dumps(_with_one_end(app, given)), place))
+        return result
+
+    if not lazy:
+        return join()
+    sig.apply_async = join
+    return sig
+
+
+def _add_message(task: Any, sig: Any, *, lazy: bool) -> Any:
+    """`add_member` for a chord that the backend counts. A redelivery adds the same parts again."""
+    request, backend = task.request, task.backend
+    number = request._parts_added = request.get("_parts_added", 0) + 1
+    result = sig.freeze(derived_id(request.id, request.retries, number), root_id=request.root_id)
+    sig.set(chord=request.chord, group_id=request.group, group_index=AFTER_HEADER + number)
+    if backend.stores_chord_parts:
+        continue_canvas(request, lambda: backend.add_to_chord_once(request.group, result))
+    else:
+        continue_canvas(request, lambda: record_added(backend, request, result.id))
+    return sig if lazy else continue_canvas(request, sig.delay)
+
+
+def member_graph(app: Any, signature: str, place: dict[str, Any]) -> Any:
+    """The jobs of what `add_member` has added."""
+    return graph_of(app, maybe_signature(loads(signature), app=app), place=Place(**place))
+
+
+def _is_nothing(sig: Any) -> bool:
+    """Whether it is a chain of nothing, or of such chains."""
+    return isinstance(sig, _chain) and all(map(_is_nothing, sig.tasks))
+
+
+def _with_one_end(app: Any, sig: Any) -> Any:
+    """A canvas that gives one result: of a group, the list."""
+    return sig | app.tasks["celery.accumulate"].s(index=0) if _ends_as_group(sig) else sig
+
+
+def _ends_as_group(sig: Any) -> bool:
+    """Whether it is a group, or a chain or a chord with one at its end. A chord whose body is empty
+    gives what its header does."""
+    if isinstance(sig, _chain):
+        return bool(sig.tasks) and _ends_as_group(sig.tasks[-1])
+    if isinstance(sig, _chord):
+        return _is_nothing(sig.body) or _ends_as_group(sig.body)
+    return isinstance(sig, group)
+
+
+def _place(request: Any) -> Place:
+    """Of a task that stands where the running one stands."""
+    return Place(
+        root_id=request.root_id,
+        parent_id=request.id,
+        group_id=request.group,
+        group_index=request.group_index,
+        chord=request.chord,
+    )

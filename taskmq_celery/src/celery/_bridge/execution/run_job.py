@@ -1,0 +1,326 @@
+"""Run one engine job as a Celery task, and return its outcome to the engine.
+
+The engine's task for a Celery task is `run_job`. It lets Celery's tracer do everything that
+Celery promises around the body, and says what came of it in the engine's terms:
+
+| Celery | engine |
+|---|---|
+| success | the return value, with the results of the tasks that it called |
+| `Ignore` | the job delegates to `NO_JOB_ID`: there is no result, and nothing behind it runs |
+| ``Task.replace`` | the job delegates |
+| ``Task.add_to_chord`` | the job succeeds, and is extended |
+| `Retry` | `RetryJob`, with the envelope of the next attempt; or a new Celery message |
+| `Reject(requeue=True)` | `RetryJob`, with an envelope that says so |
+| `Reject` | `RejectJob` |
+| failure, or an error in what surrounds the body | the original exception |
+"""
+
+from __future__ import annotations
+
+import datetime
+import logging
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from billiard.einfo import ExceptionWithTraceback
+from billiard.exceptions import SoftTimeLimitExceeded
+from kombu.exceptions import EncodeError
+
+from celery._bridge.engine import job_named
+from celery._bridge.execution.callbacks import call_errbacks_of
+from celery._bridge.execution.replacing import member_graph
+from celery._bridge.publishing.publish import as_messages
+from celery._bridge.publishing.stored_messages import next_attempt
+from celery._bridge.results.meta import upstream_error
+from celery.exceptions import Reject
+from taskmq import TaskContext, errors
+from taskmq.call import Call, Extension, Options, Replacement
+from taskmq.codec import Payload
+from taskmq.envelope import Sealed
+from taskmq.errors import RejectJob, RetryJob
+from taskmq.model.ids import new_id
+from taskmq.states import JobState
+from taskmq_celery.codec import codec_name
+from taskmq_celery.execution import backend_record
+from taskmq_celery.execution.received_job import ReceivedJob
+from taskmq_celery.execution.request_fields import request_dict
+from taskmq_celery.execution.request_state import (
+    CHECK_RESULT,
+    EXITS,
+    GROWTH,
+    PENDING_RETRY,
+    PREVIOUS_RESULT,
+    RESULT_SLOT,
+    SUCCESSORS,
+    TRAIL,
+    ResultSlot,
+)
+from taskmq_celery.execution.result_encoding import ResultEncoder
+from taskmq_celery.graph import Graph
+from taskmq_celery.message import (
+    BODY,
+    LINKS,
+    MEMBER_TASK,
+    MESSAGE,
+    NEXT,
+    NO_JOB_ID,
+    Member,
+    WorkflowAdditions,
+    requeued_envelope,
+    retry_envelope,
+)
+from taskmq_celery.wire.mode import wire_of
+
+from .successors import Successors
+
+__all__ = ["MEMBER_TASK", "call_unreached", "run_job", "run_member"]
+
+logger = logging.getLogger("celery.worker.request")
+
+TIMER_SLACK = 0.01
+"""The pool starts a time limit slightly before the job's context does."""
+REPUBLISH_DELAY = 5.0
+
+REQUEST = "celery.worker.request:Request"
+"""What ``Task.Request`` is unless a program has a class of its own."""
+
+
+def run_job(
+    celery_task: Any,
+    ctx: TaskContext,
+    args: Iterable[Any],
+    kwargs: dict[str, Any],
+    exits: list[SystemExit],
+) -> Any:
+    """Run ``celery_task`` for one delivery; return its value or raise what the engine acts upon.
+
+    A ``SystemExit`` that comes after the outcome is decided is added to ``exits``.
+    """
+    trace = celery_task.__trace__ or _tracer(celery_task, ctx.worker)
+    if (call_in_pool := celery_task.app._pool_callers.get(ctx.worker)) is not None:
+        trace = partial(call_in_pool, trace)
+    request = request_dict(celery_task.app.conf, ctx.envelope, ctx.delivery, ctx.worker)
+    if BODY in ctx.envelope.headers:
+        args, kwargs = request["args"], request["kwargs"]
+    if NEXT in ctx.envelope.headers or LINKS in ctx.envelope.headers:
+        request[SUCCESSORS] = Successors(celery_task.app, ctx)
+        del request["chain"], request["callbacks"]  # loaded on first use
+    request[EXITS] = exits
+    done: list[Any] = []
+    if request["delivery_info"]["redelivered"]:
+        request[PREVIOUS_RESULT] = done
+    if request["ignore_result"] is None:  # called by name, and nobody said
+        request["ignore_result"] = bool(celery_task.ignore_result)
+    encoder = ResultEncoder(ctx, ignored=request["ignore_result"])
+    request[CHECK_RESULT] = encoder.check
+    growth = request.get(GROWTH) or WorkflowAdditions()
+    request[TRAIL] = growth.trail
+    eventer = celery_task.app._eventers.get(ctx.worker)
+    told = eventer is not None and eventer.sends_events_for(celery_task)
+    own = None
+    if celery_task.Request != REQUEST:
+        own = celery_task, ReceivedJob(ctx.app, ctx.delivery, ctx.envelope, ctx.worker), ctx.worker
+        from celery.worker.custom_requests import report_accepted
+
+        report_accepted(*own)
+    slot = request[RESULT_SLOT] = _result_slot(ctx, is_observed=own is not None)
+    if told:
+        eventer.tell("task-started", uuid=request["id"])
+    try:
+        answer = trace(request["id"], list(args), kwargs, request)
+    except Reject as reject:  # by a hook, or a duplicate
+        raise _rejection(ctx, reject) from reject
+    if ctx.envelope.timeout and _reached_soft_limit(ctx, answer):
+        job = ReceivedJob(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
+        from celery.worker.task_reporting import report_soft_limit
+
+        report_soft_limit(celery_task, job, ctx.worker, ctx.envelope.timeout)
+    record = None if slot is None else slot.record
+    if told:
+        if record is not None and record.value:
+            eventer.hold_for(celery_task.backend, record.key)
+        eventer.ended(request["id"], answer, acked=celery_task.acks_late is False)
+    if own is not None:
+        from celery.worker.custom_requests import report_outcome
+
+        report_outcome(*own, answer)
+    growth.is_over = True
+    outcome = answer.info
+    if outcome is not None and outcome.state == "RETRY":
+        return _retry(ctx, celery_task, outcome.retval)
+    if request[PENDING_RETRY]:  # retry(throw=False), or the body caught the exception
+        return _retry(ctx, celery_task, request[PENDING_RETRY][-1])
+    if outcome is None:
+        if answer.runtime is None:  # something around the body failed
+            raise _exception_in(answer.retval)
+        children = [result.as_tuple() for result in growth.trail]
+        kept = encoder.encode(done[0] if done else answer.retval, children)
+        return _extended(ctx, growth, kept if record is None else backend_record.pack(record, kept))
+    if outcome.state == "REJECTED":
+        raise _rejection(ctx, outcome.retval)
+    if outcome.state == "IGNORED":
+        graph = getattr(outcome.retval, "graph", None)
+        if graph is None:
+            return Replacement((), NO_JOB_ID)
+        return _replacement(ctx, celery_task, graph)
+    raise outcome.retval
+
+
+def _result_slot(ctx: TaskContext, *, is_observed: bool) -> ResultSlot | None:
+    """With one slot, a task can rely on the stored result of the task before it."""
+    engine: Any = ctx.app
+    writer = getattr(engine, "result_writer", None)
+    if writer is None or engine.offload is not None or not ctx.envelope.store_result:
+        return None
+    return ResultSlot(writer.shares_server, engine.runs_in_parallel and not is_observed)
+
+
+def _reached_soft_limit(ctx: TaskContext, answer: Any) -> bool:
+    """Only for green pools: the processes pool reports it at the time, and the rest has none."""
+    if ctx.app.config.pool not in ("eventlet", "gevent"):
+        return False
+    error = getattr(answer.info, "retval", None)
+    return isinstance(error, SoftTimeLimitExceeded) or (ctx.remaining() or 0.0) <= TIMER_SLACK
+
+
+def _replacement(ctx: TaskContext, celery_task: Any, graph: Any) -> Replacement:
+    """The engine stores the jobs in the step that settles this one."""
+    calls = _calls_of(celery_task.app, ctx, graph)
+    return Replacement(tuple(calls), graph.end.job)
+
+
+def _calls_of(app: Any, ctx: TaskContext, graph: Graph) -> list[Call[Any]]:
+    return graph.calls(partial(job_named, app, ctx.app), ctx.app, ctx.envelope.workflow or ctx.id)
+
+
+def _extended(ctx: TaskContext, growth: WorkflowAdditions, kept: Payload | None) -> Any:
+    """The result of a task, with the jobs that it has added to its workflow."""
+    if not growth.members and not growth.calls:
+        return kept
+    members = (_member_call(ctx, member) for member in growth.members)
+    return Extension((*members, *growth.calls), kept)
+
+
+def _member_call(ctx: TaskContext, member: Member) -> Call[Any]:
+    """One job for a canvas, whatever is in it: it delegates to the canvas. For the engine, all
+    jobs that extend another one are members of its group."""
+    options = Options(id=new_id(), queue=ctx.queue, codec=codec_name("json"))
+    return Call(
+        ctx.app.tasks[MEMBER_TASK],
+        (member.signature, member.place.options()),
+        with_=options,
+        workflow=ctx.envelope.workflow or ctx.id,
+        feeds=True,
+    )
+
+
+def run_member(app: Any, ctx: TaskContext, signature: str, place: dict[str, Any]) -> Replacement:
+    """Delegate to a canvas that was added to a group."""
+    graph = member_graph(app, signature, place)
+    calls = _calls_of(app, ctx, graph)
+    return Replacement(tuple(calls), graph.end.job)
+
+
+def call_unreached(
+    app: Any,
+    ctx: TaskContext,
+    request: dict[str, Any],
+    before: list[str],
+    joins: int,
+    told: Mapping[str, Sequence[int]],
+) -> None:
+    """Call the error callbacks of a task that could not run: a group before it has failed.
+
+    Nothing happens if the group never was, because something before it (``before``) failed: that
+    has called them. Nor if nothing has failed: a task was ignored. Of chords in the group, ``told``
+    says by the job of the body which callbacks it has as well: if those did not run either, that is
+    all that has happened, and they are called there. Of a body that was replaced, it counts
+    what became of that.
+    """
+    losses = ctx.delivery.losses or {}
+    if any(job in losses for job in before):
+        return
+    error = upstream_error(app, list(losses), joins)
+    if error is not None:
+        called = [
+            set(told[job]) if job in told and _never_ran(ctx, job) else set[int]() for job in losses
+        ]
+        if done := set.intersection(*called) if called else None:
+            left = [each for n, each in enumerate(request["errbacks"]) if n not in done]
+            request = {**request, "errbacks": left}
+        call_errbacks_of(app, request, error)
+
+
+def _never_ran(ctx: TaskContext, job: str) -> bool:
+    """Whether a job was skipped, or that to which it has delegated."""
+    (found,) = ctx.app.transport.get([job])
+    while found is not None and found.delegated_to is not None:
+        (found,) = ctx.app.transport.get([found.delegated_to])
+    return found is not None and found.state is JobState.SKIPPED
+
+
+def _tracer(celery_task: Any, worker: str) -> Any:
+    from celery.app.trace import build_tracer  # at each use, since libraries replace it
+
+    celery_task.__trace__ = build_tracer(
+        celery_task.name, celery_task, hostname=worker, app=celery_task.app
+    )
+    return celery_task.__trace__
+
+
+def _exception_in(einfo: Any) -> BaseException:
+    error = getattr(einfo, "exception", einfo)
+    if isinstance(error, ExceptionWithTraceback):
+        error = error.exc
+    return error if isinstance(error, BaseException) else RuntimeError(str(error))
+
+
+def _retry(ctx: TaskContext, celery_task: Any, retry: Any) -> Replacement:
+    """Publish the next attempt as a message, or raise `RetryJob` to have the store keep it.
+
+    Celery has counted the retries already, so the engine's own limit is off.
+    """
+    if getattr(retry, "is_published", False):
+        return Replacement((), NO_JOB_ID, is_retry=True)
+    app, is_message = celery_task.app, MESSAGE in ctx.envelope.headers and retry.sig is not None
+    envelope: Sealed | None
+    if getattr(retry, "next_attempt", None):
+        envelope = next_attempt(app, ctx, *retry.next_attempt)
+    elif is_message and (getattr(retry.sig, "retry_changes", None) or wire_of(app).canvases):
+        return _publish_retry(ctx, retry.sig)
+    else:
+        envelope = retry_envelope(ctx, celery_task, retry)
+    raise RetryJob(
+        str(retry),
+        delay=_seconds_until(retry.when, ctx.clock.now()),
+        error=retry.exc,
+        envelope=envelope,
+        unlimited=True,
+    )
+
+
+def _publish_retry(ctx: TaskContext, signature: Any) -> Replacement:
+    try:
+        with as_messages():
+            signature.apply_async()
+    except EncodeError:
+        raise
+    except Exception as error:  # each broker's client has errors of its own
+        logger.error("Cannot publish the retry of task %s; it will run again: %r", ctx.id, error)
+        raise errors.ReleaseJob("its retry was not published", delay=REPUBLISH_DELAY) from error
+    return Replacement((), NO_JOB_ID, is_retry=True)
+
+
+def _seconds_until(when: float | datetime.datetime | None, now: float) -> float:
+    if isinstance(when, datetime.datetime):
+        aware = when if when.tzinfo else when.replace(tzinfo=datetime.timezone.utc)
+        return max(0.0, aware.timestamp() - now)
+    return max(0.0, float(when or 0))
+
+
+def _rejection(ctx: TaskContext, reject: Any) -> RejectJob | RetryJob:
+    if reject.requeue:  # for as long as the task wants: the engine counts each run, Celery none
+        envelope = requeued_envelope(ctx)
+        return RetryJob("requeued", delay=0.0, error=reject, envelope=envelope, unlimited=True)
+    return RejectJob("rejected", error=reject)

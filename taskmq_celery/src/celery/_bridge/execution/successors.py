@@ -1,0 +1,106 @@
+"""``request.chain`` and ``request.callbacks`` of a job in a native workflow.
+
+The store starts a job's successors by itself. So that a task can still read and edit them, each
+job has its links and its next steps as signatures. The rest of the chain is read from the jobs of
+those steps, on demand. After an edit the stored successors are removed, and the worker publishes
+the edited ones.
+"""
+
+from __future__ import annotations
+
+import base64
+from contextlib import suppress
+from functools import cached_property
+from typing import Any
+
+import msgspec
+from kombu.exceptions import OperationalError
+
+from celery._bridge.results import custom_states
+from taskmq import JobState, TaskContext
+from taskmq.codec import Payload
+from taskmq.envelope import load
+from taskmq_celery.graph.segments import Segment
+from taskmq_celery.message import EDITED, LINKS, NEXT
+
+__all__ = ["Successors"]
+
+JOINED_CHAIN = (
+    "request.chain can be cleared here but not changed, because a chord or a replaced task waits "
+    "for this chain. Use self.replace(), or set taskmq_stepwise=True where the canvas is sent."
+)
+
+
+class Successors:
+    """Those of one running job. ``field`` is ``"chain"`` or ``"callbacks"``."""
+
+    def __init__(self, app: Any, ctx: TaskContext) -> None:
+        self._app, self._ctx = app, ctx
+        self._segments: dict[str, list[Segment]] = dict(self._detached)
+
+    @cached_property
+    def _detached(self) -> dict[str, list[Segment]]:
+        """What an earlier delivery began to remove. It has to be published, edited or not."""
+        noted = self._ctx.deliveries > 1 and custom_states.read(
+            self._app, custom_states.CANVAS, self._ctx.id
+        )
+        return msgspec.json.decode(noted, type=dict[str, list[Segment]]) if noted else {}
+
+    def load(self, field: str) -> list[Any] | None:
+        """A fresh copy of the signatures. In a chain the next step comes last, as in Celery."""
+        found = []
+        for segment in self._read(field):
+            codec, text = segment.signatures
+            found += self._ctx.app.codecs.decode(Payload(codec, base64.b64decode(text)))
+        return (found[::-1] if field == "chain" else found) or None
+
+    def take_over(self, field: str, request: dict[str, Any], *, has_hooks: bool) -> Any:
+        """The signatures that the worker has to publish, or ``None``. Removes their jobs.
+
+        Raises ``ValueError`` for an edit that would leave a chord waiting forever.
+        """
+        if not (field in request or has_hooks or field in self._detached):
+            return None
+        stored, segments = self.load(field), self._read(field)
+        wanted = request.get(field, stored) or None
+        is_awaited = any(segment.is_awaited for segment in segments)
+        is_same = self._encoded(wanted) == self._encoded(stored) or wanted == stored
+        if is_same and field not in self._detached and (is_awaited or not has_hooks):
+            return None
+        if is_awaited and wanted:
+            raise ValueError(JOINED_CHAIN)
+        if segments:
+            self._remove(field, forget=not is_awaited)
+        return wanted
+
+    def forget_removed(self) -> None:
+        """Call this once the edited successors are published."""
+        if self._detached:
+            with suppress(OperationalError):  # it expires
+                custom_states.delete(self._app, custom_states.CANVAS, self._ctx.id)
+
+    def _encoded(self, signatures: Any) -> Payload:
+        return self._ctx.app.codecs.encode(signatures, self._ctx.envelope.codec)
+
+    def _read(self, field: str) -> list[Segment]:
+        if field not in self._segments:
+            found, header = [], self._ctx.headers.get(NEXT if field == "chain" else LINKS)
+            while header:
+                found.append(segment := Segment(*header))
+                record = self._ctx.app.transport.get([segment.end])[0] if segment.end else None
+                header = None if record is None else load(record.envelope).headers.get(NEXT)
+            self._segments[field] = found
+        return self._segments[field]
+
+    def _remove(self, field: str, *, forget: bool) -> None:
+        store = self._ctx.app.transport
+        self._detached[field] = self._segments[field]
+        custom_states.write(
+            self._app, custom_states.CANVAS, self._ctx.id, msgspec.json.encode(self._detached)
+        )
+        jobs = [job for segment in self._segments[field] for job in segment.jobs]
+        records = [record for record in store.get(jobs) if record is not None]
+        waiting = [record.id for record in records if record.state is JobState.WAITING]
+        store.revoke(waiting[::-1], by=EDITED)
+        if forget:
+            store.forget([*waiting, *(one.id for one in records if one.revoked_by == EDITED)])

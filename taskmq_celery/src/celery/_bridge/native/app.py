@@ -1,0 +1,190 @@
+"""``Celery.engine``: the native API of a Celery app."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from typing import Any, TypeVar
+
+from kombu.exceptions import OperationalError
+from msgspec.structs import replace
+
+from celery._bridge.app import native_schedules
+from celery._bridge.engine import engine_for
+from celery.local import PromiseProxy
+from taskmq import App, Call, Config, ConfigError, Result, Task, Transport
+from taskmq.errors import TransportUnavailable
+from taskmq.events import EventSink
+from taskmq.schedule import Schedule
+from taskmq_celery.codec import JsonCodec
+from taskmq_celery.configuration.engine_config import is_wanted
+from taskmq_celery.wire.mode import is_plain_broker, wire_of
+
+from .celery_methods import add_celery_methods
+from .counterpart import counterpart_of, register_counterpart
+from .options import call_options, needs_store
+from .results import CeleryResult
+from .values import encode_arguments
+
+__all__ = ["EngineApp"]
+
+R = TypeVar("R")
+
+
+class BrokerUnavailable(TransportUnavailable, OperationalError):
+    """Caught by converted and unconverted callers alike."""
+
+
+class EngineApp(App):
+    """Declares and submits native tasks for a Celery app, whose settings it follows.
+
+    A job travels as a Celery message where one can carry it. Workflows, idempotency keys, limits
+    and ``connection=`` need native jobs, and so a job store. The app's settings are not read before
+    the first job.
+    """
+
+    celery_app: Any = None
+
+    def __init__(self, celery_app: Any) -> None:
+        super().__init__(Config())
+        self.celery_app = celery_app
+        self.add_codec(JsonCodec())
+
+    @property
+    def config(self) -> Config:
+        return self._defaults if self.celery_app is None else engine_for(self.celery_app).config
+
+    @config.setter
+    def config(self, config: Config) -> None:
+        self._defaults = config
+
+    @property
+    def transport(self) -> Transport:
+        return engine_for(self.celery_app).transport
+
+    @property
+    def store_name(self) -> str:
+        return engine_for(self.celery_app).store_name
+
+    def wrap_transport(self, wrapper: object) -> None:
+        """Refused: the Celery app's worker would never read the added source."""
+        raise ConfigError(
+            "a Celery app cannot subscribe to streams: declare the handlers on a taskmq.App and "
+            "run `taskmq worker` for it"
+        )
+
+    def add_sink(self, sink: EventSink) -> None:
+        """An `OtelEventSink` traces Celery's tasks as well as the native ones."""
+        otel = sys.modules.get("taskmq.observability.otel")
+        if otel is not None and isinstance(sink, otel.OtelEventSink):
+            self.emitter.add(sink)
+            from celery._bridge.tracing import trace_celery_app
+
+            trace_celery_app(self, sink.tracer)
+        else:
+            super().add_sink(sink)
+
+    def register(self, task: Any) -> Any:
+        if self.tasks.find(getattr(task, "name", "")) is task:
+            return task
+        made = super().register(task)
+        add_celery_methods(made)
+        app = self.celery_app
+        if app.finalized:
+            register_counterpart(app, made)
+        else:
+            app._pending.append(PromiseProxy(register_counterpart, (app, made)))
+        return made
+
+    def schedule(self, *schedules: Schedule, default_tz: str = "UTC") -> None:
+        """Add native schedules to ``beat_schedule``."""
+        schedules = tuple(each.with_default_tz(default_tz) for each in schedules)
+        for schedule in schedules:
+            if schedule.overlap != "allow" or schedule.misfire != "run_once" or schedule.jitter:
+                raise ConfigError(
+                    f"schedule {schedule.name!r}: Celery's beat has no overlap, misfire or jitter "
+                    "option. Leave them out until the app is a taskmq.App"
+                )
+        super().schedule(*schedules)
+        for schedule in schedules:
+            native_schedules.add_entry(self.celery_app, schedule, self._options_of)
+
+    def _options_of(self, schedule: Schedule) -> dict[str, Any]:
+        call: Call[Any] = Call(Task()).options(**schedule.options)
+        if needs_store(call):
+            raise ConfigError(
+                f"schedule {schedule.name!r}: Celery's beat cannot send the options "
+                f"{', '.join(schedule.options)}. Set them on the task"
+            )
+        return call_options(self.celery_app, call.with_)
+
+    def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
+        return self.submit_many([call], connection=connection)[0]
+
+    def submit_many(
+        self, calls: Sequence[Call[R]], *, connection: object | None = None
+    ) -> list[Result[R]]:
+        """Jobs that travel as Celery messages are published one by one, not atomically."""
+        calls = self.before_submit([self._routed(call) for call in calls])
+        try:
+            results = self._send(calls, connection)
+        except BaseException as error:
+            self.middleware.on_submit_error(calls, error)
+            raise
+        self.middleware.after_submit(calls, [each.id for each in results])
+        return results
+
+    def _routed(self, call: Call[R]) -> Call[R]:
+        """A shared task is not registered here, so its own router has not been noticed."""
+        return call if call.task.policy.router is None else self.routing.apply(call)
+
+    def _send(self, calls: Sequence[Call[R]], connection: object | None) -> list[Result[R]]:
+        is_eager = self.celery_app.conf.task_always_eager
+        if is_eager and any(call.after or call.workflow for call in calls):
+            raise ConfigError("a native workflow cannot run with task_always_eager: use a worker")
+        if is_eager or (connection is None and not any(map(needs_store, calls))):
+            return [self._publish(call) for call in calls]
+        return self._store_natively(calls, connection)
+
+    def result(self, job_id: str) -> Result[Any]:
+        if not is_wanted(self.celery_app.conf.result_backend):
+            return Result(self, job_id)
+        return CeleryResult(self, self.celery_app.AsyncResult(job_id))
+
+    def _publish(self, call: Call[R]) -> Result[R]:
+        app = self.celery_app
+        counterpart = counterpart_of(app, call.task)
+        options = call_options(app, call.with_)
+        if call.id is not None:
+            options["task_id"] = call.id
+        try:
+            sent = counterpart.apply_async(call.args, dict(call.kwargs), **options)
+        except OperationalError as error:
+            raise BrokerUnavailable(str(error)) from error
+        return CeleryResult(self, sent, call.task)
+
+    def _store_natively(
+        self, calls: Sequence[Call[R]], connection: object | None
+    ) -> list[Result[R]]:
+        if wire_of(self.celery_app).tasks and is_plain_broker(self.celery_app.conf):
+            raise ConfigError(
+                f"{calls[0].task.name}: workflows, keys, limits and connection= need a job store "
+                'beside this broker. Set broker_transport_options={"state": "postgresql://..."}'
+            )
+        prepared = [self._for_store(call) for call in calls]
+        stored = engine_for(self.celery_app).submit_many(prepared, connection=connection)
+        return [
+            Result(self, each.id, call.task, each.created)
+            for each, call in zip(stored, calls, strict=True)
+        ]
+
+    def _for_store(self, call: Call[R]) -> Call[R]:
+        """With the queue of the app's routes, and the codec that the counterpart reads."""
+        app, task = self.celery_app, call.task
+        args, kwargs = encode_arguments(task, call.args, dict(call.kwargs))
+        options = {"codec": call.with_.codec or task.policy.codec or JsonCodec.name}
+        if call.with_.queue is None and task.policy.queue is None:
+            options["queue"] = app.amqp.router.route({}, task.name, args, kwargs)["queue"].name
+        if call.with_.store_result is None and task.policy.store_result is None:
+            call = call.options(store_result=not app.conf.task_ignore_result)
+        return replace(call.options(**options), args=tuple(args), kwargs=kwargs)

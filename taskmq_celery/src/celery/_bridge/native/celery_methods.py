@@ -1,0 +1,116 @@
+"""Celery's methods on a native task, so that callers that are not converted yet keep working."""
+
+from __future__ import annotations
+
+from functools import cache
+from typing import Any
+
+from celery._state import get_current_app
+from taskmq import App, Task, TaskContext
+from taskmq.client.adoption import find_app
+from taskmq.context import active_context
+
+from .context import CeleryContext
+from .counterpart import counterpart_of
+from .results import CeleryResult
+
+__all__ = ["CeleryMethods", "add_celery_methods"]
+
+
+class CeleryMethods(Task[..., Any]):
+    """Mixed into a native task while a Celery app runs it.
+
+    Attributes that a native task lacks (``apply_async``, ``s``, ``apply``, ...) are read from its
+    counterpart, and set there, so mocks work too. ``delay`` returns Celery's ``AsyncResult``;
+    ``submit`` returns a native `taskmq.Result`.
+    """
+
+    _app: Any
+    _native_class: type[Task[..., Any]]
+
+    @property
+    def app(self) -> App:
+        """The engine app of its Celery app."""
+        app: App = self._celery_app().engine if self._is_hosted() else self._app
+        return app
+
+    @property
+    def request(self) -> TaskContext:
+        """The context of the running job; outside of a job, an empty one, as in Celery."""
+        counterpart, running = self._counterpart(), active_context.get()
+        if isinstance(running, CeleryContext) and running.celery_request is counterpart.request:
+            return running
+        return CeleryContext(self.app, counterpart, None)
+
+    @property
+    def run(self) -> Any:
+        return self._counterpart().run
+
+    def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
+        return (self._counterpart() if self._is_hosted() else self)(*args, **kwargs)
+
+    def delay(self, /, *args: Any, **kwargs: Any) -> Any:
+        """Submit through the Celery app."""
+        if not self._is_hosted():
+            return self.delay(*args, **kwargs)
+        app = self.app
+        if app.middleware.wraps_submits or app.routing.active or self.policy.router is not None:
+            result = app.submit(self.call(*args, **kwargs))
+            if isinstance(result, CeleryResult):
+                return result.async_result
+            return self._counterpart().AsyncResult(result.id)
+        return self._counterpart().delay(*args, **kwargs)
+
+    def bind(self, app: App) -> None:
+        """A native app takes the task, which is then an ordinary native task again."""
+        object.__setattr__(self, "__class__", self._native_class)
+        self.bind(app)
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):
+            raise AttributeError(f"task {self.name!r} has no attribute {name!r}")
+        return getattr(self._counterpart(), name)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        if self._is_celerys(name):
+            setattr(self._counterpart(), name, value)
+        else:
+            object.__setattr__(self, name, value)
+
+    def __delattr__(self, name: str) -> None:
+        if self._is_celerys(name):
+            delattr(self._counterpart(), name)
+        else:
+            object.__delattr__(self, name)
+
+    def _is_celerys(self, name: str) -> bool:
+        is_native = name.startswith("_") or name in vars(self) or hasattr(type(self), name)
+        return name == "run" or not is_native
+
+    def _is_hosted(self) -> bool:
+        """False if a native app, created after the task, includes its module."""
+        if self._app is None:
+            find_app(self)
+        return issubclass(type(self), CeleryMethods)
+
+    def _celery_app(self) -> Any:
+        if self._app is not None:
+            return self._app.celery_app
+        return get_current_app()
+
+    def _counterpart(self) -> Any:
+        return counterpart_of(self._celery_app(), self)
+
+
+def add_celery_methods(task: Task[..., Any]) -> None:
+    """Mix `CeleryMethods` into one task."""
+    if not isinstance(task, CeleryMethods):
+        _ = task.body, task.function  # Cached now: from here on, `run` is the counterpart's.
+        kind: type = type(task)
+        task.__class__ = _mixed(kind)
+
+
+@cache
+def _mixed(kind: type) -> type:
+    attributes = {"_native_class": kind, "__module__": kind.__module__}
+    return type(kind.__name__, (CeleryMethods, kind), attributes)

@@ -1,0 +1,136 @@
+"""Start a Celery app's worker with ``taskmq``, and a native app's with ``celery``."""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+import tempfile
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, TypeGuard
+
+from taskmq import App, ConfigError
+
+__all__ = ["is_native_app", "run_celery_app", "run_native_app"]
+
+POOLS = {"processes": "prefork", "threads": "threads", "solo": "solo"}
+CELERY_FLAGS = {
+    "concurrency": "--concurrency",
+    "name": "--hostname",
+    "max_jobs_per_child": "--max-tasks-per-child",
+    "log_level": "--loglevel",
+}
+NATIVE_FLAGS = {
+    "concurrency": "--concurrency",
+    "hostname": "--name",
+    "max_tasks_per_child": "--max-jobs-per-child",
+}
+NATIVE_ONLY = (
+    *("start_method", "until_idle", "once", "events", "log_format", "shutdown_timeout"),
+    *("health_socket", "lease", "plugins"),
+)
+WITHOUT_EFFECT = frozenset(
+    {"optimization", "without_gossip", "without_mingle", "without_heartbeat", "beat"}
+    | {"heartbeat_interval", "schedule_filename", "schedule", "max_interval", "prefetch_multiplier"}
+)
+"""Celery's options that a native worker or scheduler has no use for."""
+DEFAULT_SCHEDULER = "celery.beat:PersistentScheduler"
+
+
+def run_celery_app(app: Any, command: str, arguments: argparse.Namespace) -> int:
+    """``taskmq worker`` or ``taskmq beat`` for a Celery app. Raises `ConfigError`."""
+    given = {name: value for name, value in vars(arguments).items() if value not in (None, False)}
+    for name in NATIVE_ONLY:
+        if given.get(name):
+            flag = f"--{name.replace('_', '-')}"
+            raise ConfigError(f"{flag} needs a taskmq.App, and this is a Celery app: leave it out")
+    words = [f"{flag}={given[name]}" for name, flag in CELERY_FLAGS.items() if name in given]
+    if command == "beat":
+        return _start(app, ["beat", *words])
+    if "metrics" in given:
+        os.environ["TASKMQ_METRICS"] = given["metrics"]
+    if "queues" in given:
+        words.append(f"--queues={','.join(given['queues'])}")
+    if "pool" in given:
+        if given["pool"] not in POOLS:
+            raise ConfigError(f"a Celery app's pool is one of {', '.join(POOLS)}")
+        words.append(f"--pool={POOLS[given['pool']]}")
+    if "max_memory_per_child" in given:
+        words.append(f"--max-memory-per-child={given['max_memory_per_child'] // 1024}")
+    if "autoscale" in given:
+        words.append("--autoscale={1},{0}".format(*given["autoscale"]))
+    if "no_scheduler" in given or not _has_shared_schedule(app):
+        return _start(app, ["worker", *words])
+    # The last runs are in the store, so each worker's schedule file can be a temporary one.
+    with tempfile.TemporaryDirectory(prefix="taskmq-beat-") as folder:
+        return _start(app, ["worker", *words, "--beat", f"--schedule={Path(folder, 'schedule')}"])
+
+
+def _start(app: Any, words: list[str]) -> int:
+    return int(app.start(words) or 0)
+
+
+def _has_shared_schedule(app: Any) -> bool:
+    """Whether the app has periodic tasks that several beats can send without duplicates."""
+    app.loader.import_default_modules()
+    app.finalize(auto=True)
+    if not app.conf.beat_schedule or app.conf.beat_scheduler != DEFAULT_SCHEDULER:
+        return False
+    from celery._bridge.control.beat_state import LastRuns
+
+    return bool(LastRuns(app).is_shared)
+
+
+def is_native_app(app: object) -> TypeGuard[App]:
+    """Whether ``celery -A`` has found a `taskmq.App`."""
+    return isinstance(app, App)
+
+
+def run_native_app(app: App, spec: str, command: str, given: Mapping[str, Any]) -> int:
+    """``celery worker`` or ``celery beat`` for a native app; ``given`` are the options that were
+    set. Raises `ConfigError` for an option that the native command does not have."""
+    words = [command, "--app", _path_of(app, spec)]
+    for name, value in given.items():
+        words += _native_words(name, value)
+    if command == "worker" and not given.get("beat"):
+        words.append("--no-scheduler")
+    from taskmq.cli.main import main
+
+    return int(main(words))
+
+
+def _native_words(name: str, value: Any) -> list[str]:
+    if name in WITHOUT_EFFECT:
+        return []
+    if name in NATIVE_FLAGS:
+        return [f"{NATIVE_FLAGS[name]}={value}"]
+    if name == "loglevel":
+        levels = {10: "debug", 20: "info", 30: "warning"}
+        return [f"--log-level={levels.get(value, 'error')}"]
+    if name == "queues":
+        return [f"--queues={','.join(value)}"]
+    if name == "max_memory_per_child":
+        return [f"--max-memory-per-child={value * 1024}"]
+    if name == "autoscale":
+        return ["--autoscale={1},{0}".format(*value)]
+    if name == "pool":
+        shown = value if isinstance(value, str) else value.__module__.rpartition(".")[2]
+        for native, celery in POOLS.items():
+            if shown in (native, celery, celery.removesuffix("s")):
+                return [f"--pool={native}"]
+    raise ConfigError(
+        f"--{name.replace('_', '-')} is not available with this value for a taskmq.App: "
+        "see `taskmq worker --help`"
+    )
+
+
+def _path_of(app: App, spec: str) -> str:
+    """``module:attribute`` of the app that Celery's looser lookup has found."""
+    if ":" in spec:
+        return spec
+    for name in (spec, f"{spec}.celery", spec.rpartition(".")[0]):
+        for attribute, value in vars(sys.modules.get(name, sys)).items():
+            if value is app:
+                return f"{name}:{attribute}"
+    return spec

@@ -1,0 +1,83 @@
+"""Run the Celery messages that still wait when an app has become a `taskmq.App`."""
+
+from __future__ import annotations
+
+import copy
+from typing import Any
+
+from celery import Celery
+from celery._bridge.engine import engine_for
+from taskmq import App, Envelope, JobState, Task, TaskContext, Transport
+from taskmq.context import active_context, current_task
+from taskmq_celery.codec import PREFIX, JsonCodec
+from taskmq_celery.message import MESSAGE
+
+from .counterpart import register_counterpart
+
+__all__ = ["CeleryJobs"]
+
+
+class CeleryJobs:
+    """The engine's `ForeignJobs`: a private Celery app with a counterpart of each native task."""
+
+    def __init__(self, app: App) -> None:
+        self._app = app
+        config = app.config
+        self._celery = celery = Celery(set_as_current=False, fixups=[])
+        celery.conf.update(
+            broker_read_url=config.transport,
+            broker_write_url=config.transport,
+            result_backend=config.celery_result_backend,
+            result_expires=config.result_ttl,
+            task_default_queue=config.default_queue,
+            task_ignore_result=not config.store_results,
+        )
+        celery.finalize()
+        app.add_codec(JsonCodec())
+
+    def open_transport(self) -> Transport | None:
+        url = self._app.config.transport
+        if not url.startswith(("redis://", "rediss://")):
+            return None
+        from taskmq_celery.wire.redis import open_lists  # needs redis-py
+
+        transport: Transport | None = open_lists(self._celery, url)
+        return transport
+
+    def task_for(self, envelope: Envelope) -> Task[..., Any] | None:
+        if MESSAGE not in envelope.headers and not envelope.codec.startswith(PREFIX):
+            return None
+        for task in self._app.tasks:  # All of them: a canvas goes on to other tasks.
+            if task.name not in self._celery.tasks:
+                register_counterpart(self._celery, task)
+        engine = engine_for(self._celery)
+        job = engine.tasks.find(envelope.task)
+        return None if job is None else _InEngine(job, engine)
+
+
+class _InEngine(Task[..., Any]):
+    """A job of the private app's engine, which expects that engine in its context."""
+
+    def __init__(self, job: Task[..., Any], engine: App) -> None:
+        self.name = job.name
+        super().__init__()
+        self._job = job
+        self._engine = engine
+
+    def run(self, /, *args: Any, **kwargs: Any) -> Any:
+        token = active_context.set(self._context(current_task()))
+        try:
+            return self._job.body(*args, **kwargs)
+        finally:
+            active_context.reset(token)
+
+    def on_failure(self, ctx: TaskContext, error: BaseException) -> None:
+        self._job.on_failure(self._context(ctx), error)
+
+    def after_return(self, ctx: TaskContext, state: JobState) -> None:
+        self._job.after_return(self._context(ctx), state)
+
+    def _context(self, ctx: TaskContext) -> TaskContext:
+        copied = copy.copy(ctx)
+        copied.app = self._engine
+        return copied

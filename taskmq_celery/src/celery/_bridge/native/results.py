@@ -1,0 +1,98 @@
+"""A native `Result` that reads Celery's result backend."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from celery import exceptions
+from taskmq import App, JobState, Result, Task
+from taskmq.client.result_watcher import timed_out, unreachable
+from taskmq.model.failures import describe
+from taskmq.model.progress import Progress
+from taskmq.records import JobRecord
+from taskmq.support.to_thread import in_thread
+
+from .values import decode_result
+
+__all__ = ["CeleryResult"]
+
+STATES = {
+    "PENDING": JobState.QUEUED,
+    "RECEIVED": JobState.QUEUED,
+    "RETRY": JobState.RETRYING,
+    "SUCCESS": JobState.SUCCEEDED,
+    "FAILURE": JobState.FAILED,
+    "REJECTED": JobState.FAILED,
+    "REVOKED": JobState.REVOKED,
+    "IGNORED": JobState.SKIPPED,
+}
+"""Any other state is one that a running task gave itself."""
+
+
+class CeleryResult(Result[Any]):
+    """The handle of a job that travels as a Celery message.
+
+    A backend cannot tell an unknown id from a waiting job, so both are ``QUEUED``.
+    """
+
+    __slots__ = ("async_result",)
+
+    def __init__(self, app: App, async_result: Any, task: Task[..., Any] | None = None) -> None:
+        super().__init__(app, async_result.id, task)
+        self.async_result = async_result
+
+    @property
+    def record(self) -> JobRecord:
+        result = self.async_result
+        state = STATES.get(result.state, JobState.RUNNING)
+        error = result.result if state in (JobState.FAILED, JobState.RETRYING) else None
+        return JobRecord(
+            id=self.id,
+            task=self._task.name if self._task else "",
+            queue="",
+            state=state,
+            priority=0,
+            attempt=1,
+            deliveries=0,
+            reclaims=0,
+            max_deliveries=0,
+            enqueued_at=0.0,
+            visible_at=0.0,
+            envelope=b"",
+            failure=describe(error) if isinstance(error, BaseException) else None,
+        )
+
+    @property
+    def progress(self) -> Progress | None:
+        state = self.async_result.state
+        if state in STATES or state == "STARTED":
+            return None
+        return Progress(state, self.async_result.info, attempt=1, at=0.0)
+
+    def revoke(self, *, terminate: bool = False, by: str | None = None) -> bool:
+        self.async_result.revoke(terminate=terminate)
+        return True
+
+    def forget(self) -> bool:
+        self.async_result.forget()
+        return True
+
+    def wait(self, timeout: float | None = None, poll: float | None = None) -> JobState:
+        return self.wait_for_record(timeout).state
+
+    def wait_for_record(self, timeout: float | None = None) -> JobRecord:
+        try:
+            self.async_result.get(timeout, propagate=False, disable_sync_subtasks=False)
+        except exceptions.TimeoutError as error:
+            if error.__cause__ is not None:  # an outage
+                raise unreachable(self.id, timeout, error.__cause__) from error
+            raise timed_out(self.record, timeout) from None
+        return self.record
+
+    async def _afinished(self, timeout: float | None) -> JobRecord:
+        return await in_thread(self.wait_for_record, timeout)
+
+    def value_of(self, record: JobRecord) -> Any:
+        if record.state is not JobState.SUCCEEDED:
+            return super().value_of(record)  # Raises.
+        return decode_result(self._task, self.async_result.result)

@@ -1,0 +1,131 @@
+"""Run a native task's body inside Celery's tracer, and report the outcome in Celery's terms."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Sequence
+from types import SimpleNamespace
+from typing import Any
+
+from celery import exceptions
+from celery._bridge.execution.coroutines import run_coroutine
+from taskmq import ConfigError, JobState, Task
+from taskmq.call import Extension, Replacement
+from taskmq.context import active_context
+from taskmq.errors import RejectJob, RetryJob
+from taskmq.execution.outcomes import call_hook
+from taskmq.middleware import Run
+from taskmq.retry import DEFAULT_RETRY
+from taskmq_celery.execution.request_state import GROWTH
+
+from .context import CeleryContext
+from .values import decode_arguments, encode_result
+
+__all__ = ["NativeRun"]
+
+
+class NativeRun:
+    """One run. Retries are Celery's, with the delays and the limit of the native policy."""
+
+    def __init__(self, task: Task[..., Any], celery_task: Any) -> None:
+        self._task = task
+        self._celery_task = celery_task
+        self._run: Run | None = None
+
+    def call_directly(self, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        """A plain function call: no hooks, and a retry raises its error, as in Celery."""
+        try:
+            return self._task.body(*args, **kwargs)
+        except RetryJob as signal:
+            raise self._celery_task.retry(exc=signal.error, countdown=signal.delay) from None
+        except RejectJob as signal:
+            raise exceptions.Reject(signal.error or signal.reason, requeue=False) from None
+
+    def run(self, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        """Run as a job."""
+        task, celery_task = self._task, self._celery_task
+        job = None if celery_task.request.is_eager else active_context.get()
+        context = CeleryContext(task.app, celery_task, job)
+        token = active_context.set(context)
+        try:
+            task.before_start(context)
+            result = self._call(context, *decode_arguments(task, args, kwargs))
+        except exceptions.TaskPredicate:
+            raise  # Celery's own Retry, Ignore or Reject, from code that is not converted.
+        except RejectJob as signal:
+            self._failed(context, signal.error or signal)
+            raise exceptions.Reject(signal.error or signal.reason, requeue=False) from None
+        except RetryJob as signal:
+            raise self._retry(context, signal.error, signal.delay) from signal.error
+        except Exception as error:
+            if task.policy.retry is not None and task.policy.retry.covers(error):
+                raise self._retry(context, error, None) from error
+            self._failed(context, error)
+            raise
+        else:
+            return self._returned(context, result)
+        finally:
+            active_context.reset(token)
+
+    def _call(self, context: CeleryContext, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        task, middleware = self._task, context.app.middleware
+        if middleware.wraps_runs:
+            self._run = Run(context, task, list(args), dict(kwargs))
+            result = (middleware.arun if task.is_async else middleware.run)(self._run, task.body)
+        else:
+            result = task.body(*args, **kwargs)
+        if task.is_async:
+            return run_coroutine(self._celery_task.app, result)
+        return result
+
+    def _returned(self, context: CeleryContext, result: Any) -> Any:
+        if type(result) is Replacement:
+            self._workflow_additions("replace")
+            ignore = exceptions.Ignore("Replaced by a workflow")
+            end = SimpleNamespace(job=result.to)
+            vars(ignore)["graph"] = SimpleNamespace(calls=lambda *_: result.calls, end=end)
+            raise ignore
+        if type(result) is Extension:
+            self._workflow_additions("extend").calls += result.calls
+            result = result.result
+        call_hook(self._task, "on_success", context, result)
+        self._ended(context, JobState.SUCCEEDED, None)
+        return encode_result(self._task, result)
+
+    def _workflow_additions(self, method: str) -> Any:
+        additions = self._celery_task.request.get(GROWTH)
+        if additions is None:
+            raise ConfigError(
+                f"{self._task.name}: {method}() needs a native job, and this run came from a "
+                "Celery message or is eager. Submit the task in a taskmq.workflow.Workflow"
+            )
+        return additions
+
+    def _retry(
+        self, context: CeleryContext, error: BaseException | None, delay: float | None
+    ) -> BaseException:
+        """Ask Celery for another attempt. It raises ``error`` if there is none left."""
+        if delay is None:
+            policy = self._task.policy.retry or DEFAULT_RETRY
+            unlimited = dataclasses.replace(policy, max_attempts=context.attempt + 1)
+            delay = unlimited.delay_after(context.attempt, None)
+        try:
+            retry: BaseException = self._celery_task.retry(exc=error, countdown=delay)
+        except exceptions.Retry:
+            call_hook(self._task, "on_retry", context, error)
+            self._ended(context, JobState.RETRYING, error)
+            raise
+        except Exception as final:
+            self._failed(context, final)
+            raise
+        return retry
+
+    def _failed(self, context: CeleryContext, error: BaseException) -> None:
+        call_hook(self._task, "on_failure", context, error)
+        self._ended(context, JobState.FAILED, error)
+
+    def _ended(self, context: CeleryContext, state: JobState, error: BaseException | None) -> None:
+        if self._run is not None:
+            self._run.error = error
+            context.app.middleware.after_run(self._run, state)
+        call_hook(self._task, "after_return", context, state)

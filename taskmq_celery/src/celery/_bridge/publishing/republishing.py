@@ -1,0 +1,131 @@
+"""Publish a finished task's follow-up messages through a kombu producer.
+
+There is nobody to see an error then, and the task is not run again for it: what was to follow
+would be lost. So a message that the broker refuses is sent again, a limited number of times.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any
+
+from kombu.exceptions import OperationalError
+from kombu.utils.functional import retry_over_time
+
+from taskmq_celery.execution.shutdown_deadline import is_overdue
+
+if TYPE_CHECKING:
+    from celery.app.amqp import AMQP
+
+__all__ = ("policy_with", "publish_again", "resuming", "retry_publish", "unless_published")
+
+logger = logging.getLogger("celery.app.republishing")
+
+MOST = 3
+"""How often a message is sent again where its policy says: for ever. A worker has more to do."""
+
+_callback_publish_retry: ContextVar[bool] = ContextVar("callback_publish_retry", default=False)
+"""Whether messages that are published here are to be sent again, one by one."""
+_attempt: ContextVar[tuple[Counter[Any], Counter[Any]] | None] = ContextVar("attempt", default=None)
+"""By task id, the messages that all attempts have published, and those that this one has passed."""
+
+
+@contextmanager
+def resuming(published: Counter[Any]) -> Iterator[None]:
+    """One attempt to publish several messages. It skips those that earlier attempts have counted
+    in ``published``, such as the first members of a group."""
+    token = _attempt.set((published, Counter()))
+    try:
+        yield
+    finally:
+        _attempt.reset(token)
+
+
+def unless_published(task_id: Any, publish: Callable[[], Any]) -> Any:
+    """Call ``publish``, unless `resuming` skips this message."""
+    attempt = _attempt.get()
+    if attempt is None:
+        return publish()
+    published, passed = attempt
+    answer = None
+    if passed[task_id] == published[task_id]:
+        answer = publish()
+        published[task_id] += 1
+    passed[task_id] += 1
+    return answer
+
+
+def policy_with(conf: Any, changes: Mapping[str, Any] | None) -> dict[str, Any]:
+    """``task_publish_retry_policy``, with the ``retry_policy`` of a call in front of it."""
+    return {**(conf.task_publish_retry_policy or {}), **(changes or {})}
+
+
+def retry_publish(amqp: AMQP, publish: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+    """Call ``publish``; each message that it sends with ``app.amqp.send_task_message`` is sent
+    again while the broker refuses it. Gives what ``publish`` gives."""
+    if amqp.app.conf.task_always_eager:
+        return publish(*args, **kwargs)
+    token = _callback_publish_retry.set(True)
+    try:
+        return publish(*args, **kwargs)
+    finally:
+        _callback_publish_retry.reset(token)
+
+
+def publish_again(
+    amqp: AMQP, producer: Any, policy: Mapping[str, Any], body: Any, message: Mapping[str, Any]
+) -> Any:
+    """Publish one message, again after errors of the connection, as ``policy`` says.
+
+    Raises the last of these errors; any other at once.
+    """
+    connection = producer.connection
+    lost = tuple(connection.recoverable_connection_errors)
+    endless = policy.get("max_retries") is None
+    most = _most(amqp, policy)
+    warned, began_at = False, time.monotonic()
+
+    def refused(error: Exception, waits: Iterator[float], count: int) -> float:
+        nonlocal warned
+        if is_overdue(began_at):  # kombu takes seconds for each attempt to connect
+            raise error
+        if endless and not warned:
+            warned = True
+            logger.warning(
+                "Unbounded max_retries for worker callback: the message is sent again %d times, "
+                "after %r",
+                most,
+                error,
+            )
+        if lost and isinstance(error, lost):
+            producer.revive(connection)
+        return next(waits)
+
+    def publish() -> Any:
+        return producer.publish(body, retry=False, retry_policy=policy, **message)
+
+    if most <= 0:
+        return publish()
+    waits = {name: policy[name] for name in WAITS if policy.get(name) is not None}
+    return retry_over_time(
+        publish,
+        (OperationalError, *lost, *(policy.get("retry_errors") or ())),
+        max_retries=most,
+        errback=refused,
+        **waits,
+    )
+
+
+WAITS = ("interval_start", "interval_step", "interval_max")
+
+
+def _most(amqp: AMQP, policy: Mapping[str, Any]) -> int:
+    most = policy.get("max_retries")
+    if most is None:
+        most = (amqp.app.conf.task_publish_retry_policy or {}).get("max_retries")
+    return MOST if most is None else int(most)

@@ -1,0 +1,67 @@
+"""Store a Celery message directly as a job, without a broker queue in between."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kombu.utils.uuid import uuid
+from msgspec.structs import replace
+
+from celery._bridge.engine import engine_for, translated
+from taskmq import TaskContext
+from taskmq.envelope import Sealed
+from taskmq.states import TERMINAL
+from taskmq_celery.graph.pauses import through_pauses
+from taskmq_celery.message import REVOKED_HEADER, job_priority
+from taskmq_celery.wire.messages import BrokerMessage, MessageReader
+from taskmq_celery.wire.priorities import engine_priority
+
+__all__ = ["next_attempt", "store_message"]
+
+REMEMBERED = 3600.0
+"""Least seconds that a finished step is kept, so that a redelivered predecessor can find it."""
+
+
+def store_message(app: Any, message: BrokerMessage, queue: str, *, once: bool = False) -> None:
+    """Enqueue a task. An id that is in use runs again, as in Celery, unless ``once`` is set.
+
+    Raises `kombu.exceptions.OperationalError`.
+    """
+    with translated():
+        store, job = engine_for(app).transport, _job(app, message, queue)
+        if through_pauses(app.conf, lambda: store.enqueue([job]))[0].created:
+            return
+        task_id, headers = job.envelope.id, message.headers
+        (old,) = store.get([task_id])
+        is_continued = headers.get("retries") or headers.get("replaced_task_nesting")
+        if old is not None and old.revoked_at is not None:
+            job = _job(app, message, queue, uuid(), revoked=True)  # a worker ends its canvas
+        elif once and not is_continued:
+            return
+        elif old is not None and old.state not in TERMINAL:
+            job = _job(app, message, queue, uuid())
+        elif not store.forget([task_id]):
+            store.bury([task_id])
+        store.enqueue([job])
+
+
+def next_attempt(app: Any, ctx: TaskContext, message: BrokerMessage, queue: str) -> Sealed:
+    """A retry's message as the new envelope of the running job."""
+    retries = message.headers["retries"] - ctx.attempt  # a request adds the store's count to this
+    message = message._replace(headers={**message.headers, "retries": retries})
+    envelope = _job(app, message, queue, ctx.id).envelope
+    return ctx.app.seal_envelope(replace(envelope, workflow=ctx.envelope.workflow))
+
+
+def _job(
+    app: Any, message: BrokerMessage, queue: str, job_id: str | None = None, revoked: bool = False
+) -> Sealed:
+    envelope = MessageReader(app, trusted=True).read(message, queue, job_id).envelope
+    envelope = replace(
+        envelope,
+        priority=job_priority(engine_priority(app, message.properties.get("priority"))) or 0,
+        workflow=str(message.headers.get("root_id") or envelope.id),
+        result_ttl=max(envelope.result_ttl, REMEMBERED),
+        headers={**envelope.headers, REVOKED_HEADER: True} if revoked else envelope.headers,
+    )
+    return engine_for(app).seal_envelope(envelope)

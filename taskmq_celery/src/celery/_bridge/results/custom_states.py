@@ -1,0 +1,125 @@
+"""Store custom task states and saved groups in the engine's store.
+
+A note is a document of the store with the time at which it was written; those that are older than
+results are kept are deleted in passing, when others are written.
+"""
+
+from __future__ import annotations
+
+import itertools
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, TypeVar
+
+import msgspec
+from kombu.utils.encoding import str_to_bytes
+
+from celery._bridge.engine import engine_for, translated
+from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.ids import new_id
+from taskmq.transport import Documents
+from taskmq_celery.configuration.engine_config import result_ttl
+from taskmq_celery.message import SAVED_GROUP
+
+__all__ = [
+    "CANVAS",
+    "PROGRESS",
+    "SAVED_GROUP",
+    "change",
+    "delete",
+    "read",
+    "read_many",
+    "remove",
+    "sweep",
+    "update",
+    "write",
+]
+
+CANVAS, PROGRESS = "celery.canvas", "celery.progress"
+LIFETIMES = {CANVAS: 30 * 86_400.0, PROGRESS: 60.0}
+"""Seconds, for the kinds that do not follow ``result_expires``."""
+SWEEP_EVERY = 500
+"""Writes between two looks for old notes, in one process."""
+
+Payload = TypeVar("Payload", bound=str | bytes)
+
+_writes: dict[str, Iterator[int]] = defaultdict(lambda: itertools.count(1))
+
+
+class StoredState(msgspec.Struct, array_like=True):
+    at: float
+    text: bool
+    payload: bytes
+
+
+_pack, _unpack = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(StoredState).decode
+
+
+def _oldest(app: Any, kind: str) -> float:
+    return time.time() - (LIFETIMES.get(kind) or result_ttl(app.conf.result_expires))
+
+
+def read(app: Any, kind: str, name: str) -> str | bytes | None:
+    """What was written last under a name; ``None`` for nothing, or something too old."""
+    return read_many(app, kind, [name]).get(name)
+
+
+def read_many(app: Any, kind: str, names: list[str]) -> dict[str, str | bytes]:
+    """`read` for several names in one round trip. Missing ones are left out."""
+    with translated():
+        found = engine_for(app).transport.documents(kind, names) if names else []
+    oldest = _oldest(app, kind)
+    notes = {each.name: _unpack(each.data) for each in found}
+    return {
+        name: note.payload.decode() if note.text else note.payload
+        for name, note in notes.items()
+        if note.at >= oldest
+    }
+
+
+def write(app: Any, kind: str, name: str, payload: str | bytes) -> None:
+    """Write a payload under a name. The last writer wins."""
+    update(app, kind, name, lambda _: payload)
+
+
+def delete(app: Any, kind: str, *names: str) -> list[str]:
+    """Delete notes. Returns the names that this call, and no other, has deleted."""
+    with translated():
+        transport = engine_for(app).transport
+        return [each.name for each in remove(transport, transport.documents(kind, names))]
+
+
+def remove(store: Documents, found: Sequence[Document]) -> list[Document]:
+    """Delete documents unless they have changed since they were read; returns the deleted ones."""
+    changes = [change(each.kind, each.name, None, each) for each in found]
+    return list(itertools.compress(found, store.write(changes))) if changes else []
+
+
+def change(kind: str, name: str, data: bytes | None, old: Document | None = None) -> DocumentChange:
+    """A write that succeeds only if ``old`` is what is stored."""
+    expected = None if old is None else old.revision
+    return DocumentChange(kind=kind, name=name, data=data, revision=new_id(), expected=expected)
+
+
+def update(app: Any, kind: str, name: str, edit: Callable[[bytes | None], Payload]) -> Payload:
+    """Atomically replace a payload by ``edit(old)``, which may be called more than once."""
+    if next(_writes[kind]) % SWEEP_EVERY == 0:
+        sweep(app, kind)
+    with translated():
+        transport = engine_for(app).transport
+        while True:
+            old = next(iter(transport.documents(kind, [name])), None)
+            new = edit(None if old is None else _unpack(old.data).payload)
+            data = _pack(StoredState(time.time(), isinstance(new, str), bytes(str_to_bytes(new))))
+            if transport.write([change(kind, name, data, old)])[0]:
+                return new
+
+
+def sweep(app: Any, kind: str) -> int:
+    """Delete what is too old; how much that was."""
+    oldest = _oldest(app, kind)
+    with translated():
+        transport = engine_for(app).transport
+        old = [one for one in transport.documents(kind) if _unpack(one.data).at < oldest]
+        return len(remove(transport, old))

@@ -1,0 +1,133 @@
+"""Consult the engine's records for a caller that has a result backend.
+
+The engine has the outcomes that no worker could write to the backend. They are an extra: a lookup
+never raises an outage and waits only briefly, so reading a result does not need the broker.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any, TypeVar
+
+from kombu.exceptions import OperationalError
+
+from celery._bridge.engine import CeleryEngine, engine_for
+from taskmq import ConfigError, JobState
+from taskmq.errors import TransportError
+from taskmq.records import JobRecord
+from taskmq.states import TERMINAL
+from taskmq.support.deadlines import within
+from taskmq_celery.wire.mode import is_redis
+
+from .meta import PENDING, meta_of
+
+__all__ = ["Schedule", "ask", "ended_among", "forget", "is_known", "lookup_interval"]
+
+logger = logging.getLogger("taskmq_celery.results.fallback")
+
+T = TypeVar("T")
+
+TIMEOUT = 0.5
+"""Seconds for connecting, and again for each call."""
+REST_FACTOR = 10
+"""After a failed lookup, there is none for this many times its duration."""
+MIN_INTERVAL, MAX_INTERVAL = 1.0, 15.0
+SETTLE_TIMEOUT = 2.0
+PAGE = 500
+
+
+class Schedule:
+    """Says when a waiting caller should look again: after a second at first, then less often."""
+
+    def __init__(self) -> None:
+        self._started_at = time.monotonic()
+        self._due_at = self._started_at + MIN_INTERVAL
+
+    def take_turn(self) -> bool:
+        now = time.monotonic()
+        if now < self._due_at:
+            return False
+        self._due_at = now + min(max(MIN_INTERVAL, (now - self._started_at) / 2), MAX_INTERVAL)
+        return True
+
+
+def lookup_interval(app: Any) -> float:
+    """Least seconds between two lookups of a task. On Redis, Celery makes no such round trip."""
+    try:
+        return MIN_INTERVAL if is_redis(app.conf) else 0.0
+    except ConfigError:
+        return 0.0
+
+
+def ask(app: Any, call: Callable[[CeleryEngine], T]) -> T | None:
+    """The answer of the app's engine; ``None`` if it has none, or gives none in time."""
+    started_at = time.monotonic()
+    state = vars(app.conf)
+    if started_at < state.get("_no_lookup_until", 0.0) or not (app._engine or app.conf.broker_url):
+        return None
+    try:
+        with within(TIMEOUT):
+            engine = engine_for(app)
+        with within(TIMEOUT):
+            return call(engine)
+    except ConfigError as error:
+        logger.debug("Cannot open the engine to look up results: %r", error)
+    except (OperationalError, TransportError) as error:
+        logger.debug("Cannot look up results in the engine: %r", error)
+        spent = min(time.monotonic() - started_at, 2 * TIMEOUT)
+        state["_no_lookup_until"] = time.monotonic() + REST_FACTOR * spent
+    return None
+
+
+def ended_among(app: Any, task_ids: Sequence[Any]) -> dict[str, dict[str, Any]]:
+    """The results of the tasks that the engine knows to have ended."""
+    ids = [each for each in task_ids if isinstance(each, str)]
+    found: dict[str, dict[str, Any]] = {}
+    for start in range(0, len(ids), PAGE):
+        found |= ask(app, partial(_ended, app, ids[start : start + PAGE])) or {}
+    return found
+
+
+def _ended(app: Any, ids: list[str], engine: CeleryEngine) -> dict[str, dict[str, Any]]:
+    metas = {
+        task_id: meta_of(app, engine, task_id, record)
+        for task_id, record in zip(ids, engine.transport.get(ids), strict=True)
+        if record is not None and record.state in TERMINAL
+    }
+    return {task_id: meta for task_id, meta in metas.items() if meta["status"] != PENDING}
+
+
+def is_known(app: Any, task_id: Any) -> bool:
+    """Whether the engine has a record of a task."""
+    return _record(app, task_id) is not None
+
+
+def _record(app: Any, task_id: Any) -> JobRecord | None:
+    if not isinstance(task_id, str):
+        return None
+    return ask(app, lambda engine: engine.transport.get([task_id])[0])
+
+
+def _is_running(record: JobRecord | None) -> bool:
+    return record is not None and record.state is JobState.RUNNING
+
+
+def forget(app: Any, task_id: Any, is_ready: Callable[[], bool]) -> None:
+    """Delete the engine's copy of a result.
+
+    A worker writes the backend before it settles the job. So if the backend ``is_ready`` while the
+    job is running, the copy is about to be stored, and this waits for it.
+    """
+    record = _record(app, task_id)
+    if _is_running(record) and is_ready():
+        deadline, pause = time.monotonic() + SETTLE_TIMEOUT, 0.001
+        while _is_running(record) and time.monotonic() < deadline:
+            time.sleep(pause)
+            record, pause = _record(app, task_id), min(2 * pause, 0.1)
+    if record is not None and record.state is JobState.FAILED:
+        ask(app, lambda engine: engine.transport.bury([task_id]))
+    elif record is not None and record.state in TERMINAL:
+        ask(app, lambda engine: engine.transport.forget([task_id]))

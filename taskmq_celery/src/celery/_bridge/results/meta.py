@@ -1,0 +1,266 @@
+"""Convert a job record of the engine into Celery's result metadata.
+
+The metadata is a dict with ``status``, ``result``, ``traceback``, ``date_done`` and so on. A job
+that was skipped gets the error of the upstream job that failed.
+"""
+
+from __future__ import annotations
+
+import datetime
+import math
+from collections.abc import Sequence
+from typing import Any
+
+from billiard.exceptions import WorkerLostError
+
+from celery._bridge.engine import CeleryEngine, engine_for, translated
+from celery._bridge.results.exceptions import rebuild_exception
+from celery.exceptions import ChordError, TaskError, TaskRevokedError
+from taskmq import JobState
+from taskmq.envelope import Envelope, load
+from taskmq.errors import MessageError
+from taskmq.execution.builtin_tasks import COLLECT
+from taskmq.records import JobFilter, JobRecord
+from taskmq.states import TERMINAL
+from taskmq_celery.codec import StoredResult
+from taskmq_celery.execution.result_encoding import IGNORED
+from taskmq_celery.execution.worker_lost import worker_lost_message
+from taskmq_celery.message import ABOVE, EDITED, JOINED, JOINS, NO_JOB_ID, SPREAD, WITHIN
+
+__all__ = [
+    "FAILURE",
+    "LOST",
+    "PENDING",
+    "RETRY",
+    "REVOKED",
+    "SUCCESS",
+    "envelope_of",
+    "meta_of",
+    "upstream_error",
+]
+
+PENDING, STARTED, RETRY = "PENDING", "STARTED", "RETRY"
+SUCCESS, FAILURE, REVOKED = "SUCCESS", "FAILURE", "REVOKED"
+
+REJECT_TYPE = "celery.exceptions.Reject"
+"""What "failed" where a task gave itself back."""
+
+LOST = frozenset(TERMINAL) - {JobState.SUCCEEDED}
+MAX_ANCESTORS = 10_000
+
+
+def meta_of(
+    app: Any, engine: CeleryEngine, task_id: str, record: JobRecord | None
+) -> dict[str, Any]:
+    found: dict[str, Any] = {
+        "task_id": task_id,
+        "status": PENDING,
+        "result": None,
+        "traceback": None,
+        "children": None,
+        "date_done": None,
+    }
+    if record is None:
+        return found
+    found |= {
+        "name": record.task,
+        "queue": record.queue,
+        "worker": record.worker,
+        "retries": record.attempt - 1,
+        "parent_id": None,
+    }
+    if record.finished_at is not None:
+        found["date_done"] = datetime.datetime.fromtimestamp(
+            record.finished_at, datetime.timezone.utc
+        )
+    state = record.state
+    if record.result == IGNORED or record.revoked_by == EDITED:
+        return found
+    if state is JobState.SUCCEEDED:
+        kept = StoredResult(None, []) if record.result is None else engine.kept(record.result)
+        return {**found, "status": SUCCESS, "result": kept.value, "children": kept.children}
+    if state is JobState.FAILED:
+        return {**found, "status": FAILURE, **_failure(record)}
+    if state in (JobState.REVOKED, JobState.EXPIRED):
+        return {**found, **_revoked(state)}
+    if state is JobState.SKIPPED:
+        return {**found, **_skipped(app, engine, record)}
+    return {**found, **_unfinished(app, record)}
+
+
+def _failure(record: JobRecord) -> dict[str, Any]:
+    failure = record.failure
+    is_described = failure is not None and failure.type.endswith(".WorkerLostError")
+    if record.dead_reason == "worker_lost" and not is_described:
+        deaths = [each.detail for each in record.history if each.event == "nack" and each.detail]
+        told = deaths[-1] if deaths else f"it was delivered {record.deliveries} times"
+        error: BaseException = WorkerLostError(f"{worker_lost_message(told)} Job: {record.id}.")
+        return {"result": error, "traceback": failure.traceback if failure else None}
+    if failure is None:
+        reason = record.dead_reason or "failed"
+        return {"result": TaskError(reason), "traceback": None}
+    return {"result": rebuild_exception(failure), "traceback": failure.traceback}
+
+
+def _revoked(state: JobState) -> dict[str, Any]:
+    word = "expired" if state is JobState.EXPIRED else "revoked"
+    return {"status": REVOKED, "result": TaskRevokedError(word)}
+
+
+def _skipped(app: Any, engine: CeleryEngine, record: JobRecord) -> dict[str, Any]:
+    """As Celery does: a task behind one that failed has its error, a task behind a group that
+    failed has a `ChordError`, and one that was replaced has that of its replacement. Behind a group
+    that never started, it is the error of the task before the group. Behind one that was ignored
+    nothing comes any more, nor an error."""
+    current: JobRecord | None = record
+    for _ in range(MAX_ANCESTORS):
+        if current is None or current.state is not JobState.SKIPPED:
+            break
+        if current.delegated_to == NO_JOB_ID:
+            return {"status": PENDING}
+        above = _failed_before_group(engine, current)
+        if above is not None:
+            current = above
+            continue
+        joins, lost = _lost(engine, current)
+        if joins in (JOINED, WITHIN) and lost:
+            error = _upstream_error(app, engine, lost, joins)
+            return {"status": PENDING if error is None else FAILURE, "result": error}
+        current = lost[0] if lost else None
+    if current is not None and current.revoked_by == EDITED:
+        return {"status": PENDING}
+    if current is not None and current.state is JobState.FAILED:
+        return {"status": FAILURE, **_failure(current)}
+    if current is not None and current.state in (JobState.REVOKED, JobState.EXPIRED):
+        return _revoked(current.state)
+    return {
+        "status": FAILURE,
+        "result": TaskError("never ran: an upstream task did not succeed"),
+    }
+
+
+def _failed_before_group(engine: CeleryEngine, record: JobRecord) -> JobRecord | None:
+    """The job that kept the group which it waits for from starting, if one did."""
+    envelope = envelope_of(record)
+    above = None if envelope is None else envelope.headers.get(ABOVE)
+    return next(iter(_failures_first(engine.transport.get([above]))), None) if above else None
+
+
+def envelope_of(record: JobRecord) -> Envelope | None:
+    try:
+        return load(record.envelope)
+    except MessageError:  # stored by something else
+        return None
+
+
+def _lost(engine: CeleryEngine, record: JobRecord) -> tuple[int, list[JobRecord]]:
+    """How it waits for a group, if it does; and the jobs that kept it from running, by guilt."""
+    joins, names = 0, []
+    if record.delegated_to is not None:
+        names = [record.delegated_to]
+    else:
+        envelope = envelope_of(record)
+        if envelope is None:
+            return 0, []
+        joins = envelope.headers.get(JOINS, 0)
+        names = [one.job for one in envelope.after]
+    lost = _failures_first(engine.transport.get(names))
+    if joins and not lost and record.workflow is not None:
+        # One that was added to the group later: nothing but the workflow tells of it.
+        wanted = JobFilter(workflow=record.workflow, states=(JobState.FAILED,), limit=1)
+        lost = engine.transport.find(wanted)
+    return joins, lost
+
+
+def _failures_first(records: Sequence[JobRecord | None]) -> list[JobRecord]:
+    """Those that did not succeed: first the ones that failed themselves, the earliest first."""
+    lost = [one for one in records if one is not None and one.state in LOST]
+    return sorted(
+        lost, key=lambda one: (one.state is not JobState.FAILED, one.finished_at or math.inf)
+    )
+
+
+def _upstream_error(
+    app: Any, engine: CeleryEngine, lost: Sequence[JobRecord], joins: int
+) -> BaseException | None:
+    culprit, is_spread = lost[0], False
+    for _ in range(MAX_ANCESTORS):
+        if culprit.task != COLLECT and culprit.state is not JobState.SKIPPED:
+            break
+        waits, behind = _lost(engine, culprit)
+        if not behind:
+            break
+        if culprit.task == COLLECT or waits == SPREAD:
+            is_spread = waits == SPREAD and culprit.task != COLLECT
+            culprit = behind[0]  # that one hands on what others give, or did not start for others
+            continue
+        first = _start_of(engine, culprit)
+        if first is None:
+            break
+        culprit = first
+    meta = meta_of(app, engine, culprit.id, culprit)
+    error: BaseException = meta["result"]
+    if meta["status"] == PENDING:
+        return None
+    if joins == SPREAD or (joins == WITHIN and _never_started(engine, lost[0])):
+        return error
+    if is_spread and culprit.state is JobState.SKIPPED:
+        return error  # the group before the group did not start either
+    return ChordError(f"Dependency {culprit.id} raised {error!r}")
+
+
+def _start_of(engine: CeleryEngine, record: JobRecord) -> JobRecord | None:
+    """Of the end of a chain in a header that did not start because of a group before that header,
+    the task at its begin."""
+    for _ in range(MAX_ANCESTORS):
+        joins, lost = _lost(engine, record)
+        if joins == SPREAD:
+            return record
+        if joins or not lost or lost[0].state is not JobState.SKIPPED:
+            return None
+        record = lost[0]
+    return None
+
+
+def _never_started(engine: CeleryEngine, record: JobRecord) -> bool:
+    """Whether a task of a header did not run because of a group before that header."""
+    for _ in range(MAX_ANCESTORS):
+        if record.state is not JobState.SKIPPED:
+            return False
+        joins, lost = _lost(engine, record)
+        if joins == SPREAD or not lost:
+            return joins == SPREAD
+        record = lost[0]
+    return False
+
+
+def upstream_error(app: Any, jobs: Sequence[str], joins: int) -> BaseException | None:
+    """The error of a task behind a group of which these jobs are lost; ``None`` where none has
+    failed, since they were ignored."""
+    with translated():
+        engine = engine_for(app)
+        lost = _failures_first(engine.transport.get(jobs))
+        if not lost:
+            return ChordError("a task of the group no longer exists")
+        return _upstream_error(app, engine, lost, joins)
+
+
+def _unfinished(app: Any, record: JobRecord) -> dict[str, Any]:
+    failure = record.failure
+    if record.state is JobState.RUNNING and _tracks_start(app, record.task):
+        return {"status": STARTED, "result": {"hostname": record.worker}}
+    if failure is not None and failure.type == REJECT_TYPE:
+        return {"status": PENDING}
+    if failure is not None and (record.state is JobState.RETRYING or record.attempt > 1):
+        return {
+            "status": RETRY,
+            "result": rebuild_exception(failure),
+            "traceback": failure.traceback,
+        }
+    return {"status": PENDING}
+
+
+def _tracks_start(app: Any, name: str) -> bool:
+    task = app._tasks.get(name)
+    tracked = None if task is None else getattr(task, "track_started", None)
+    return bool(app.conf.task_track_started if tracked is None else tracked)

@@ -1,0 +1,80 @@
+"""Repeat the reads of a waiting caller during an outage.
+
+``get`` and ``join`` declare a wait. Reads inside it follow the result backend's retry policy, and
+give up when the caller's timeout has passed.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, NamedTuple, TypeVar
+
+from kombu.exceptions import OperationalError
+from kombu.utils.functional import retry_over_time
+
+from celery import exceptions
+from taskmq.errors import TransportUnavailable
+
+__all__ = ["is_waiting", "limited_pause", "retried", "waiting"]
+
+logger = logging.getLogger("celery.backends.base")
+
+T = TypeVar("T")
+
+
+class _Wait(NamedTuple):
+    backend: Any
+    deadline: float
+
+
+_wait: ContextVar[_Wait | None] = ContextVar("wait", default=None)
+
+
+@contextmanager
+def waiting(backend: Any, timeout: float | None) -> Iterator[Callable[[], float | None]]:
+    """A wait for results. Yields a function that returns the seconds that are left of it."""
+    deadline = math.inf if timeout is None else time.monotonic() + timeout
+    outer = _wait.get()
+    token = _wait.set(_Wait(backend, min(deadline, outer.deadline) if outer else deadline))
+    try:
+        yield lambda: None if timeout is None else max(0.0, deadline - time.monotonic())
+    finally:
+        _wait.reset(token)
+
+
+def is_waiting() -> bool:
+    return _wait.get() is not None
+
+
+def limited_pause(seconds: float, error: BaseException) -> float:
+    """The pause before a retry, cut to the end of the wait. Raises ``TimeoutError`` after that."""
+    wait = _wait.get()
+    if wait is None:
+        return seconds
+    left = wait.deadline - time.monotonic()
+    if left <= 0:
+        raise exceptions.TimeoutError("The operation timed out.") from error
+    return min(seconds, left)
+
+
+def retried(read: Callable[[], T]) -> T:
+    """Read from the engine's store; inside a wait, again while it is unavailable."""
+    wait = _wait.get()
+    if wait is None:
+        return read()
+
+    def pause(error: Exception, pauses: Iterator[float], count: int) -> float:
+        if not count:
+            logger.warning("Cannot read results, retrying: %s", error)
+        return limited_pause(next(pauses), error)
+
+    options = wait.backend.app.conf.get("result_backend_transport_options") or {}
+    policy = {**wait.backend.retry_policy, **(options.get("retry_policy") or {})}
+    errors = TransportUnavailable, OperationalError
+    answer: T = retry_over_time(read, errors, errback=pause, **policy)
+    return answer

@@ -1,0 +1,400 @@
+"""Run an engine worker for a Celery app, and report its events to the shim."""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from typing import Any, Protocol
+
+from celery._bridge.control.inspection import Inspection
+from celery._bridge.execution.custom_strategies import TakenJob, TakenJobs
+from celery._bridge.execution.dropped_tasks import report_dropped, report_skipped
+from taskmq import App, Config, Rate
+from taskmq.envelope import limits_of, load
+from taskmq.errors import MessageError, TransportError
+from taskmq.hooks import MOST_HELD
+from taskmq.pools.green import LIBRARIES, is_patched
+from taskmq.records import Dropped
+from taskmq.transport import Ack, DeadLetter, Delegate, Delivery, Nack, RetryLater, Settlement
+from taskmq.worker import Worker, WorkerHook, WorkerReport
+from taskmq_celery.execution.received_job import ANNOUNCED_HEADER, ReceivedJob
+from taskmq_celery.message import REVOKED_HEADER, limits
+from taskmq_celery.wire.mode import is_redis
+from taskmq_celery.wire.policy import at_most_once_tasks
+from taskmq_celery.wire.polling import check_interval, idle_interval, lease_settings
+
+from .engine import OWN_TASKS, close_engine, engine_for
+from .execution import run_job  # noqa: F401  # loaded before any fork, so that children share it
+
+__all__ = [
+    "MOST_HELD",
+    "POOLS",
+    "EngineWorker",
+    "WorkerObserver",
+    "WorkerPlan",
+    "WorkerReport",
+    "child_engine",
+    "lacks_patches",
+    "spec_of",
+]
+
+logger = logging.getLogger("celery.worker")
+
+RUN = (Ack, DeadLetter, Delegate, Nack, RetryLater)
+"""How a job ends that was started."""
+
+POOLS = {
+    "solo": "solo",
+    "threads": "threads",
+    "prefork": "processes",
+    "processes": "processes",
+    "eventlet": "eventlet",
+    "gevent": "gevent",
+    "custom": "threads",
+}
+"""The engine's pool for each of Celery's names."""
+
+
+PROCESSES = "processes"
+GREEN_LEASE = {"lease": 900.0}
+"""A greenlet renews the leases, so a task that never yields delays the renewal."""
+
+
+def spec_of(app: Any, skip: Collection[str] = ()) -> str:
+    """How a spawned child finds an app; see `taskmq.pools.processes.child_settings.spec_of`."""
+    from taskmq.pools.processes import child_settings  # that package needs Unix
+
+    return child_settings.spec_of(app, skip)
+
+
+def lacks_patches(pool: str) -> bool:
+    """Whether ``pool`` is a green pool that this process is not patched for."""
+    return pool in LIBRARIES and not is_patched(pool)
+
+
+@contextmanager
+def _quiet_engine() -> Iterator[None]:
+    """Hide the engine's log lines below WARNING, since Celery's own lines report the same."""
+    engine_logger = logging.getLogger("taskmq")
+    level = engine_logger.level
+    if level == logging.NOTSET and not logger.isEnabledFor(logging.DEBUG):
+        engine_logger.setLevel(logging.WARNING)
+    try:
+        yield
+    finally:
+        engine_logger.setLevel(level)
+
+
+@dataclass(frozen=True)
+class WorkerPlan:
+    """The worker's options, in Celery's terms. Durations are seconds."""
+
+    hostname: str
+    queues: Sequence[str]
+    concurrency: int
+    pool: str = "threads"
+    prefetch: int | None = None
+    """Most jobs held at once; ``None`` lets the engine adapt."""
+    most_taken: int = MOST_HELD
+    """Most jobs that the program may have at once of those that it sees to itself."""
+    start_retries: int | None = 0
+    """How often to try again if the store becomes unavailable during the start."""
+    settings: dict[str, Any] = field(default_factory=dict)
+    """Further fields of the engine's `taskmq.Config`."""
+
+
+class WorkerObserver(Protocol):
+    """Receives the notifications of an `EngineWorker`, in the thread that runs it."""
+
+    def on_ready(self) -> None:
+        """The worker is registered and about to take its first job."""
+
+    @property
+    def wants_received(self) -> bool:
+        """Whether `on_received` is needed. If not, arriving jobs are not decoded for it."""
+
+    def on_received(self, jobs: Sequence[ReceivedJob]) -> None:
+        """Jobs have arrived, in the order in which they will start."""
+
+    def on_dropped(self, task_id: str, task: str, reason: str) -> None:
+        """A job has ended without a run: ``expired``, ``revoked``, ``worker_lost`` and so on."""
+
+    @property
+    def refuses_some(self) -> bool:
+        """Whether `refuses` can be true for any job. It is called only then."""
+
+    def refuses(self, job: ReceivedJob) -> bool:
+        """Whether an arriving job must end as revoked instead of starting."""
+
+    @property
+    def takes(self) -> Collection[str]:
+        """The names of the tasks whose jobs the application handles itself."""
+
+    def on_taken(self, jobs: Sequence[TakenJob]) -> None:
+        """Jobs of the tasks in `takes` have arrived."""
+
+    def on_leaving(self, taken: int) -> None:
+        """The worker takes no more jobs. Gets the number that the application still holds; see
+        `EngineWorker.give_back`."""
+
+    def on_ended(self, names: Sequence[str], succeeded: Sequence[str]) -> None:
+        """Runs have been settled. Gets their task names, and the ids of those that succeeded."""
+
+    def on_stopped(self) -> None:
+        """No job is running any more."""
+
+    def before_fork(self) -> None:
+        """See `taskmq.hooks.WorkerHook.before_fork`."""
+
+    def on_child_message(self, job: ReceivedJob, message: bytes) -> None:
+        """See `taskmq.hooks.WorkerHook.on_child_message`."""
+
+    def on_soft_timeout(self, job: ReceivedJob, seconds: float) -> None:
+        """See `taskmq.hooks.WorkerHook.on_soft_timeout`."""
+
+    def on_child_start(self, index: int) -> None:
+        """In a child process, before its first job."""
+
+    def on_child_stop(self) -> None:
+        """In a child process, after its last."""
+
+
+def _with_idle_intervals(conf: Any, timing: dict[str, float]) -> dict[str, float]:
+    """Add the intervals that follow from ``polling_interval``."""
+    heartbeat = min(check_interval(conf), timing.get("lease", Config().lease) / 2)
+    return {"heartbeat_interval": heartbeat, **timing, "idle_interval": idle_interval(conf)}
+
+
+class EngineWorker:
+    """Runs the tasks of a Celery app. Nothing is opened before `run`.
+
+    Raises what `engine_for` raises: `taskmq.ConfigError`, `taskmq.TransportError`.
+    """
+
+    def __init__(self, celery_app: Any, plan: WorkerPlan, observer: WorkerObserver) -> None:
+        pool = POOLS.get(plan.pool, "threads")
+        if pool == PROCESSES and not engine_for(celery_app).transport.capabilities.shared:
+            pool = "threads"  # a child would publish into a store of its own
+            logger.info(
+                "Pool %s: the broker is local to this process, so tasks run in threads", plan.pool
+            )
+        celery_app.finalize(auto=True)
+        # A crash loses every at-most-once job that the worker holds: it holds only running ones.
+        prefetch = plan.concurrency if at_most_once_tasks(celery_app) else plan.prefetch
+        timing = lease_settings(celery_app.conf) or (GREEN_LEASE if pool in LIBRARIES else {})
+        if is_redis(celery_app.conf):
+            timing = _with_idle_intervals(celery_app.conf, timing)
+        self.engine = engine_for(
+            celery_app,
+            concurrency=plan.concurrency,
+            pool=pool,
+            **({} if prefetch is None else {"prefetch": prefetch}),
+            **timing,
+            metrics=os.environ.get("TASKMQ_METRICS") or celery_app.conf.get("taskmq_metrics"),
+            **plan.settings,
+        )
+        self.has_stopped = False
+        self._celery_app = celery_app
+        self._taken = TakenJobs(celery_app, self.engine)
+        self._hook = hook = _Hook(celery_app, self.engine, observer, self._taken, plan.hostname)
+        hook.most_taken = plan.most_taken
+        self._worker = self._taken.worker = Worker(
+            self.engine,
+            queues=list(plan.queues),
+            name=plan.hostname,
+            hook=hook,
+            start_retries=plan.start_retries,
+        )
+
+    def run(self) -> WorkerReport:
+        """Work until stopped."""
+        try:
+            with _quiet_engine():
+                return self._worker.run()
+        finally:
+            self.has_stopped = True
+
+    def close(self) -> None:
+        """Close the store."""
+        close_engine(self._celery_app)
+
+    @property
+    def inspection(self) -> Inspection:
+        """The worker's current state, for ``celery inspect``."""
+        return Inspection(self.engine, self._worker)
+
+    def purge(self) -> int:
+        """Delete the waiting jobs in the worker's queues and return their number."""
+        return sum(self.engine.transport.purge(queue) for queue in self._worker.queues)
+
+    def consume(self, queues: Sequence[str]) -> None:
+        """Take jobs from these queues from now on. From any thread."""
+        self._worker.consume(queues)
+
+    def announce(self, deliveries: Sequence[Delivery]) -> None:
+        """Tell the observer of jobs before they are handed to the pool. From any thread."""
+        try:
+            self._hook.announce(self._worker.name, deliveries)
+        except Exception:  # a handler of the program's must not end the consumer
+            logger.exception("Cannot report %d tasks as received", len(deliveries))
+
+    def limit(self, task: str, rate: Rate | None) -> None:
+        """Change a task's rate limit. Thread-safe."""
+        self._worker.limit(task, rate)
+
+    def limit_time(self, task: str, hard: float | None, soft: float | None) -> None:
+        """Set a task's time limits for jobs that have none. A soft limit above the hard one is
+        ignored. Thread-safe."""
+        hard, soft = limits((hard, soft))
+        self._worker.limit_time(task, soft, hard)
+
+    def restart_pool(self) -> None:
+        """Replace the child processes. From any thread."""
+        self._worker.restart_pool()
+
+    @property
+    def is_running_tasks(self) -> bool:
+        """Whether a task runs, in the pool or in the application's own strategy."""
+        return bool(self._worker.running() or len(self._taken))
+
+    def blocked_for(self) -> float:
+        """See `taskmq.worker.Worker.blocked_for`."""
+        return self._worker.blocked_for()
+
+    def hand_over(self) -> None:
+        """See `taskmq.worker.Worker.hand_over`. In an outage, the outcomes stay in a file."""
+        with suppress(TransportError):
+            self._worker.hand_over()
+
+    def give_back(self) -> None:
+        """Release the jobs that the application holds and has not settled. A stop waits until they
+        are settled or released. Thread-safe."""
+        self._taken.give_all_back()
+
+    def stop(self, within: float | None = None) -> None:
+        """Finish running jobs and release the others; after ``within`` seconds, release the running
+        ones too. Safe in a signal handler."""
+        self._worker.stop(within)
+
+    def stop_now(self) -> None:
+        """Abandon running jobs; another worker will run them again. Safe in a signal handler."""
+        self._worker.stop_now()
+
+
+def child_engine(celery_app: Any, observer: Any) -> App:
+    """The engine app of a spawned child. ``observer`` has `WorkerObserver`'s child methods."""
+    engine = engine_for(celery_app, pool=PROCESSES)
+    engine.add_hook(_ChildHook(observer))
+    return engine
+
+
+class _ChildHook(WorkerHook):
+    def __init__(self, observer: WorkerObserver) -> None:
+        self._observer = observer
+
+    def on_child_start(self, app: App) -> None:
+        if app.child_index is not None:
+            self._observer.on_child_start(app.child_index)
+            app.load()  # tasks that the child has just imported
+
+    def on_child_stop(self, app: App) -> None:
+        if app.child_index is not None:
+            self._observer.on_child_stop()
+
+
+class _Hook(_ChildHook):
+    def __init__(
+        self,
+        celery_app: Any,
+        engine: App,
+        observer: WorkerObserver,
+        taken: TakenJobs,
+        hostname: str,
+    ) -> None:
+        self._hostname = hostname
+        self._taken = taken
+        self._celery_app = celery_app
+        self._engine = engine
+        super().__init__(observer)
+
+    def on_ready(self, worker: Worker) -> None:
+        self._observer.on_ready()
+
+    def before_fork(self, app: App) -> None:
+        self._observer.before_fork()
+
+    def on_child_message(self, delivery: Delivery, message: bytes) -> None:
+        if job := self._received(self._hostname)(delivery):
+            self._observer.on_child_message(job, message)
+
+    def on_soft_timeout(self, delivery: Delivery, seconds: float) -> None:
+        if job := self._received(self._hostname)(delivery):
+            self._observer.on_soft_timeout(job, seconds)
+
+    def on_deliveries(self, worker: Worker, deliveries: Sequence[Delivery]) -> list[Delivery]:
+        observer = self._observer
+        wants, mark = observer.wants_received, REVOKED_HEADER.encode()
+        refuses = observer.refuses_some or any(mark in each.envelope for each in deliveries)
+        if not (refuses or wants):
+            return []
+        unpack: Callable[[Delivery], ReceivedJob | None] = self._received(worker.name)
+        jobs = [job for job in map(unpack, deliveries) if job]
+        if wants:
+            observer.on_received([job for job in jobs if not job.headers.get(ANNOUNCED_HEADER)])
+        return [job.delivery for job in jobs if observer.refuses(job)] if refuses else []
+
+    def announce(self, worker: str, deliveries: Sequence[Delivery]) -> None:
+        if self._observer.wants_received:
+            jobs = map(self._received(worker), deliveries)
+            self._observer.on_received([job for job in jobs if job])
+
+    def take(self, worker: Worker, deliveries: Sequence[Delivery]) -> list[Delivery]:
+        names = self._observer.takes
+        if not names:
+            return []
+        unpack = self._received(worker.name)
+        found = [job for job in map(unpack, deliveries) if job and job.name in names]
+        if found:
+            self._observer.on_taken(self._taken.take(found))
+        return [job.delivery for job in found]
+
+    def on_leaving(self, worker: Worker) -> None:
+        self._observer.on_leaving(len(self._taken))
+
+    def on_settled(self, worker: Worker, settlements: Sequence[Settlement]) -> None:
+        ran = [one for one in settlements if isinstance(one, RUN)]
+        names = [
+            name for one in ran if (name := limits_of(one.delivery.envelope)[0]) not in OWN_TASKS
+        ]
+        self._observer.on_ended(
+            names, [one.delivery.job_id for one in settlements if type(one) is Ack]
+        )
+        failed = [one.delivery for one in ran if type(one) in (DeadLetter, Nack)]
+        if steps := [one.job_id for one in failed if b'"workflow"' in one.envelope]:
+            report_skipped(self._celery_app, steps)
+
+    def on_dropped(self, worker: Worker, dropped: Sequence[Dropped]) -> None:
+        report_dropped(self._celery_app, [each.job_id for each in dropped])
+        for each in dropped:
+            self._observer.on_dropped(each.job_id, each.task, each.reason)
+        if lost := [each.job_id for each in dropped if each.reason == "worker_lost"]:
+            report_skipped(self._celery_app, lost)
+
+    def on_stop(self, worker: Worker, report: WorkerReport) -> None:
+        self._observer.on_stopped()
+
+    def _received(self, worker: str) -> Callable[[Delivery], ReceivedJob | None]:
+        def unpack(delivery: Delivery) -> ReceivedJob | None:
+            try:
+                envelope = load(delivery.envelope)
+                if envelope.task in OWN_TASKS:
+                    return None
+                return ReceivedJob(self._engine, delivery, envelope, worker)
+            except MessageError as error:  # the engine deals with it; there is nothing to tell
+                logger.warning("Cannot read job %s: %s", delivery.job_id, error)
+                return None
+
+        return unpack

@@ -1,0 +1,71 @@
+"""The shim imports its own modules with import statements, which the contracts and mypy can see."""
+
+import ast
+import importlib
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from taskmq_celery._moved_modules import MOVED
+
+SOURCE = Path(__file__).parents[2] / "taskmq_celery" / "src"
+IMPORTERS = {"import_module", "symbol_by_name", "__import__"}
+OURS = re.compile(r"(celery|taskmq|taskmq_celery)([.:]|$)")
+ALLOWED = {
+    "celery/__init__.py",  # Celery's lazy top-level names
+}
+
+
+def string_imports(source):
+    """The lines that import one of our modules by a literal, or by a constant that holds one."""
+    tree = ast.parse(source)
+    constants = {
+        target.id: node.value
+        for node in tree.body
+        if isinstance(node, ast.Assign)
+        for target in node.targets
+        if isinstance(target, ast.Name)
+    }
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Call) and ast.unparse(node.func).split(".")[-1] in IMPORTERS:
+            name = node.args[0]
+            name = constants.get(name.id, name) if isinstance(name, ast.Name) else name
+            texts = (each.value for each in ast.walk(name) if isinstance(each, ast.Constant))
+            if any(OURS.match(str(text)) for text in texts):
+                yield node.lineno
+
+
+def test_only_allowed_modules_import_ours_by_string():
+    found = {
+        str(path.relative_to(SOURCE))
+        for path in SOURCE.rglob("*.py")
+        if any(string_imports(path.read_text()))
+    }
+    assert found == ALLOWED
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "import_module('celery.app')",
+        "NAME = 'taskmq.worker:Worker'\nsymbol_by_name(NAME)",
+        "importlib.import_module(f'taskmq_celery.{name}')",
+    ],
+)
+def test_a_string_import_is_found(source):
+    assert any(string_imports(source))
+
+
+@pytest.mark.parametrize("old", [*MOVED, "taskmq_celery.results.meta"])
+def test_a_released_path_names_the_moved_module(old):
+    module = importlib.import_module(old)
+    assert module is sys.modules[module.__name__]
+    assert module.__name__ == MOVED.get(old, "celery._bridge.results.meta")
+
+
+@pytest.mark.parametrize("old", ["celery.app.context", "taskmq_celery.engine"])
+def test_a_released_path_works_as_the_first_import(old):
+    subprocess.run([sys.executable, "-c", f"import {old}"], check=True)
