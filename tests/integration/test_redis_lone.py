@@ -182,8 +182,8 @@ def test_the_short_way_leaves_and_says_the_same(
     fields: list[dict[str, Any]],
 ) -> None:
     jobs, client, found = [job(**each) for each in fields], Redis.from_url(redis_url), []
-    for name, is_lone in (("short", exchange.is_lone), ("long", lambda *_: False)):
-        monkeypatch.setattr(transport, "is_lone", is_lone)
+    for name, is_lone in (("short", exchange.may_use_fast_path), ("long", lambda *_: False)):
+        monkeypatch.setattr(transport, "may_use_fast_path", is_lone)
         side = Side(f"{redis_url}?namespace={name}", FakeClock(), jobs)
         answers = do(side)
         found.append(([_plainly(each) for each in answers], _content(client, name)))

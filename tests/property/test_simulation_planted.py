@@ -352,7 +352,7 @@ def _concurrent(limit: Limit) -> int:
 
 
 def a_rate_without_memory(patch: Patch) -> None:
-    patch.setattr(Gates, "_remember", lambda gates, gate, until: None)
+    patch.setattr(Gates, "_set_until", lambda gates, gate, until: None)
 
 
 def nobody_follows_who_leaves(patch: Patch) -> None:
@@ -360,7 +360,7 @@ def nobody_follows_who_leaves(patch: Patch) -> None:
 
 
 def nobody_presses_on(patch: Patch) -> None:
-    patch.setattr(Gates, "pressing", False)
+    patch.setattr(Gates, "has_urgent_lanes", False)
 
 
 def anybody_represents(patch: Patch) -> None:

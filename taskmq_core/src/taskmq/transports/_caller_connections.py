@@ -12,9 +12,9 @@ __all__ = ["driver_connection"]
 
 
 def driver_connection(connection: Any) -> Any:
-    """The driver's connection, in a transaction wherever a library manages those.
+    """The driver's connection. SQLAlchemy and Django connections are in a transaction afterwards.
 
-    Raises `ConfigError` for what is no connection, or one that commits by itself.
+    Raises `ConfigError` if the argument is not a connection, or is in autocommit mode.
     """
     if isinstance(connection, BridgedConnection):
         return connection

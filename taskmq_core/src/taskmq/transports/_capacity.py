@@ -13,22 +13,27 @@ from taskmq.model.limits import Capacity
 __all__ = ["DROPPED", "Room", "make_room"]
 
 DROPPED = "queue_full"
-"""Why a job is a dead letter that had to make room."""
+"""The dead-letter reason of a job that was dropped to make room."""
 
 
 class Room(Protocol):
-    """What a store knows of how full a queue is."""
+    """The operations that a store provides for capacity checks."""
 
     def depths(self, queue: str) -> tuple[int, int]:
         """How many jobs are ready, due ones included, and how many are delayed or held."""
 
     def drop(self, counts: Mapping[str, int]) -> None:
-        """Make dead letters of so many ready jobs of each queue: of the lowest priority first, then
-        the oldest. All at once, so that what one of them makes ready or revokes is none of them."""
+        """Dead-letter this many ready jobs of each queue: lowest priority first, then oldest first.
+
+        All are chosen before any is dropped, so side effects of one do not change the choice.
+        """
 
 
 def make_room(room: Room, batch: Iterable[Sealed]) -> bool:
-    """See to it that new jobs fit; whether others had to go. Raises `QueueFull`; then none did."""
+    """Make room for new jobs, and return whether any job was dropped.
+
+    Raises `QueueFull` without dropping anything if they cannot fit.
+    """
     capacities: dict[str, Capacity] = {}
     new: Counter[str] = Counter()
     for sealed in batch:

@@ -1,12 +1,12 @@
 """Fair scheduling between the keys of one line (a queue and a priority), for memory and SQLite.
 
-Start-time fair queueing: a job's *rank* is the virtual time at which its turn begins, and jobs are
-handed out by rank. A key's jobs follow each other at a distance of ``1 / weight``; the first of a
-key that had none begins at the present, which is the rank handed out last. So a job waits for at
-most one of each other key, however many these have, and nobody saves turns up.
+This is start-time fair queueing. A job's *rank* is the virtual time at which its turn starts, and
+jobs are reserved by rank. A key's jobs are ``1 / weight`` apart. The first job of an idle key
+starts at the line's virtual time (``present``), the highest rank served so far. So a job waits for
+at most one job of each other key, and an idle key earns no credit.
 
-A line has turns from its first job with a key on; jobs without one share the key ``""`` then. Those
-that were there before have rank 0, and go first. Lines without keys are plain queues.
+A line uses fair scheduling from its first job with a key. Jobs without a key then share the key
+``""``. Earlier jobs have rank 0 and go first. Lines without keys are FIFO.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from typing import NamedTuple, Protocol
 
 from taskmq.model.limits import Fair
 
-__all__ = ["NOBODY", "UNIT", "FairScheduler", "FairState", "Line", "Turn"]
+__all__ = ["DEFAULT_KEY", "UNIT", "FairScheduler", "FairState", "Line", "Turn"]
 
 UNIT = 1 << 20
-"""A turn of weight 1. Whole numbers, so that stores agree and nothing is rounded away."""
-NOBODY = Fair("")
+"""The length of a turn of weight 1. Integers keep the stores in agreement and avoid rounding."""
+DEFAULT_KEY = Fair("")
 
 
 class Line(NamedTuple):
@@ -29,7 +29,7 @@ class Line(NamedTuple):
 
 
 class Turn(NamedTuple):
-    """When a job's turn begins, and whose it is; ``None`` if nobody has to pay for it."""
+    """A job's virtual start time, the key that is charged (``None``: no key) and the charge."""
 
     rank: int
     key: str | None
@@ -41,15 +41,15 @@ class Turn(NamedTuple):
 
 
 class FairState(Protocol):
-    """What a store knows of its lines."""
+    """The fair scheduling state that a store keeps."""
 
     def present(self, line: Line) -> int | None:
-        """The highest rank that was handed out; ``None`` for a plain line."""
+        """The line's virtual time; ``None`` if it does not use fair scheduling."""
 
     def set_present(self, line: Line, rank: int) -> None: ...
 
     def served(self, line: Line, key: str) -> int:
-        """The end of the last turn that a key had; 0 if that is forgotten."""
+        """The end of the key's last served turn; 0 if there is no record of one."""
 
     def set_served(self, line: Line, key: str, end: int) -> None: ...
 
@@ -58,24 +58,24 @@ class FairState(Protocol):
 
 
 class FairScheduler:
-    """The lines during one operation on a store."""
+    """Assigns and charges turns during one operation on a store."""
 
-    def __init__(self, books: FairState) -> None:
-        self._state_index = books
+    def __init__(self, state: FairState) -> None:
+        self._state = state
         self._present: dict[Line, int | None] = {}
         self._next: dict[tuple[Line, str], int] = {}
 
     def enter(self, line: Line, fair: Fair | None) -> Turn | None:
         """The turn of a new job; ``None`` in a plain line."""
         if line not in self._present:
-            self._present[line] = self._state_index.present(line)
+            self._present[line] = self._state.present(line)
         present = self._present[line]
         if present is None:
             if fair is None:
                 return None
             present = self._present[line] = UNIT
-            self._state_index.set_present(line, present)
-        key, weight = (fair or NOBODY).key, (fair or NOBODY).weight
+            self._state.set_present(line, present)
+        key, weight = (fair or DEFAULT_KEY).key, (fair or DEFAULT_KEY).weight
         turn = Turn(max(present, self._start(line, key)), key, max(1, round(UNIT / weight)))
         self._next[line, key] = turn.end
         return turn
@@ -86,21 +86,21 @@ class FairScheduler:
 
     def _start(self, line: Line, key: str) -> int:
         if (line, key) not in self._next:
-            last = self._state_index.last(line, key)
+            last = self._state.last(line, key)
             self._next[line, key] = max(
-                self._state_index.served(line, key), 0 if last is None else last.end
+                self._state.served(line, key), 0 if last is None else last.end
             )
         return self._next[line, key]
 
     def serve(self, line: Line, turns: Iterable[Turn]) -> None:
-        """Jobs of a line are handed out."""
-        present = self._state_index.present(line) or 0
+        """Advance the line's virtual time and charge the keys of reserved jobs."""
+        present = self._state.present(line) or 0
         ends: dict[str, int] = {}
         for turn in turns:
             present = max(present, turn.rank)
             if turn.key is not None:
                 ends[turn.key] = max(turn.end, ends.get(turn.key, 0))
-        self._state_index.set_present(line, present)
+        self._state.set_present(line, present)
         for key, end in ends.items():
-            if end > self._state_index.served(line, key):
-                self._state_index.set_served(line, key, end)
+            if end > self._state.served(line, key):
+                self._state.set_served(line, key, end)

@@ -6,12 +6,11 @@ from collections.abc import Callable, Iterable
 
 from taskmq.envelope import Envelope, Sealed
 
-__all__ = ["all_plain", "is_free"]
+__all__ = ["all_plain", "is_unconstrained"]
 
 
-def is_free(sealed: Sealed) -> bool:
-    """Whether a job goes into its queue whatever else is there: it has no key, limit or turn, and
-    its queue no capacity."""
+def is_unconstrained(sealed: Sealed) -> bool:
+    """Whether a job has no key, limits or fair key, and its queue has no capacity."""
     envelope = sealed.envelope
     return not (
         envelope.key is not None
@@ -22,7 +21,7 @@ def is_free(sealed: Sealed) -> bool:
 
 
 def all_plain(batch: Iterable[Sealed], is_plain: Callable[[Sealed], bool]) -> bool:
-    """Whether no job waits for others and ``is_plain`` holds, which goes by the pattern alone."""
+    """Whether no job has dependencies and all are plain. Jobs with one pattern are checked once."""
     seen: Envelope | None = None
     for sealed in batch:
         if sealed.envelope.after:

@@ -19,7 +19,7 @@ class TokenListener:
 
     def __init__(self) -> None:
         self._tokens: queue.SimpleQueue[None] = queue.SimpleQueue()
-        self._calls: deque[Callable[[], None]] = deque()  # who takes one out calls it
+        self._calls: deque[Callable[[], None]] = deque()  # the thread that pops a callback calls it
 
     def clear(self) -> None:
         while not self._tokens.empty():
@@ -33,13 +33,13 @@ class TokenListener:
 
     def call_back(self, on_change: Callable[[], None]) -> bool:
         self._calls.append(on_change)
-        if not self._tokens.empty():  # a wake() before the line above has called nobody
+        if not self._tokens.empty():  # an earlier wake() has missed this callback
             self._call()
         return True
 
     def wake(self) -> None:
-        # One token is enough. Whoever signals has changed the store before, so if a clear() takes
-        # the token that is seen here, the look that follows the clear sees the change.
+        # One token is enough. The store changes before the signal, so if a clear() takes the token
+        # seen here, the read that follows the clear still sees the change.
         if self._tokens.empty():
             self._tokens.put(None)
         self._call()

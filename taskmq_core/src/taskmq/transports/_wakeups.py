@@ -10,29 +10,29 @@ __all__ = ["WakeupSocket"]
 
 
 class WakeupSocket:
-    """Ends another thread's wait for events, which watches it.
+    """A socket that another thread polls, so that `wake` ends its wait.
 
-    A pair of sockets, since Windows cannot wait for a pipe. Ringing a closed one does nothing.
+    It is a socket pair, since Windows cannot poll a pipe. Waking a closed one does nothing.
     """
 
     def __init__(self) -> None:
-        self._listening, self._ringing = socket.socketpair()
-        self._listening.setblocking(False)
-        self._ringing.setblocking(False)
-        for end in (self._listening, self._ringing):  # a listener may be dropped without a close
+        self._receiving, self._sending = socket.socketpair()
+        self._receiving.setblocking(False)
+        self._sending.setblocking(False)
+        for end in (self._receiving, self._sending):  # a listener may be dropped without a close
             weakref.finalize(self, end.close).atexit = False
 
     def fileno(self) -> int:
-        return self._listening.fileno()
+        return self._receiving.fileno()
 
     def wake(self) -> None:
         with contextlib.suppress(OSError):
-            self._ringing.send(b"!")
+            self._sending.send(b"!")
 
     def drain(self) -> None:
         with contextlib.suppress(OSError):
-            self._listening.recv(4096)
+            self._receiving.recv(4096)
 
     def close(self) -> None:
-        self._listening.close()
-        self._ringing.close()
+        self._receiving.close()
+        self._sending.close()

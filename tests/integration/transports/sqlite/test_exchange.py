@@ -113,7 +113,7 @@ def test_follower_that_asks_for_leadership_does_not_write(store: Store) -> None:
 def test_more_due_than_an_exchange_looks_after_is_due_at_once_again(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reserve, "TIDY_LIMIT", 10)
+    monkeypatch.setattr(reserve, "SWEEP_LIMIT", 10)
     now = store.clock.now()
     store.transport.enqueue(jobs(25, eta=now + 1))
     store.transport.enqueue(jobs(25, eta=now + 1, expires_at=now + 1))
@@ -132,7 +132,7 @@ def test_more_due_than_an_exchange_looks_after_is_due_at_once_again(
 def test_expired_jobs_of_the_top_level_neither_run_nor_hide_the_next(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reserve, "TIDY_LIMIT", 1)
+    monkeypatch.setattr(reserve, "SWEEP_LIMIT", 1)
     now = store.clock.now()
     store.transport.enqueue(jobs(3, queue="a", priority=5, expires_at=now + 1))
     store.transport.enqueue(jobs(2, queue="b"))
@@ -156,7 +156,7 @@ def test_success_leaves_a_small_row_and_no_envelope(store: Store) -> None:
 
 def test_envelopes_may_be_replaced_by_smaller_and_by_larger_ones(store: Store) -> None:
     """Small ones are in the rows of their jobs, large ones apart."""
-    small, large = "s", "l" * 2 * rows.MOST_IN_ROW
+    small, large = "s", "l" * 2 * rows.MAX_INLINE_BYTES
     texts = [small, large, small, large]
     first, *others = (job(id="a", args=_raw(text)) for text in texts)
     store.transport.enqueue([first, job(id="b", args=_raw(large))])

@@ -15,7 +15,7 @@ from taskmq.testing import FakeClock
 from taskmq.transport import Ack, DeadLetter, Delivery, Reservation, RetryLater
 from taskmq.transports.sqlite import SqliteTransport, from_url, patterns
 
-COUNT = 2 * patterns.FEWEST
+COUNT = 2 * patterns.MIN_JOBS
 FAILURE = Failure(type="ValueError", message="no")
 DAY = 86_400.0
 
@@ -73,7 +73,7 @@ def test_a_batch_has_one_pattern_and_rows_of_what_is_their_own(store: SqliteTran
 
 
 def test_few_jobs_and_large_ones_have_none(store: SqliteTransport) -> None:
-    few = batch(patterns.FEWEST - 1)
+    few = batch(patterns.MIN_JOBS - 1)
     large = batch(headers={"x": "x" * 2_000})
     store.enqueue(few)
     store.enqueue(large)

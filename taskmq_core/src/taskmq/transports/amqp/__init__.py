@@ -1,9 +1,8 @@
-"""The AMQP transport: RabbitMQ or another kombu broker delivers jobs, and a state store keeps
-them.
+"""The AMQP transport: a kombu broker such as RabbitMQ delivers jobs, and a state store keeps them.
 
 Read `delivery` first (one exchange), then `publisher` and `consumer` (the two sides of the broker),
-`topology` (what there is at the broker) and `notice` (the message). ``docs/reference/amqp.md`` says
-what users need to know.
+`topology` (the broker's exchanges and queues) and `notice` (the message). The user documentation is
+``docs/reference/amqp.md``.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ __all__ = ["from_url"]
 def from_url(url: str, *, clock: Clock) -> Transport:
     """The transport of a broker and a state store. docs/reference/amqp.md has the options.
 
-    Opens the state store; the broker is connected to when it is needed first. Raises `ConfigError`
+    Opens the state store, and connects to the broker on first use. Raises `ConfigError`
     and what the state store raises.
 
     >>> from_url("amqp://guest:guest@localhost/?state=sqlite:///jobs.db", clock=SystemClock())

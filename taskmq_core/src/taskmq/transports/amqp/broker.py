@@ -1,7 +1,6 @@
-"""One connection to the broker, with one channel: what kombu's transports have in common.
+"""One broker connection with one channel, over any of kombu's transports.
 
-Neither kombu nor py-amqp is safe to use from several threads: a link belongs to one thread, or to
-whoever holds its owner's lock.
+Neither kombu nor py-amqp is thread-safe: a link is used by one thread, or under its owner's lock.
 """
 
 from __future__ import annotations
@@ -26,18 +25,18 @@ from .options import GENERIC, Options
 __all__ = ["Broker", "Link"]
 
 TLS_NAMES = {"ca": "ca_certs", "cert": "certfile", "key": "keyfile"}
-UPWARDS = frozenset({"mongodb"})
-DOWNWARDS = frozenset({"redis", "rediss", "sentinel"})
-"""Of kombu's other transports those that have priorities, 0 to 9, of which the most urgent is 9, or
-0. Kombu itself does not say."""
-MOST_AT_ONCE = 512
-"""How many messages are taken from the socket before anything else is looked at."""
+NINE_IS_HIGHEST = frozenset({"mongodb"})
+ZERO_IS_HIGHEST = frozenset({"redis", "rediss", "sentinel"})
+"""The non-AMQP transports with priorities 0 to 9, by whether 9 or 0 is the most urgent. Kombu does
+not expose this."""
+MAX_DRAINED = 512
+"""The most messages read from the socket before other work is done."""
 STEP = 0.05
-"""Seconds for which a broker without a socket to watch is asked for messages, each time."""
+"""The timeout of each poll of a broker that has no socket to watch, in seconds."""
 
 
 class Broker:
-    """Opens links to the broker of some options."""
+    """Opens links to the configured broker."""
 
     def __init__(self, options: Options) -> None:
         self.options = options
@@ -49,10 +48,11 @@ class Broker:
         self._at = 0  # the one that answered last
 
     def open(self, *, heartbeat: float, on_blocked: Callable[[bool], None] | None = None) -> Link:
-        """Connect, where there are several brokers to the next that answers, from the one that
-        did last; each try is bounded by ``connect_timeout``. Raises whatever the driver raises.
+        """Connect to the first broker that answers, starting with the last one that did.
 
-        ``on_blocked`` hears when the broker stops to take messages (true), and when it goes on.
+        Each attempt is limited by ``connect_timeout``. Raises the driver's errors. ``on_blocked``
+        is called with true when the broker stops accepting messages, and with false when it
+        resumes.
         """
         first, count = self._at, len(self._urls)
         for turn in range(count):
@@ -91,7 +91,7 @@ class Broker:
 
     @property
     def delays(self) -> bool:
-        """Whether it can hold a message back: time to live and dead-letter exchange."""
+        """Whether the broker can delay a message, with a TTL and a dead-letter exchange."""
         return self.is_amqp
 
     @property
@@ -99,13 +99,13 @@ class Broker:
         """The most urgent priority of a message; 0 where there are none."""
         if self.is_amqp:
             return self.options.max_priority
-        return 9 if self._scheme in (*UPWARDS, *DOWNWARDS) else 0
+        return 9 if self._scheme in (*NINE_IS_HIGHEST, *ZERO_IS_HIGHEST) else 0
 
     def priority_of(self, priority: int) -> int:
-        """The engine's -9 to 9 as the broker counts, in order."""
+        """Map the engine's priorities, -9 to 9, onto the broker's scale."""
         top = self.top_priority
         level = max(0, min(top, round((priority + 9) * top / 18)))
-        return top - level if self._scheme in DOWNWARDS else level
+        return top - level if self._scheme in ZERO_IS_HIGHEST else level
 
     @property
     def _scheme(self) -> str:
@@ -129,8 +129,7 @@ def _check_known(options: Options) -> None:
 
 
 class Reader:
-    """Reads from a socket what is there, and gives it out in pieces: py-amqp asks for some ten
-    bytes at a time, nine times a message."""
+    """A read buffer for a socket. py-amqp reads about ten bytes at a time, nine times a message."""
 
     SIZE = 65_536
 
@@ -147,7 +146,7 @@ class Reader:
         return piece
 
     def __bool__(self) -> bool:
-        """Whether something is left."""
+        """Whether the buffer has unread data."""
         return self._start < len(self._data)
 
 
@@ -160,9 +159,9 @@ class Link:
         self._transport = connection.transport
         self._raw = self._transport.establish_connection()
         self._reader: Reader | None = None
-        self._granted: float | None = None
+        self._timeout: float | None = None
         if is_amqp:
-            self.grant(timeout)
+            self.set_timeout(timeout)
             self._read_ahead()
         try:
             self.channel = self._transport.create_channel(self._raw)
@@ -170,11 +169,11 @@ class Link:
             self.close()
             raise
 
-    def grant(self, seconds: float) -> None:
-        """Wait no longer than that for each answer from now on."""
-        if self._is_amqp and seconds != self._granted:
+    def set_timeout(self, seconds: float) -> None:
+        """Set the timeout for each later reply."""
+        if self._is_amqp and seconds != self._timeout:
             self._socket.settimeout(seconds)
-            self._granted = seconds
+            self._timeout = seconds
 
     def declare_queue(self, name: str, arguments: dict[str, Any]) -> None:
         """Declare a durable queue. A virtual host whose default type is quorum refuses priorities:
@@ -200,7 +199,7 @@ class Link:
     def publish(
         self, body: bytes, properties: dict[str, Any], exchange: str, routing_key: str
     ) -> None:
-        """Send a message that comes back (``basic_return``) where no queue takes it."""
+        """Send a mandatory message: it is returned (``basic_return``) if no queue accepts it."""
         priority, headers = properties.pop("priority", 0), properties.pop("headers", None)
         message = self.channel.prepare_message(
             body,
@@ -211,16 +210,19 @@ class Link:
             properties=properties,
         )
         if self._is_amqp:
-            # basic_publish would look for answers before each message, with a system call or five.
+            # basic_publish would poll for replies before each message, with up to five system
+            # calls.
             values = (0, exchange, routing_key, True, False)
             self.channel.send_method(spec.Basic.Publish, "Bssbb", values, message)
         else:
             self.channel.basic_publish(message, exchange=exchange, routing_key=routing_key)
 
     @contextlib.contextmanager
-    def gathered(self, count: int) -> Iterator[None]:
-        """Send the ``count`` messages that are published here in few packets: with one each, the
-        broker is woken by every message."""
+    def corked(self, count: int) -> Iterator[None]:
+        """Send the ``count`` messages published in this block in few packets.
+
+        With one packet each, every message would wake the broker.
+        """
         cork = getattr(socket, "TCP_CORK", None)  # Linux
         if not self._is_amqp or cork is None or count == 1:
             yield
@@ -236,15 +238,15 @@ class Link:
     # -- receiving ---------------------------------------------------------------------------
 
     def drain(self, timeout: float) -> None:
-        """Handle one message or answer; raises ``TimeoutError`` where none comes."""
+        """Handle one message or reply. Raises ``TimeoutError`` if none arrives."""
         self._transport.drain_events(self._raw, timeout=timeout)
 
     def drain_all(self, wakeup: int, timeout: float) -> None:
-        """Handle what comes, at least until ``timeout`` or until ``wakeup`` can be read."""
+        """Wait for input, ``timeout`` or a readable ``wakeup``, and handle what has arrived."""
         if not self._is_amqp:
             with contextlib.suppress(TimeoutError):
                 self.drain(min(timeout, STEP))
-                for _ in range(MOST_AT_ONCE):
+                for _ in range(MAX_DRAINED):
                     self.drain(0.001)
             return
         waiter = new_poll()
@@ -254,14 +256,14 @@ class Link:
             return
         reader = new_poll()
         reader.register(self._socket, POLLIN)
-        for _ in range(MOST_AT_ONCE):
+        for _ in range(MAX_DRAINED):
             if not self._has_pending() and not reader.poll(0):
                 return
             with contextlib.suppress(TimeoutError):
                 self._raw.blocking_read(self._kombu.connect_timeout)
 
     def heartbeat(self) -> None:
-        """Keep it alive, and notice that it is not. To be called twice in each interval."""
+        """Send heartbeats and detect missed ones. Call it twice per interval."""
         if self._is_amqp:
             self._raw.heartbeat_tick(rate=2)
 
@@ -271,11 +273,11 @@ class Link:
 
     def _read_ahead(self) -> None:
         stream = self._raw.transport
-        if callable(getattr(stream, "_quick_recv", None)):  # else it is slower, no more
+        if callable(getattr(stream, "_quick_recv", None)):  # otherwise reads are only slower
             stream._quick_recv = self._reader = Reader(stream._quick_recv)
 
     def _has_pending(self) -> bool:
-        """Whether more was read than was asked for, by us or by TLS."""
+        """Whether our buffer or the TLS layer has unread data."""
         if self._reader:
             return True
         pending = getattr(self._socket, "pending", None)
@@ -284,7 +286,7 @@ class Link:
     # -- ending ------------------------------------------------------------------------------
 
     def close(self) -> None:
-        """Say goodbye, briefly; errors do not matter any more."""
+        """Close gracefully, with a short timeout, ignoring errors."""
         if self._is_amqp:
             with contextlib.suppress(Exception):
                 self._socket.settimeout(1.0)
@@ -293,12 +295,12 @@ class Link:
         self.drop()
 
     def drop(self) -> None:
-        """Close the socket without a word."""
+        """Close the socket without the closing handshake."""
         with contextlib.suppress(Exception):
             self._raw.collect()
 
     def abandon(self) -> None:
-        """In a child process: let go of the descriptor; the connection is the parent's."""
+        """In a forked child, close only the descriptor: the connection is the parent's."""
         if not self._is_amqp:
             return
         with contextlib.suppress(Exception):

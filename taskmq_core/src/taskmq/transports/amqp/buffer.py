@@ -14,7 +14,7 @@ __all__ = ["Arrival", "NoticeBuffer"]
 
 
 class Arrival(NamedTuple):
-    """A message. ``link`` counts the connections: a tag is good for its own only."""
+    """A received message. ``link`` numbers its connection, the only one where ``tag`` is valid."""
 
     notice: Notice
     tag: Any
@@ -22,23 +22,23 @@ class Arrival(NamedTuple):
 
 
 class NoticeBuffer:
-    """Filled by the consumer's thread, emptied by exchanges. Each arrival is with one of them."""
+    """Filled by the consumer's thread and emptied by exchanges. An arrival has one owner."""
 
     def __init__(self) -> None:
         self.changed = threading.Condition()
-        """Notified of arrivals; the consumer's too, for what it tells those who wait for them."""
+        """Notified of arrivals, and of changes in the consumer's connection state."""
         self._arrivals: dict[str, deque[Arrival]] = {}
-        self._missing = 0  # until enough have come for the one who waits
+        self._missing = 0  # arrivals that the waiter still needs
 
     def put(self, arrival: Arrival) -> None:
         with self.changed:
             self._arrivals.setdefault(arrival.notice.queue, deque()).append(arrival)
             self._missing -= 1
-            if self._missing == 0:  # not for each one: that would switch threads every time
+            if self._missing == 0:  # notifying for each would switch threads every time
                 self.changed.notify_all()
 
     def put_back(self, arrivals: Sequence[Arrival]) -> None:
-        """They come first next time, in this order."""
+        """Return arrivals to the front of their queues, in this order."""
         with self.changed:
             for arrival in reversed(arrivals):
                 self._arrivals.setdefault(arrival.notice.queue, deque()).appendleft(arrival)
@@ -70,9 +70,11 @@ class NoticeBuffer:
     def wait(
         self, queues: Sequence[str], count: int, *, first: float, next_: float, longest: float
     ) -> bool:
-        """Wait for ``count`` arrivals, but no longer than ``first`` seconds for the first one,
-        ``next_`` (or twice that) without a further one, and ``longest`` in all; whether there are
-        any."""
+        """Wait for ``count`` arrivals, and return whether there are any.
+
+        The timeouts are ``first`` seconds for the first one, ``next_`` (up to twice that) for each
+        further one, and ``longest`` in total.
+        """
         ends = time.monotonic() + longest
         with self.changed:
             before = self.count(queues)

@@ -17,8 +17,8 @@ ORDER = (
 
 
 def capabilities_of(broker: Broker, state: Capabilities) -> Capabilities:
-    """Durability, sharing, limits and dependencies are those of the state store; the order is the
-    broker's. The store's wake-ups are still there where the broker has to be polled as well."""
+    """Durability, sharing, limits and dependencies come from the state store, ordering from the
+    broker. The store's wake-ups still work if the broker has to be polled."""
     return msgspec.structs.replace(
         state,
         global_priority=False,

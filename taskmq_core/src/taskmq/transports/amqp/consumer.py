@@ -1,10 +1,10 @@
-"""Receiving notices: one thread, with a connection of its own, for all exchanges of a transport.
+"""Receive notices in one thread with its own connection, for all exchanges of a transport.
 
-*Credit.* A queue is consumed while an exchange has room for its jobs, with a prefetch of that room
-(rounded up to a power of two, so that it changes seldom; twice that for many). The broker sends no
-more than that until they are acknowledged. When an exchange has got all it wanted and none follows
-at once, or when arrivals lie here unclaimed, the queue is not consumed any more. They go back to
-the broker, where others get them.
+A queue is consumed while an exchange has room for its jobs. The prefetch count ("credit") is that
+room, rounded up to a power of two so that it rarely changes, and doubled for large batches. The
+broker sends no more unacknowledged messages than that. The consumer is cancelled when an exchange
+was filled and no other follows at once, or when arrivals stay unclaimed. Its arrivals are then
+requeued for other workers.
 """
 
 from __future__ import annotations
@@ -32,30 +32,30 @@ __all__ = ["Consumer"]
 
 logger = logging.getLogger("taskmq.amqp")
 
-MOST_CREDIT = 1024
+MAX_CREDIT = 1024
 BATCH = 16
-"""From this room on the jobs are short, and the next batch is to come while one is claimed."""
+"""This much room implies short jobs, so the next batch is prefetched while one is claimed."""
 LINGER = 0.05
-"""Seconds for which the credit stays after an exchange that got all it wanted: the next is near."""
+"""Seconds to keep consuming after a filled exchange, since the next usually follows soon."""
 UNCLAIMED = 1.0
-"""Seconds after which arrivals that no exchange came for go back."""
+"""Seconds after which unclaimed arrivals are requeued."""
 FIRST_PAUSE, LONGEST_PAUSE = 0.1, 5.0
-"""Seconds before a connection is tried again: doubled each time, half of it at random."""
+"""The reconnect backoff in seconds. It doubles each time, with up to 50% jitter."""
 UNTIL_READY, UNTIL_CONSUMED = 2.0, 0.2
 """Seconds for which an exchange waits for the first connection, and for a queue to be consumed."""
 FIRST, AFTER_SOME, IN_ALL = 5, 0.15, 2.5
-"""Shares of ``patience``: for the first arrival of a connection, for the next one after some have
-come, and for all together."""
+"""Multiples of ``patience``: the wait for a connection's first arrival, for each further arrival,
+and in total."""
 
 
 @dataclass
 class Demand:
     credit: int
-    stand_down_at: float | None = None
+    cancel_at: float | None = None
 
 
 class Consumer:
-    """Holds what has arrived on ``buffer``. ``on_arrival`` is called with the name of the queue."""
+    """Collects arrivals in ``buffer``, and calls ``on_arrival`` with the name of the queue."""
 
     def __init__(self, broker: Broker, on_arrival: Callable[[str], None]) -> None:
         self._broker = broker
@@ -66,21 +66,21 @@ class Consumer:
         self.renew()
 
     def renew(self) -> None:
-        """Begin anew: at first, and in a child process."""
+        """Reset all state: at construction, and in a forked child."""
         if self._link is not None:
             self._link.abandon()
-        self._close_bell()
+        self._close_wakeup()
         self.buffer = NoticeBuffer()
         self.is_up = False
         self._link = None
-        self._number = 0  # of the link
+        self._number = 0  # counts the connections
         self._tags = Tags()
         self._thread: threading.Thread | None = None
         self._stop = threading.Event()
-        self._starting = True  # no connection has come about or failed yet
-        self._has_heard = False  # anything on this connection
-        self._quiet = False  # the broker was silent although the store had something
-        self._wrong: TransportError | None = None
+        self._starting = True  # the first connection attempt has not finished
+        self._has_received = False  # on this connection
+        self._quiet = False  # the broker was silent although the store had jobs
+        self._schema_error: TransportError | None = None
         self._demand: dict[str, Demand] = {}
         self._consumed: dict[str, int] = {}
         self._acks: deque[Arrival] = deque()
@@ -88,11 +88,11 @@ class Consumer:
     # -- exchanges ---------------------------------------------------------------------------
 
     def want(self, queues: Iterable[str], room: int) -> None:
-        """An exchange with room for so many jobs of these queues begins.
+        """Announce an exchange with ``room`` for jobs of these queues.
 
-        Raises `SchemaMismatch` where the broker has such a queue with other properties.
+        Raises `SchemaMismatch` if the broker has one of the queues with other properties.
         """
-        credit = min(MOST_CREDIT, 1 << (room - 1).bit_length())
+        credit = min(MAX_CREDIT, 1 << (room - 1).bit_length())
         if room >= BATCH:
             credit *= 2
         is_new = False
@@ -103,28 +103,30 @@ class Consumer:
                 is_new = is_new or consumed < credit or consumed > 4 * credit
             if self._thread is None and not self._stop.is_set():
                 self._start()
-        if self._wrong is not None:
-            raise self._wrong
+        if self._schema_error is not None:
+            raise self._schema_error
         if is_new:
-            self._ring()
+            self._wake_thread()
 
     def satisfied(self, queues: Iterable[str]) -> None:
-        """An exchange has got all it wanted."""
+        """Record that an exchange was filled."""
         at = time.monotonic() + LINGER
         with self.buffer.changed:
             for queue in queues:
                 if queue in self._demand:
-                    self._demand[queue].stand_down_at = at
-        self._ring()
+                    self._demand[queue].cancel_at = at
+        self._wake_thread()
 
     def done(self, arrivals: Iterable[Arrival]) -> None:
-        """The store knows better now: the broker may forget them."""
+        """Acknowledge these arrivals. The store now accounts for their jobs."""
         self._acks.extend(arrivals)
-        self._ring()
+        self._wake_thread()
 
     def await_arrivals(self, queues: Sequence[str], count: int, *, some: bool) -> bool:
-        """The store has something: wait until the broker sends it, or is silent; whether anything
-        is here. ``some``: other jobs are at hand and wait meanwhile."""
+        """Wait for messages about jobs that the store has, and return whether any arrived.
+
+        ``some``: other jobs are already reserved, so the wait is shorter.
+        """
         with self.buffer.changed:
             longest = UNTIL_READY if self._starting else UNTIL_CONSUMED
             self.buffer.changed.wait_for(lambda: self._is_ready(queues), longest)
@@ -132,9 +134,9 @@ class Consumer:
         if not self.is_up or self._quiet:
             return self.buffer.count(queues) > 0
         patience = self._broker.options.patience
-        if not self._has_heard:  # of a new connection the first message takes longer
+        if not self._has_received:  # a new connection's first message takes longer
             patience *= FIRST
-            self._has_heard = True
+            self._has_received = True
         has_arrivals = self.buffer.wait(
             queues,
             count,
@@ -146,19 +148,19 @@ class Consumer:
         return has_arrivals
 
     def _is_ready(self, queues: Sequence[str]) -> bool:
-        """Whether the broker knows that it may send, or nobody can tell it."""
+        """Whether the queues are being consumed, or the broker is unreachable."""
         if self.is_up:
             return all(queue in self._consumed for queue in queues)
         return not self._starting
 
     def close(self) -> None:
-        """Give everything back and end the connection."""
+        """Requeue all arrivals and close the connection."""
         self._stop.set()
-        self._ring()
+        self._wake_thread()
         thread, self._thread = self._thread, None
         if thread is not None:
             thread.join(5.0)
-            self._close_bell()
+            self._close_wakeup()
 
     # -- the thread --------------------------------------------------------------------------
 
@@ -167,7 +169,7 @@ class Consumer:
         self._thread = threading.Thread(target=self._run, name="taskmq-amqp", daemon=True)
         self._thread.start()
 
-    def _ring(self) -> None:
+    def _wake_thread(self) -> None:
         if (wakeup := self._wakeup) is not None:
             wakeup.wake()
 
@@ -189,7 +191,7 @@ class Consumer:
         self._number += 1
         self._tags = Tags()
         self._declared = Declared(self._topology, link)
-        if self._wrong is None and self._number > 1:
+        if self._schema_error is None and self._number > 1:
             logger.info("connected to the broker %s again", self._broker.where)
 
     def _serve(self) -> None:
@@ -198,9 +200,9 @@ class Consumer:
         heartbeat = self._broker.options.heartbeat
         beat_at = time.monotonic() + heartbeat / 3
         while not self._stop.is_set():
-            self._hear_bell()
+            self._drain_wakeup()
             self._acknowledge(link)
-            self._stand_down(link)
+            self._cancel_idle(link)
             self._consume(link)
             link.drain_all(
                 self._wakeup.fileno() if self._wakeup else -1, self._idle_time(heartbeat)
@@ -209,18 +211,18 @@ class Consumer:
                 link.heartbeat()
                 beat_at = time.monotonic() + heartbeat / 3
         self._acknowledge(link)
-        self._give_back(link, self.buffer.clear())
+        self._requeue(link, self.buffer.clear())
 
     def _failed(self, error: TransportError) -> None:
-        self._wrong = error if isinstance(error, SchemaMismatch) else None
+        self._schema_error = error if isinstance(error, SchemaMismatch) else None
         if self.is_up or self._starting:
             logger.warning("%s; jobs come from the state store meanwhile", error)
 
     def _disconnect(self) -> None:
-        """What had arrived comes again, to whoever is connected then."""
+        """Drop the connection and its arrivals, which the broker redelivers."""
         link, self._link = self._link, None
         with self.buffer.changed:
-            self.is_up = self._starting = self._quiet = self._has_heard = False
+            self.is_up = self._starting = self._quiet = self._has_received = False
             self._consumed.clear()
             self._acks.clear()
             self.buffer.clear()
@@ -254,7 +256,7 @@ class Consumer:
         if has_changed or not self.is_up:
             with self.buffer.changed:
                 self.is_up = True
-                self._wrong = None
+                self._schema_error = None
                 self.buffer.changed.notify_all()
 
     def _receive(self, link: Link, queue: str, message: Any) -> None:
@@ -267,11 +269,11 @@ class Consumer:
         if self._broker.is_amqp:
             self._tags.received(tag)
         self.buffer.put(Arrival(notice, tag, self._number))
-        self._quiet, self._has_heard = False, True
+        self._quiet, self._has_received = False, True
         with self.buffer.changed:
             demand = self._demand.get(queue)
-            if demand is not None and demand.stand_down_at is None:
-                demand.stand_down_at = time.monotonic() + UNCLAIMED
+            if demand is not None and demand.cancel_at is None:
+                demand.cancel_at = time.monotonic() + UNCLAIMED
         self._on_arrival(queue)
 
     def _acknowledge(self, link: Link) -> None:
@@ -289,13 +291,13 @@ class Consumer:
             for tag in tags:
                 link.channel.basic_ack(tag)
 
-    def _stand_down(self, link: Link) -> None:
+    def _cancel_idle(self, link: Link) -> None:
         now = time.monotonic()
         with self.buffer.changed:
             over = [
                 queue
                 for queue, demand in self._demand.items()
-                if demand.stand_down_at is not None and demand.stand_down_at <= now
+                if demand.cancel_at is not None and demand.cancel_at <= now
             ]
             for queue in over:
                 del self._demand[queue]
@@ -304,9 +306,9 @@ class Consumer:
                 link.channel.basic_cancel(queue)
                 with self.buffer.changed:
                     self._consumed.pop(queue)
-            self._give_back(link, self.buffer.clear(queue))
+            self._requeue(link, self.buffer.clear(queue))
 
-    def _give_back(self, link: Link, arrivals: Sequence[Arrival]) -> None:
+    def _requeue(self, link: Link, arrivals: Sequence[Arrival]) -> None:
         for arrival in arrivals:
             if arrival.link == self._number:
                 link.channel.basic_reject(arrival.tag, requeue=True)
@@ -317,19 +319,17 @@ class Consumer:
         longest = heartbeat / 3 if heartbeat else 60.0
         with self.buffer.changed:
             instants = [
-                demand.stand_down_at
-                for demand in self._demand.values()
-                if demand.stand_down_at is not None
+                demand.cancel_at for demand in self._demand.values() if demand.cancel_at is not None
             ]
         return max(0.0, min([longest, *(at - time.monotonic() for at in instants)]))
 
     # -- the wakeup ----------------------------------------------------------------------------
 
-    def _hear_bell(self) -> None:
+    def _drain_wakeup(self) -> None:
         if (wakeup := self._wakeup) is not None:
             wakeup.drain()
 
-    def _close_bell(self) -> None:
+    def _close_wakeup(self) -> None:
         wakeup, self._wakeup = self._wakeup, None
         if wakeup is not None:
             wakeup.close()

@@ -1,11 +1,9 @@
-"""Reserve jobs: claim those that the broker announced by id, and ask the state store for the
-rest.
+"""Reserve jobs: claim by id those that the broker announced, and ask the state store for the rest.
 
 Jobs that a settlement makes ready are announced to the broker after it commits.
 
-The fallback to the store makes this safe. A message that was lost or never sent, a job that became
-due, free or visible in the store with nobody there to send a message, a broker that is down: each
-costs an exchange a moment of waiting, and no job.
+The fallback to the store makes this safe. A lost or unsent message, a job that became ready without
+a message, or a broker outage costs an exchange a short wait, and never a job.
 """
 
 from __future__ import annotations
@@ -56,7 +54,7 @@ class Deliveries:
         self.by_message = 0
         """How many jobs were delivered because their message had come."""
         self.directly = 0
-        """How many the store gave without a message."""
+        """How many jobs were reserved from the store without a message."""
         self._state = state
         self._consumer = consumer
         self._publisher = publisher
@@ -90,10 +88,10 @@ class Deliveries:
                 elif not self._consumer.await_arrivals(
                     queues, rest.limit, some=bool(answer.deliveries)
                 ):
-                    return _together(answer, self._directly((), rest))
-                answer = _together(answer, self._claim((), rest, queues))
+                    return _merge(answer, self._directly((), rest))
+                answer = _merge(answer, self._claim((), rest, queues))
         except TransportError as error:
-            # What is settled and reserved already must be told; the next exchange has the error.
+            # Report what is already settled and reserved. The next exchange raises the error.
             logger.debug("reserved only some of the available jobs: %s", error)
         if _is_large(answer) and answer.waiting_priority is not None:
             answer = msgspec.structs.replace(answer, next_due_at=self._clock.now())
@@ -104,19 +102,18 @@ class Deliveries:
         return answer
 
     def announce(self, notices: Sequence[Notice]) -> None:
-        """Send messages for jobs that can be had again, if the broker takes them now."""
+        """Send messages for jobs that are available again, if the broker is accepting them."""
         if notices and self._consumer.is_up:
             self._publisher.offer(notices, self.delay_from())
 
     def delay_from(self) -> float | None:
-        """The time from which the broker counts delays; ``None`` where it must not, because a test
-        has its own time."""
+        """The time from which broker delays count; ``None`` with an injected clock."""
         return self._clock.now() if isinstance(self._clock, SystemClock) else None
 
     # -- claiming ----------------------------------------------------------------------------
 
     def _directly(self, settlements: Sequence[Settlement], wanted: Reservation) -> Exchange:
-        """Reserve what the store gives without a message."""
+        """Reserve from the store without a message."""
         answer = self._state.exchange(settlements, wanted)
         self.directly += len(answer.deliveries)
         if wanted.jobs is None:
@@ -126,15 +123,17 @@ class Deliveries:
     def _take_readied(
         self, answer: Exchange, wanted: Reservation, queues: Sequence[str]
     ) -> Exchange:
-        """Where the broker has brought nothing that waits here: go on with what these settlements
-        made ready, without a message. So a chain costs its steps no way to the broker and back."""
+        """If no message is buffered, reserve the jobs that these settlements made ready.
+
+        That saves each step of a chain a round trip through the broker.
+        """
         rest = _rest(wanted, answer)
         ready = [job for job in answer.readied if job.queue in queues]
         if not ready or rest.limit < 1 or _is_large(answer) or self._consumer.buffer.count(queues):
             return answer
         ready.sort(key=lambda job: -job.priority)  # stable
         named = [job.job_id for job in ready[: rest.limit]]
-        return _together(answer, self._directly((), msgspec.structs.replace(rest, jobs=named)))
+        return _merge(answer, self._directly((), msgspec.structs.replace(rest, jobs=named)))
 
     def _claim(
         self, settlements: Sequence[Settlement], wanted: Reservation, queues: Sequence[str]
@@ -151,11 +150,11 @@ class Deliveries:
             raise
         self.by_message += len(answer.deliveries)
         if arrivals:
-            self._let_go(arrivals, wanted, answer)
+            self._acknowledge(arrivals, wanted, answer)
         return answer
 
     def _keep_early(self, arrivals: Sequence[Arrival]) -> list[Arrival]:
-        """Those that are due; the others wait at the broker again, or here if it is not long."""
+        """The due arrivals. The others are delayed at the broker again, or here if due soon."""
         now = self._clock.now()
         early = [each.notice for each in arrivals if (each.notice.due or now) > now]
         if not early:
@@ -171,9 +170,13 @@ class Deliveries:
         self._early.keep([notice for notice in early if id(notice) not in sent])
         return [each for each in arrivals if (each.notice.due or now) <= now]
 
-    def _let_go(self, arrivals: Sequence[Arrival], wanted: Reservation, answer: Exchange) -> None:
-        """Acknowledge what was delivered, and what the store had other plans for: it comes back by
-        the store. What there was no room for stays here."""
+    def _acknowledge(
+        self, arrivals: Sequence[Arrival], wanted: Reservation, answer: Exchange
+    ) -> None:
+        """Acknowledge the arrivals whose jobs were reserved or refused by the store.
+
+        The store delivers refused jobs later. Arrivals that did not fit stay in the buffer.
+        """
         got = {delivery.job_id for delivery in answer.deliveries}
         if len(got) < wanted.limit and not is_full(answer.deliveries):
             self._consumer.done(arrivals)
@@ -188,10 +191,10 @@ class Deliveries:
         self._consumer.done(each for each in arrivals if id(each) not in keep)
         self._consumer.buffer.put_back(kept)
 
-    # -- what settlements bring back ---------------------------------------------------------
+    # -- announcements after settlements -----------------------------------------------------
 
     def _announce(self, settlements: Sequence[Settlement], answer: Exchange) -> None:
-        """Send messages for what can be had because of these settlements, but was not reserved."""
+        """Send messages for the unreserved jobs that these settlements made available."""
         if not settlements or not self._consumer.is_up:
             return
         now = self._clock.now()
@@ -204,13 +207,13 @@ class Deliveries:
 
 
 def _notice_of(job: Readied, now: float) -> Notice:
-    """For one that waits for nothing any more. The store's clock may be another one than ours."""
+    """The notice for a readied job. The store's clock may differ from ours."""
     due = job.visible_at if job.visible_at - now >= SHORTEST_DELAY else None
     return Notice(job.job_id, job.queue, job.priority, due)
 
 
 def _notices_of(settlement: Settlement, now: float) -> Iterator[Notice]:
-    """For a job that goes back to its queue, and for those that are added."""
+    """The notices for a requeued job, or for the jobs that a settlement spawned."""
     delivery = settlement.delivery
     match settlement:
         case Release():
@@ -244,8 +247,8 @@ def _rest(reservation: Reservation, answer: Exchange) -> Reservation:
     return msgspec.structs.replace(reservation, limit=limit, quotas=quotas)
 
 
-def _together(first: Exchange, second: Exchange) -> Exchange:
-    """The answers of two steps as that of one."""
+def _merge(first: Exchange, second: Exchange) -> Exchange:
+    """Merge the results of two exchanges."""
     return msgspec.structs.replace(
         second,
         settled=first.settled,

@@ -11,7 +11,7 @@ from .notice import Notice
 __all__ = ["Early"]
 
 MOST = 10_000
-"""A queue. What is beyond that comes from the store when it is due."""
+"""Per queue. Further jobs are reserved from the store when they are due."""
 
 
 class Early:
@@ -29,7 +29,7 @@ class Early:
                     heapq.heappush(kept, (notice.due, notice.job))
 
     def take(self, queues: Sequence[str], now: float, limit: int) -> list[str]:
-        """Those that are due, at most ``limit`` of a queue."""
+        """Remove and return the due job ids, at most ``limit`` per queue."""
         if not self._by_queue:
             return []
         with self._lock:

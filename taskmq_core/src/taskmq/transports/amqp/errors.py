@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ssl
 
-from amqp import exceptions as said
+from amqp import exceptions as amqp_errors
 
 from taskmq.errors import SchemaMismatch, TransportError, TransportUnavailable
 
@@ -16,17 +16,17 @@ ACCESS = (
 )
 ANSWERS: tuple[tuple[type[BaseException], type[TransportError], str], ...] = (
     (
-        said.PreconditionFailed,
+        amqp_errors.PreconditionFailed,
         SchemaMismatch,
         "has this queue or exchange with other properties ({error}); use the options that it was "
         "made with, another namespace, or delete it: the jobs are in the state store",
     ),
-    (said.AccessRefused, TransportUnavailable, ACCESS),
-    (said.NotAllowed, TransportUnavailable, ACCESS),
-    (said.ConnectionForced, TransportUnavailable, "closed the connection ({error})"),
-    (said.ResourceLocked, TransportUnavailable, "has this queue in exclusive use ({error})"),
-    (said.NotFound, TransportUnavailable, "cannot find a queue or exchange ({error})"),
-    (said.AMQPError, TransportUnavailable, "failed ({error})"),
+    (amqp_errors.AccessRefused, TransportUnavailable, ACCESS),
+    (amqp_errors.NotAllowed, TransportUnavailable, ACCESS),
+    (amqp_errors.ConnectionForced, TransportUnavailable, "closed the connection ({error})"),
+    (amqp_errors.ResourceLocked, TransportUnavailable, "has this queue in exclusive use ({error})"),
+    (amqp_errors.NotFound, TransportUnavailable, "cannot find a queue or exchange ({error})"),
+    (amqp_errors.AMQPError, TransportUnavailable, "failed ({error})"),
     (ssl.SSLError, TransportUnavailable, "cannot be reached by TLS ({error})"),
     (TimeoutError, TransportUnavailable, "did not answer in time"),
     (ConnectionRefusedError, TransportUnavailable, "refuses connections; is it running?"),
@@ -35,7 +35,7 @@ ANSWERS: tuple[tuple[type[BaseException], type[TransportError], str], ...] = (
 
 
 def translate(error: BaseException, where: str) -> TransportError:
-    """The error of the port that stands for any error of the broker; never raises.
+    """The taskmq error for a broker error. Never raises.
 
     ``where`` names the broker, without a password.
     """
@@ -48,7 +48,7 @@ def translate(error: BaseException, where: str) -> TransportError:
 
 
 def _text(error: BaseException) -> str:
-    """One line, however much the driver says."""
+    """The error's text, on one line."""
     text = str(getattr(error, "reply_text", None) or error) or type(error).__name__
     code = getattr(error, "reply_code", None)
     return " ".join(f"{code} {text}".split() if code else text.split())

@@ -1,6 +1,6 @@
 """Reset connections and threads in a child after ``os.fork()``.
 
-Fork hooks are a matter of the process and cannot be taken back, hence the state of this module.
+Fork hooks are global and cannot be removed, hence the module state.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ __all__ = ["Renewable", "watch"]
 
 class Renewable(Protocol):
     def renew(self) -> None:
-        """Begin anew: no other thread exists."""
+        """Reset all state: no other thread exists."""
 
 
 _watched: weakref.WeakSet[Renewable] = weakref.WeakSet()

@@ -1,9 +1,8 @@
 """Wake a worker on a broker message or a change in the state store.
 
-A message is the first to say that there is a job. What never becomes a message (a limit that is
-free again, a dependency that is met, a queue that is resumed, the end of a job) wakes through the
-state store's own listener; for a moment after that we wait for a message that may belong to it, so
-that the broker decides who gets the job.
+New jobs are announced by messages. Changes without a message (a freed limit, a met dependency, a
+resumed queue, the end of a job) arrive through the state store's listener. After such a wake-up the
+listener briefly waits for a matching message, so that the broker decides which worker gets the job.
 """
 
 from __future__ import annotations
@@ -17,11 +16,11 @@ from taskmq.transport import Listener
 __all__ = ["AmqpListener"]
 
 BROKER_WAIT = 0.02
-"""Seconds in which the message should follow that belongs to a change of the store."""
+"""Seconds to wait for the message that may follow a change in the store."""
 
 
 class AmqpListener:
-    """A `taskmq.transport.Listener` for one waiting thread, around one of the state store."""
+    """A `taskmq.transport.Listener` for one waiting thread. It wraps the state store's listener."""
 
     def __init__(
         self, inner: Listener, queues: Sequence[str], on_close: Callable[[AmqpListener], None]
@@ -30,11 +29,11 @@ class AmqpListener:
         self._inner = inner
         self._on_close = on_close
         # Its put may be called by a signal handler that interrupts any other call on it.
-        self._news: SimpleQueue[None] = SimpleQueue()
+        self._signals: SimpleQueue[None] = SimpleQueue()
 
     def clear(self) -> None:
         self._inner.clear()
-        while not self._news.empty():
+        while not self._signals.empty():
             self._take(0.0)
 
     def wait(self, timeout: float | None) -> bool:
@@ -43,16 +42,16 @@ class AmqpListener:
             return False
         left = BROKER_WAIT if ends is None else min(BROKER_WAIT, ends - time.monotonic())
         if self._take(max(0.0, left)):
-            self._news.put(None)  # it stays signalled until clear()
+            self._signals.put(None)  # it stays signalled until clear()
         return True
 
     def call_back(self, on_change: Callable[[], None]) -> bool:
-        return False  # the wait is for two things, one after the other
+        return False  # `wait` has two stages, which a callback cannot express
 
     def wake(self) -> None:
         """Also called when a message has come."""
-        if self._news.empty():
-            self._news.put(None)
+        if self._signals.empty():
+            self._signals.put(None)
         self._inner.wake()
 
     def close(self) -> None:
@@ -61,7 +60,7 @@ class AmqpListener:
 
     def _take(self, timeout: float) -> bool:
         try:
-            self._news.get(timeout=timeout)
+            self._signals.get(timeout=timeout)
         except Empty:
             return False
         return True

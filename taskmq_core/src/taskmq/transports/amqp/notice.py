@@ -2,7 +2,7 @@
 
     {"job": "01J…", "queue": "mail", "priority": 5, "due": 1767225600.0}
 
-It is a hint. Whether the job may run says the store, which is asked for it by id.
+It is only a hint. The store decides whether the job may run, when the job is claimed by id.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ CONTENT_TYPE = "application/vnd.taskmq.notice+json"
 
 
 class Notice(msgspec.Struct, frozen=True, omit_defaults=True):
-    """One job that can be had in a queue, from ``due`` (epoch seconds) on."""
+    """A job that is available in a queue from ``due`` (epoch seconds)."""
 
     job: str
     queue: str
@@ -26,7 +26,7 @@ class Notice(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def notice_of(envelope: Envelope, now: float) -> Notice:
-    """For a job that waits for no other one."""
+    """The notice for a job without dependencies."""
     due = envelope.eta if envelope.eta is not None and envelope.eta > now else None
     return Notice(envelope.id, envelope.queue, envelope.priority, due)
 
@@ -41,7 +41,7 @@ def dump(notice: Notice) -> bytes:
 
 
 def load(body: bytes | str) -> Notice | None:
-    """A notice from its wire form; ``None`` for somebody else's message."""
+    """Decode a notice; ``None`` for a message that taskmq did not send."""
     try:
         return _decode(body)
     except (msgspec.DecodeError, UnicodeError):

@@ -16,9 +16,9 @@ from taskmq.support.validation import nearest
 __all__ = ["GENERIC", "Options", "parse", "without_password"]
 
 GENERIC = "kombu+"
-"""Begins the scheme of any other broker that kombu knows."""
+"""The scheme prefix of any other broker that kombu supports."""
 FORWARDED = "transport."
-"""Begins the name of an option that goes to kombu's transport as it is."""
+"""The prefix of options that are passed to kombu's transport unchanged."""
 AMQP = ("amqp", "amqps")
 QUEUE_TYPES = ("classic", "quorum")
 KNOWN = (
@@ -45,7 +45,7 @@ class Options:
     """Where broker and state are, and how they are used. Durations are seconds."""
 
     broker: str
-    """The URL for kombu, without our options; several of AMQP with ``;`` between them."""
+    """The URL for kombu, without our options. Several AMQP URLs are separated by ``;``."""
     state: str
     """The URL of the transport that has the jobs."""
     namespace: str = "taskmq"
@@ -53,7 +53,7 @@ class Options:
     max_priority: int = 10
     """``x-max-priority`` of classic queues; 0: without priorities."""
     queue_expires: float | None = None
-    """The broker deletes queues that nobody used for so long."""
+    """The broker deletes queues that are unused for this long."""
     publish_timeout: float = 5.0
     connect_timeout: float = 5.0
     heartbeat: float = 10.0
@@ -79,7 +79,7 @@ class Options:
 
     @property
     def where(self) -> str:
-        """The broker for people, without a password."""
+        """The broker's URL for messages, without a password."""
         return without_password(self.broker)
 
 
@@ -189,7 +189,7 @@ def _seconds(shown: str, name: str, given: dict[str, str], least: float) -> floa
 
 
 def _value(text: str) -> object:
-    """An option of kombu: a number where it is one."""
+    """Convert a kombu option to a number or boolean if it is one."""
     for kind in (int, float):
         try:
             return kind(text)

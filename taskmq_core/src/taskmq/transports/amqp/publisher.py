@@ -1,8 +1,8 @@
-"""Sending notices: in batches, confirmed by the broker, in bounded time.
+"""Publish notices in batches, with publisher confirms and a timeout.
 
-One link for all threads of the process, under a lock. It has no heartbeats, for nobody reads from
-it between two batches; whether it still works shows a probe before a batch, where the last answer
-is not a second old.
+All threads of the process share one link, under a lock. It has no heartbeats, because nothing reads
+from it between batches. Instead, it is probed before a batch if its last reply is over a second
+old.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ __all__ = ["Publisher"]
 logger = logging.getLogger("taskmq.amqp")
 
 TRANSIENT = 1
-"""How messages are delivered: the store has the job. What a broker that restarts has forgotten
-comes from there, and one that writes messages to its disk keeps each submit waiting for that."""
+"""The delivery mode. The store has the job, so messages lost in a broker restart do no harm, and
+persistent messages would make each submit wait for the disk."""
 WINDOW = 2_000
-"""How many messages are sent before an answer is waited for."""
+"""The most messages sent before waiting for confirms."""
 FRESH = 1.0
-"""Seconds for which an answer of the broker shows that it takes messages."""
+"""Seconds for which a reply shows that the broker is accepting messages."""
 UNREAD = 256
-"""How many answers may wait to be read, where nobody waits for them."""
-LEAVE_ALONE = 5.0
-"""Seconds without a further try, after a failure, of what may as well not be sent."""
+"""The most confirms that `Publisher.offer` leaves unread."""
+FAILURE_BACKOFF = 5.0
+"""Seconds after a failure in which optional messages are not attempted."""
 
 
 class Publisher:
@@ -50,7 +50,7 @@ class Publisher:
         self.renew()
 
     def renew(self) -> None:
-        """Begin anew: at first, and in a child process."""
+        """Reset all state: at construction, and in a forked child."""
         if self._link is not None:
             self._link.abandon()
         self._lock = threading.Lock()
@@ -87,7 +87,7 @@ class Publisher:
             self._send(link, declared, notices, now, deadline)
             self._confirm(link, deadline)
             self._answered_at = time.monotonic()
-            if self._returned:  # somebody deleted a queue
+            if self._returned:  # a queue was deleted
                 again = [each for each in notices if each.queue in self._returned]
                 for queue in self._returned:
                     declared.forget(queue)
@@ -96,8 +96,10 @@ class Publisher:
                 self._confirm(link, deadline)
 
     def offer(self, notices: Sequence[Notice], now: float | None) -> bool:
-        """Send notices that may as well be lost, and mostly wait for no answer; false if they are
-        not sent, and then it is not tried again for a while."""
+        """Send optional notices, usually without waiting for confirms.
+
+        Returns false if they were not sent. It then makes no further attempt for a while.
+        """
         if self.has_failed:
             return False
         try:
@@ -120,7 +122,7 @@ class Publisher:
     @property
     def has_failed(self) -> bool:
         """Whether it failed a moment ago."""
-        return time.monotonic() - self._failed_at < LEAVE_ALONE
+        return time.monotonic() - self._failed_at < FAILURE_BACKOFF
 
     def purge(self, queue: str) -> None:
         """Delete the messages of a queue, if the broker can be reached."""
@@ -147,14 +149,14 @@ class Publisher:
         try:
             link = self._link or self._connect()
             assert self._declared is not None  # noqa: S101  # made with the link
-            link.grant(left(self._timeout))
+            link.set_timeout(left(self._timeout))
             yield link, self._declared, deadline
         except Exception as error:
             self._failed_at = time.monotonic()
             self._disconnect(Link.drop)
             raise translate(error, self._broker.where) from error
         except BaseException:
-            self._disconnect(Link.drop)  # interrupted: nobody knows where
+            self._disconnect(Link.drop)  # interrupted in an unknown state
             raise
         finally:
             self._lock.release()
@@ -197,7 +199,7 @@ class Publisher:
         for lifetime in {step for step in steps if step is not None}:
             declared.delay(lifetime)
         for start in range(0, len(notices), WINDOW):
-            with link.gathered(len(notices)):
+            with link.corked(len(notices)):
                 for notice, step in zip(
                     notices[start : start + WINDOW], steps[start : start + WINDOW], strict=True
                 ):
@@ -225,7 +227,7 @@ class Publisher:
         }
 
     def _probe(self, link: Link, deadline: float) -> None:
-        """A message to nobody: the broker confirms it if it takes messages at all."""
+        """Send an unroutable message, which the broker confirms if it is accepting messages."""
         if not self._broker.is_amqp:
             return
         self._sent += 1
@@ -257,7 +259,7 @@ class Publisher:
             )
         return f"the broker {where} did not confirm messages within {seconds}"
 
-    # -- what the broker says ----------------------------------------------------------------
+    # -- broker callbacks --------------------------------------------------------------------
 
     def _on_ack(self, tag: int, multiple: bool) -> None:
         if multiple:

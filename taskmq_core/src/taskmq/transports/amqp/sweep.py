@@ -1,9 +1,9 @@
 """Decide when to poll the state store even though the broker is delivering.
 
-A job that is ready and has no message (whoever was to send it was killed in between, or the broker
-lost it) comes directly as soon as an exchange has room left. While the broker has a backlog, none
-has. So one exchange in ten, and no more than one a second, takes what the store would give without
-a broker: what is most urgent, and the oldest of that.
+A ready job may have no message, because its sender was killed or the broker lost it. It is reserved
+directly once an exchange has room left, but that never happens while the broker has a backlog. So
+one exchange in ten, at most one a second, reserves from the store alone: highest priority first,
+then oldest first.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from taskmq.clock import Clock
 __all__ = ["Sweep"]
 
 EVERY = 1.0
-"""Seconds for which the broker alone may fill exchanges, while the store has more."""
+"""Seconds for which the broker alone may fill exchanges while the store has more jobs."""
 SHARE = 10
-"""How many at least it may fill: with long jobs there are few in a second."""
+"""The fewest exchanges between two polls. With long jobs, a second has only a few."""
 
 
 class Sweep:
-    """Since when, and how many, exchanges have been filled without a look at what else there is."""
+    """Tracks how long, and how often, exchanges were filled without polling the store."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -34,7 +34,7 @@ class Sweep:
         self._filled[key] = since, count + 1
 
     def done(self, queues: Iterable[str]) -> None:
-        """The store gave what it had, or had nothing else."""
+        """The store was polled, or had no other jobs."""
         self._filled.pop(frozenset(queues), None)
 
     def is_due(self, queues: Iterable[str]) -> bool:

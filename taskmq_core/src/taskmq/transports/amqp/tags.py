@@ -9,7 +9,7 @@ __all__ = ["Tags"]
 
 
 class Tags:
-    """Delivery tags of one channel: they come in order and are acknowledged in any."""
+    """The delivery tags of one channel. They arrive in order and are acknowledged in any order."""
 
     def __init__(self) -> None:
         self._open: deque[int] = deque()
@@ -22,7 +22,7 @@ class Tags:
         self._over.add(tag)
 
     def acknowledge(self, tags: Iterable[int]) -> list[tuple[int, bool]]:
-        """What to send: (tag, whether it stands for all before it as well)."""
+        """The acks to send, as (tag, multiple)."""
         new = set(tags)
         self._over |= new
         last = None

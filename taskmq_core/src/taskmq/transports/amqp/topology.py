@@ -6,7 +6,7 @@
     NS.delay.S     queue                messages live S seconds, then go to NS with their own key;
                                         deleted by the broker when it has been idle for long enough
 
-Everything is declared by whoever needs it first, always with the same properties.
+Each is declared on first use by any process, always with the same properties.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from .broker import Broker, Link
 __all__ = ["LONGEST_DELAY", "SHORTEST_DELAY", "Declared", "Topology", "delay_step"]
 
 SHORTEST_DELAY = 1.0
-"""Seconds. What is due sooner is sent at once; whoever gets it keeps it in mind."""
+"""Seconds. A notice that is due sooner is sent at once, and its receiver holds it."""
 LONGEST_DELAY = 3600.0
-"""What is due later makes the way several times."""
+"""Longer delays pass through the delay queues several times."""
 STEPS = 4
 """Delay queues between one power of two and the next: a delay is cut by a fifth at most."""
 DELAY_IDLE = 120.0
@@ -30,8 +30,8 @@ DELAY_IDLE = 120.0
 
 
 def delay_step(seconds: float) -> float | None:
-    """The lifetime of the delay queue for a message that is due in so many seconds: never longer,
-    and at least four fifths. ``None``: not worth it.
+    """The TTL of the delay queue for a message that is due in ``seconds``: never longer, and at
+    least four fifths of it. ``None`` if the delay is too short.
 
     >>> delay_step(100.0)
     96.0
@@ -64,7 +64,7 @@ class Topology:
         link.channel.queue_bind(queue=name, exchange=self.exchange, routing_key=queue)
 
     def declare_delay(self, link: Link, step: float) -> None:
-        """Make the delay queue of so many seconds, or let it live on."""
+        """Declare the delay queue with this TTL, or renew its expiry."""
         name = f"{self.delay_exchange}.{step:g}"
         self._declare_exchange(link, self.delay_exchange, "headers")
         arguments = {
@@ -77,7 +77,7 @@ class Topology:
         link.channel.queue_bind(queue=name, exchange=self.delay_exchange, arguments=binding)
 
     def _declare_exchange(self, link: Link, name: str, type_: str) -> None:
-        # With queues that expire, an exchange goes with the last of them.
+        # If queues expire, the exchange is deleted with the last of them.
         temporary = self._options.queue_expires is not None
         link.channel.exchange_declare(
             exchange=name, type=type_, durable=True, auto_delete=temporary
@@ -96,8 +96,7 @@ class Topology:
 
 
 class Declared:
-    """What was declared over one link, and when; names are declared again after a while only where
-    they can expire."""
+    """The queues declared over one link. Delay queues are redeclared before they expire."""
 
     def __init__(self, topology: Topology, link: Link) -> None:
         self._topology = topology

@@ -87,7 +87,7 @@ class AmqpTransport:
         return capabilities_of(self._broker, known_capabilities(self.state))
 
     def renew(self) -> None:
-        """In a child process: connections and threads of its own."""
+        """Give a forked child its own connections and threads."""
         self._lock = threading.Lock()
         self._publisher.renew()
         self._consumer.renew()
@@ -97,9 +97,9 @@ class AmqpTransport:
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         """See `taskmq.transport.Producer.enqueue`.
 
-        Whether the broker takes messages is found out before anything is stored: an error means
-        that nothing was, within ``publish_timeout``. With ``without_broker=store`` jobs are stored
-        nevertheless. If the broker fails in between, they are stored and run a little later.
+        The broker is checked before anything is stored, so an error, raised within
+        ``publish_timeout``, means that nothing was. With ``without_broker=store`` the jobs are
+        stored anyway. If the broker fails after the check, they are stored and run a little later.
         """
         if not sealed:
             return []
@@ -110,8 +110,8 @@ class AmqpTransport:
         return answers
 
     def enqueue_within(self, sealed: Sequence[Sealed], connection: object) -> list[Enqueued]:
-        """Where the state store can. No message is sent, for nobody here hears of the commit: the
-        state store wakes the workers, which take the jobs from it."""
+        """Requires a transactional state store. No message is sent, since the commit is not visible
+        here: the state store wakes the workers, which reserve the jobs from it."""
         if not isinstance(self.state, TransactionalProducer):
             raise ConfigError(
                 f"{without_password(self._options.state)} cannot enqueue on a connection of yours"
@@ -176,7 +176,7 @@ class AmqpTransport:
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
     ) -> Listener:
-        """Wakes with a message for one of the queues, and with what the state store tells."""
+        """Wakes on a message for one of the queues, and on the state store's notifications."""
         inner = self.state.listen(queues, jobs, kinds)
         if not queues:
             return inner
@@ -223,8 +223,7 @@ class AmqpTransport:
         return self.state.stats(queues)
 
     def purge(self, queue: str) -> int:
-        """Deletes the messages as well, if the broker can be reached; what is left of them finds no
-        job."""
+        """Also deletes the messages, if the broker is reachable. Leftover messages are ignored."""
         purged = self.state.purge(queue)
         if purged and not self._publisher.has_failed:
             self._publisher.purge(queue)
@@ -267,7 +266,7 @@ class AmqpTransport:
     def surrender(self, name: str, owner: str) -> bool:
         return self.state.surrender(name, owner)
 
-    # -- what people decide ------------------------------------------------------------------
+    # -- pauses ------------------------------------------------------------------------------
 
     def pause(self, queue: str, *, by: str, reason: str = "") -> bool:
         return self.state.pause(queue, by=by, reason=reason)
@@ -307,8 +306,10 @@ class AmqpTransport:
 
 
 def _notices(sealed: Sequence[Sealed], answers: Sequence[Enqueued], now: float) -> list[Notice]:
-    """For those that can be had, now or later. A repeated call sends them again: it may be repeated
-    because they were not sent."""
+    """The notices for jobs without dependencies.
+
+    A repeated enqueue sends them again, since the first attempt may have failed to.
+    """
     return [
         notice_of(one.envelope, now)
         for one, answer in zip(sealed, answers, strict=True)

@@ -1,6 +1,6 @@
 """Track dependencies between jobs.
 
-All walks are loops over a list of jobs still to look at: a chain of 100,000 needs no stack.
+Traversals use a work list instead of recursion, so a chain of 100,000 jobs needs no stack.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from taskmq.transport import MOST_READIED
 from .job import Edge, Job
 from .store import Store
 
-__all__ = ["delegate", "join", "link", "restore", "spread"]
+__all__ = ["delegate", "join", "link", "propagate", "restore"]
 
 LOST = TERMINAL - {JobState.SUCCEEDED}
 
@@ -29,22 +29,23 @@ def link(store: Store, added: Iterable[Job], now: float) -> None:
             store.dependents.setdefault(dependency, []).append(job.id)
     ended = _Ended()
     for job in waiting:
-        # All of them, also once it is skipped because of one: it may wait again.
+        # Check every edge even after the job is skipped, since a replay may make it wait again.
         for dependency in job.edges:
             _update_dependent(store, store.jobs[dependency], job, ended, now)
         _walk(store, ended, now)
 
 
-def spread(store: Store, jobs: Iterable[Job], now: float, result: Payload | None = None) -> None:
-    """Jobs ended (or are deleted, which is no success either): tell those that wait for them, and
-    those that wait for these. ``result`` is handed over, by those that succeeded."""
+def propagate(store: Store, jobs: Iterable[Job], now: float, result: Payload | None = None) -> None:
+    """Update the direct and indirect dependents of jobs that have ended or are being deleted.
+
+    Deletion counts as a failure. ``result`` is the result of a job that succeeded.
+    """
     ended = _Ended((job, result) for job in jobs)
     _walk(store, ended, now)
 
 
 def restore(store: Store, job: Job, now: float) -> None:
-    """A job is out of the dead letters: whoever waits takes it into account again, and what was
-    skipped because of it waits again."""
+    """After a replay, make the dependents wait for the job again, including skipped ones."""
     restored = [job]
     while restored:
         returned = restored.pop()
@@ -60,8 +61,10 @@ def restore(store: Store, job: Job, now: float) -> None:
 
 
 def join(store: Store, job: Job, spawned: Iterable[str], now: float) -> None:
-    """Whoever waits for a job waits for what it has spawned, too; for one that has delegated to
-    it, those do that wait for that."""
+    """Make the dependents of a job also wait for the jobs that it has spawned.
+
+    If a dependent has delegated to the job, that dependent's own dependents wait instead.
+    """
     ids = [job_id for job_id in spawned if job_id in store.jobs]
     spawners, joined = [job], list[Job]()
     while spawners:
@@ -80,14 +83,13 @@ def join(store: Store, job: Job, spawned: Iterable[str], now: float) -> None:
                     store.dependents.setdefault(job_id, []).append(dependent.id)
     ended = _Ended()
     for dependent in joined:
-        for job_id in ids:  # which may have ended: skipped as soon as it was stored, for instance
+        for job_id in ids:  # it may have ended, for example by being skipped when stored
             _update_dependent(store, store.jobs[job_id], dependent, ended, now)
     _walk(store, ended, now)
 
 
 def delegate(store: Store, job: Job, to: str, now: float) -> None:
-    """Let a job wait for another one, to end as that does; for one that is not there it waits no
-    longer."""
+    """Make a job wait for another and take over its outcome. It is skipped if that is missing."""
     job.edges, job.pending = {to: Edge()}, 1
     job.run_if, job.delegated_to, job.expires_at = "succeeded", to, None
     store.move(job, Event.DELEGATE, now)
@@ -95,7 +97,7 @@ def delegate(store: Store, job: Job, to: str, now: float) -> None:
         link(store, [job], now)
     else:
         store.move(job, Event.DEPENDENCY_FAILED, now)
-        spread(store, [job], now)
+        propagate(store, [job], now)
 
 
 _Ended = deque[tuple[Job, Payload | None]]
@@ -112,7 +114,7 @@ def _walk(store: Store, ended: _Ended, now: float) -> None:
 
 
 def _update_dependent(store: Store, job: Job, dependent: Job, ended: _Ended, now: float) -> None:
-    """A dependent is new: this one may have ended before."""
+    """Update a new dependent of a job that may already have ended."""
     if job.state in TERMINAL and not dependent.edges[job.id].met:
         _take(store, job, job.result, dependent, dependent.edges[job.id], ended, now)
 
@@ -126,7 +128,7 @@ def _take(
     ended: _Ended,
     now: float,
 ) -> None:
-    """One that is waited for has ended; what that means for who waits."""
+    """Update a dependent after one of its dependencies has ended."""
     has_succeeded, is_waiting = job.state is JobState.SUCCEEDED, dependent.state is JobState.WAITING
     if not has_succeeded and (dependent.run_if == "succeeded" or not is_waiting):
         if is_waiting:
@@ -143,7 +145,7 @@ def _take(
         return
     if dependent.delegated_to:
         store.move(dependent, Event.FORWARD, now)
-        dependent.keep(result)
+        dependent.store_success(result)
         ended.append((dependent, result))
     elif dependent.run_if == "failed" and not _has_lost(dependent):
         store.move(dependent, Event.DEPENDENCY_FAILED, now)
@@ -173,7 +175,7 @@ def _has_lost(job: Job) -> bool:
 
 
 def _can_never_run(store: Store, job: Job) -> bool:
-    """Whether something that a skipped job needs cannot come any more, or nothing is lost."""
+    """Whether a skipped job stays skipped: it has a ``run_if``, or a dependency is still lost."""
     if job.run_if != "succeeded":
         return True
     found = ((store.jobs.get(id), edge) for id, edge in job.edges.items() if not edge.met)

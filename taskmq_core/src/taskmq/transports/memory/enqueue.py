@@ -1,4 +1,4 @@
-"""Storing a batch of jobs: all of them, or none."""
+"""Store a batch of jobs atomically."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ __all__ = ["check", "enqueue"]
 
 
 class _Plan(msgspec.Struct):
-    """What a batch would change. Nothing is touched until all of it was found acceptable."""
+    """The changes that a batch would make. Nothing is stored until all of it is validated."""
 
     jobs: dict[str, Sealed] = {}
     keys: dict[str, Key] = {}
@@ -67,9 +67,9 @@ class MemoryRoom:
     def drop(self, counts: Mapping[str, int]) -> None:
         jobs = [job for queue, count in counts.items() for job in self._lowest(queue, count)]
         for job in jobs:
-            job.forfeit()
+            job.refund_turn()
             job.dead_reason = DROPPED
-        terminal_states.give_up_all(self._store, jobs, self._now)
+        terminal_states.dead_letter_all(self._store, jobs, self._now)
         refill(self._store, self._now)
 
     def _lowest(self, queue: str, count: int) -> list[Job]:
@@ -109,14 +109,14 @@ def _accept(store: Store, plan: _Plan, sealed: Sealed, now: float) -> Enqueued:
         key = Key(envelope.id, fingerprint(envelope), now + envelope.key_ttl)
         held = plan.keys.get(envelope.key) or store.keys.get(envelope.key)
         if held is not None and now < held.until:
-            _refuse_another(envelope, key, held)
+            _check_fingerprint(envelope, key, held)
             return Enqueued(held.job_id, created=False)
         plan.keys[envelope.key] = key
     plan.jobs[envelope.id] = sealed
     return Enqueued(envelope.id, created=True)
 
 
-def _refuse_another(envelope: Envelope, key: Key, held: Key) -> None:
+def _check_fingerprint(envelope: Envelope, key: Key, held: Key) -> None:
     if key.fingerprint != held.fingerprint:
         raise IdempotencyConflict(
             f"key {envelope.key!r} is in use by job {held.job_id} with another task or other "

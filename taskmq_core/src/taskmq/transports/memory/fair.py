@@ -17,14 +17,14 @@ __all__ = ["FairIndex", "MemoryFairState"]
 
 
 class FairIndex:
-    """What is remembered of lines and keys."""
+    """The fair scheduling state of all lines and keys."""
 
     def __init__(self) -> None:
         self.present: dict[Line, int] = {}
         self.served: defaultdict[Line, dict[str, int]] = defaultdict(dict)
         self.turns: defaultdict[tuple[Line, str], list[tuple[int, str]]] = defaultdict(list)
-        """Heaps, the last turn first; with entries of jobs that are gone."""
-        self._forgotten: dict[Line, int] = {}  # up to which present
+        """Heaps with the last turn first. They may have entries of deleted jobs."""
+        self._pruned_at: dict[Line, int] = {}  # the virtual time of the last pruning
 
     def enter(self, job: Job) -> None:
         """Remember the turn of a job."""
@@ -32,13 +32,13 @@ class FairIndex:
             line = Line(job.queue, job.priority)
             heapq.heappush(self.turns[line, job.turn.key], (-job.turn.rank, job.id))
 
-    def forget_served(self) -> None:
-        """Drop what makes no difference any more, where that may have become more."""
+    def prune_served(self) -> None:
+        """Drop the ``served`` entries that their line's virtual time has passed."""
         for line, present in self.present.items():
-            if self._forgotten.get(line) != present:
+            if self._pruned_at.get(line) != present:
                 served = self.served[line]
                 self.served[line] = {key: end for key, end in served.items() if end > present}
-                self._forgotten[line] = present
+                self._pruned_at[line] = present
 
 
 class MemoryFairState:

@@ -21,7 +21,7 @@ __all__ = ["Departure", "GateIndex", "MemoryGateState", "open_gates", "refill"]
 
 
 class Departure(NamedTuple):
-    """A job runs no longer, or will not run. ``refunded``: it was let pass, but has not started."""
+    """A job that stopped running or will not run. ``refunded``: admitted, but never started."""
 
     limits: Sequence[Limit]
     queue: str
@@ -30,18 +30,18 @@ class Departure(NamedTuple):
 
 
 class GateIndex:
-    """The jobs that have a gate, by where they stand."""
+    """The running, held and representative jobs of each gate."""
 
     def __init__(self) -> None:
         self.running: defaultdict[str, set[str]] = defaultdict(set)
         self.held: dict[Lane, Ordered[float]] = {}  # in store order
         self.representatives: defaultdict[Lane, list[tuple[int, str]]] = defaultdict(list)
-        """By place, and sorted."""
-        self.lanes: defaultdict[str, set[Lane]] = defaultdict(set)  # those with either
+        """Sorted by `Job.place`."""
+        self.lanes: defaultdict[str, set[Lane]] = defaultdict(set)  # with held or representatives
         self.until: dict[str, float] = {}
 
     def place(self, job: Job) -> None:
-        """Enter a job that has a gate."""
+        """Index a job that has a gate."""
         gate = job.gate or ""
         lane = Lane(gate, job.queue, job.priority)
         if job.state is JobState.RUNNING:
@@ -54,7 +54,7 @@ class GateIndex:
             self.lanes[gate].add(lane)
 
     def remove(self, job: Job) -> None:
-        """Strike a job out. Its gate, state, queue and priority must be what they were."""
+        """Undo `place`. Call it before changing the job's gate, state, queue or priority."""
         gate = job.gate or ""
         lane = Lane(gate, job.queue, job.priority)
         if job.state is JobState.RUNNING:
@@ -109,7 +109,7 @@ class MemoryGateState:
     def lanes(self, gate: str) -> list[Lane]:
         return sorted(self._index.lanes.get(gate, ()))
 
-    def hasten(self, gate: str, visible_at: float) -> None:
+    def bring_forward(self, gate: str, visible_at: float) -> None:
         lanes = self._index.lanes.get(gate, ())
         names = [name for lane in lanes for _, name in self._index.representatives.get(lane, ())]
         for job in [self._store.jobs[name] for name in names]:
@@ -118,7 +118,7 @@ class MemoryGateState:
 
     def promote(self, lane: Lane, count: int, visible_at: float | None) -> None:
         for _ in range(min(count, len(self._index.held[lane]))):
-            self._store.let_go(lane, self._now, visible_at)
+            self._store.promote_first(lane, self._now, visible_at)
 
 
 def open_gates(store: Store, now: float) -> Gates:
@@ -127,7 +127,7 @@ def open_gates(store: Store, now: float) -> Gates:
 
 
 def refill(store: Store, now: float) -> None:
-    """Let others take the place of those that have departed."""
+    """Promote held jobs to replace the departed ones."""
     departures, store.departures = store.departures, []
     if departures:
         gates = open_gates(store, now)

@@ -23,7 +23,7 @@ MAX_DETAIL = 500
 
 
 class Edge(msgspec.Struct, gc=False):
-    """What one dependency has handed over. Owned by the dependent."""
+    """The outcome of one dependency, stored in the dependent."""
 
     met: bool = False
     result: Payload | None = None
@@ -44,11 +44,11 @@ class Job(msgspec.Struct, kw_only=True, gc=False):
     eta: float | None
     key: str | None
     workflow: str | None
-    edges: dict[str, Edge]  # by the id of what it waits for
+    edges: dict[str, Edge]  # by dependency id
     pending: int  # edges that are not met
     run_if: RunIf
     fail_fast: bool
-    # what a replacement envelope brings
+    # Fields from the envelope, which a retry or replay may replace
     data: bytes = b""
     task: str = ""
     queue: str = ""
@@ -59,7 +59,7 @@ class Job(msgspec.Struct, kw_only=True, gc=False):
     store_result: bool = True
     result_ttl: float = 0.0
     limits: tuple[Limit, ...] = ()
-    # what happens to it
+    # Fields that change as the job runs
     delegated_to: str | None = None
     attempt: int = 1
     deliveries: int = 0
@@ -84,11 +84,11 @@ class Job(msgspec.Struct, kw_only=True, gc=False):
     history: list[HistoryEntry] = []
     turn: Turn | None = None  # in a line that has turns
     held: bool = False
-    gate: str | None = None  # whose lane it is in, or runs behind; see `taskmq.transports._gates`
+    gate: str | None = None  # its lane's gate, or the one it runs under; see `_gates`
 
     @classmethod
     def new(cls: type[J], sealed: Sealed, sequence: int, now: float) -> J:
-        """A job as it is stored first."""
+        """A newly enqueued job."""
         envelope = sealed.envelope
         edges = {dependency.job: Edge() for dependency in envelope.after}
         job = cls(
@@ -110,7 +110,7 @@ class Job(msgspec.Struct, kw_only=True, gc=False):
         return job
 
     def describe(self, envelope: Envelope, data: bytes) -> None:
-        """Take over what the envelope says, except what a job keeps for life."""
+        """Copy the replaceable fields from an envelope."""
         if (self.queue, self.priority) != (envelope.queue, envelope.priority):
             self.turn = None
         self.data = data
@@ -125,11 +125,11 @@ class Job(msgspec.Struct, kw_only=True, gc=False):
         self.limits = envelope.limits
 
     def earliest(self, now: float) -> float:
-        """When it may run, as far as its ``eta`` is concerned."""
+        """The earliest time at which its ``eta`` lets it run."""
         return now if self.eta is None else max(now, self.eta)
 
-    def note(self, event: Event, now: float, detail: str = "") -> None:
-        """Enter into the history how the current attempt ended."""
+    def add_history(self, event: Event, now: float, detail: str = "") -> None:
+        """Append the end of the current attempt to the history."""
         entry = HistoryEntry(
             at=now,
             event=event.value,
@@ -139,16 +139,16 @@ class Job(msgspec.Struct, kw_only=True, gc=False):
         )
         self.history = [*self.history, entry][-MAX_HISTORY:]
 
-    def keep(self, result: Payload | None) -> None:
-        """It has succeeded, and will not run again."""
+    def store_success(self, result: Payload | None) -> None:
+        """Store the result of a success, and drop the data that was needed only to run."""
         self.result = result if self.store_result else None
         self.failure = None
         self.data = b""
         for edge in self.edges.values():
             edge.result = edge.loss = None
 
-    def begin_again(self, now: float) -> None:
-        """Out of the dead letters: as new, but for its history and its place."""
+    def reset_for_replay(self, now: float) -> None:
+        """Reset a dead letter for a replay, keeping its history and position."""
         self.attempt, self.deliveries, self.reclaims, self.yields = 1, 0, 0, 0
         self.started_at = self.finished_at = self.worker = None
         self.failure = self.dead_reason = None
@@ -176,14 +176,14 @@ class Job(msgspec.Struct, kw_only=True, gc=False):
             losses=losses or None,
         )
 
-    def forfeit(self) -> None:
-        """It never ran: its key has nothing to pay for."""
+    def refund_turn(self) -> None:
+        """Do not charge the fair key of a job that never ran."""
         if self.turn is not None:
             self.turn = self.turn._replace(key=None)
 
     @property
     def place(self) -> int:
-        """Where it stands among ready jobs: by its turn, then in store order."""
+        """Its sort key among ready jobs: by rank, then in store order."""
         return self.sequence if self.turn is None else (self.turn.rank << 64) + self.sequence
 
     @property
@@ -192,7 +192,7 @@ class Job(msgspec.Struct, kw_only=True, gc=False):
         return next((limit for limit in self.limits if self.held and limit.gate == self.gate), None)
 
     def record(self, held: Held | None = None) -> JobRecord:
-        """What readers see."""
+        """The job's public record."""
         return JobRecord(
             id=self.id,
             task=self.task,

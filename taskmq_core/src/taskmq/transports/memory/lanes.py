@@ -27,7 +27,7 @@ class Lanes:
         self.expiring = Ordered[float]()  # by expires_at
 
     def place(self, job: Job, now: float) -> None:
-        """Put a job where its state and its time say."""
+        """Index a job by its state and visibility."""
         if job.held:
             self.held.put(job.id, job.sequence)
         elif job.state in READY_STATES:
@@ -48,7 +48,7 @@ class Lanes:
             self.expiring.put(job.id, job.expires_at)
 
     def remove(self, job: Job) -> None:
-        """Take a job out of every lane. Its queue and priority must still be what they were."""
+        """Remove a job from every lane. Call it before changing its queue or priority."""
         if job.priority in self.ready:
             self.ready[job.priority].discard(job.id)
         for lane in (

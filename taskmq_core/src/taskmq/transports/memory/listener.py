@@ -38,7 +38,7 @@ class Signals:
                     del subscribers[name]
 
     def queue_changed(self, name: str) -> None:
-        """There may be something to reserve in a queue, or an earlier time to look again."""
+        """A queue may have a new ready job or an earlier deadline."""
         for listener in self._by_queue.get(name, ()):
             listener.wake()
 

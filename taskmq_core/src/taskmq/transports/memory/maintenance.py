@@ -29,15 +29,15 @@ def maintain(store: Store, now: float, limit: int) -> MaintenanceReport:
         reclaimed += reclaim(store, queue, now, limit - len(reclaimed))
     dropped = dropped_of(reclaimed)  # before some of the others expire
     expired = drop_expired(store, queues, now, limit)
-    forsaken = [store.jobs[id] for id in store.parked.due(now, limit)]
-    for job in forsaken:
+    parked_too_long = [store.jobs[id] for id in store.parked.due(now, limit)]
+    for job in parked_too_long:
         job.dead_reason = job.parked_reason or "parked"
-    terminal_states.give_up_all(store, forsaken, now)
-    dropped += dropped_of([*expired, *forsaken])
+    terminal_states.dead_letter_all(store, parked_too_long, now)
+    dropped += dropped_of([*expired, *parked_too_long])
     past = [store.jobs[id] for id in store.finished.due(now, limit)]
     for job in past:
         terminal_states.discard(store, job, now)
-    store.fair.forget_served()
+    store.fair.prune_served()
     for name in [name for name, held in store.leases.items() if held.until <= now]:
         del store.leases[name]
     ended_keys = store.key_ends.due(now, limit)
@@ -46,7 +46,7 @@ def maintain(store: Store, now: float, limit: int) -> MaintenanceReport:
     return MaintenanceReport(
         reclaimed=len(reclaimed),
         expired=len(expired),
-        dead=len(forsaken) + sum(job.dead_reason is not None for job in reclaimed),
+        dead=len(parked_too_long) + sum(job.dead_reason is not None for job in reclaimed),
         purged=len(past),
         keys_purged=len(ended_keys),
         workers_forgotten=_forget_workers(store, now - WORKER_MEMORY),
@@ -55,7 +55,7 @@ def maintain(store: Store, now: float, limit: int) -> MaintenanceReport:
 
 
 def _forget_workers(store: Store, since: float) -> int:
-    """Drop the entries of those that were not heard since."""
+    """Delete the workers without a heartbeat after ``since``. Returns their number."""
     silent = [id for id, worker in store.workers.items() if worker.heartbeat_at <= since]
     for worker_id in silent:
         del store.workers[worker_id]
@@ -63,7 +63,7 @@ def _forget_workers(store: Store, since: float) -> int:
 
 
 def stats_of(store: Store, queue: str) -> QueueStats:
-    """Depths of one queue, which was brought up to date before."""
+    """The depths of one queue. Promote its due jobs first."""
     lanes = store.lanes[queue]
     ready = {priority: len(line) for priority, line in lanes.ready.items() if line}
     jobs = store.jobs
@@ -84,7 +84,7 @@ def stats_of(store: Store, queue: str) -> QueueStats:
 
 
 def record_of(store: Store, job: Job) -> JobRecord:
-    """What readers see of a job."""
+    """A job's public record, with the limit that holds it."""
     limit = job.holder
     if limit is None:
         return job.record()

@@ -14,10 +14,10 @@ Place = TypeVar("Place", float, tuple[float, float])
 
 
 class Ordered(Generic[Place]):
-    """Job ids, each at one place; lowest first, equal places in the order of the ids.
+    """Job ids sorted by a key (their "place"), lowest first, with ties broken by id.
 
-    A heap beside a dict that is the truth: what was moved or discarded leaves a stale entry in
-    the heap, which is skipped when it comes to the top. Every operation is O(log n), amortised.
+    The dict is authoritative. Moving or discarding a job leaves a stale heap entry, which is
+    skipped when it reaches the top. Every operation is O(log n), amortised.
     """
 
     __slots__ = ("_heap", "_places")
@@ -62,7 +62,7 @@ class Ordered(Generic[Place]):
         return self._heap[0][1]
 
     def lowest(self, count: int) -> list[str]:
-        """The first jobs, at most ``count`` of them, in their order. They stay."""
+        """The first ``count`` jobs, in order, without removing them."""
         return heapq.nsmallest(count, self._places, key=self._places.__getitem__)
 
     def pop(self) -> str:
@@ -74,7 +74,7 @@ class Ordered(Generic[Place]):
                 return job_id
 
     def due(self, now: Place, limit: int | None = None) -> list[str]:
-        """Take out those whose place is at most ``now``: all of them, or the first ``limit``."""
+        """Remove and return the jobs whose place is at most ``now``, up to ``limit``."""
         taken: list[str] = []
         while (limit is None or len(taken) < limit) and self._is_due(now):
             taken.append(self.pop())

@@ -19,7 +19,7 @@ from . import terminal_states
 from .fair import MemoryFairState
 from .gates import open_gates
 from .job import Job
-from .settle import lose
+from .settle import lose_delivery
 from .store import Store
 
 __all__ = [
@@ -30,29 +30,29 @@ __all__ = [
     "quotas_left",
     "reclaim",
     "reclaim_from",
+    "reclaim_job",
     "reserve",
     "respect_pauses",
-    "take_back",
-    "tidy",
+    "sweep",
     "top_priority",
 ]
 
 
 PROMOTED_AT_ONCE = 5_000
-"""How many due jobs of a queue one exchange makes ready, and perhaps holds behind a limit: some
-50 ms, for which others have to wait. What is left makes `Exchange.next_due_at` the present."""
+"""The most due jobs of a queue that one exchange makes ready and perhaps holds: about 50 ms under
+the lock. If more are left, `Exchange.next_due_at` is the current time."""
 
 
 def respect_pauses(store: Store, wanted: Reservation) -> Reservation:
-    """The same, with a quota of 0 for the queues that are paused."""
+    """The reservation, with a quota of 0 for paused queues."""
     if not store.paused:
         return wanted
     quotas = {**wanted.quotas, **dict.fromkeys(store.paused, 0)}
     return msgspec.structs.replace(wanted, quotas=quotas)
 
 
-def tidy(store: Store, queues: Iterable[str], now: float) -> list[Dropped]:
-    """Bring queues up to date; the jobs that left them so."""
+def sweep(store: Store, queues: Iterable[str], now: float) -> list[Dropped]:
+    """Reclaim, expire and promote due jobs. Returns the jobs that this ended."""
     dropped: list[Dropped] = []
     for queue in queues:
         dropped += dropped_of(reclaim(store, queue, now))
@@ -62,33 +62,33 @@ def tidy(store: Store, queues: Iterable[str], now: float) -> list[Dropped]:
 
 
 def reclaim(store: Store, queue: str, now: float, limit: int | None = None) -> list[Job]:
-    """Take back the jobs whose lease has ended."""
+    """Reclaim the jobs whose lease has ended."""
     taken = [store.jobs[id] for id in store.lanes[queue].leased.due(now, limit)]
     for job in taken:
-        take_back(store, job, now, "its lease ended")
+        reclaim_job(store, job, now, "its lease ended")
     return taken
 
 
 def reclaim_from(store: Store, worker_id: str, now: float) -> list[Job]:
-    """Take back whatever a worker holds."""
+    """Reclaim all jobs of a worker."""
     leased = (store.jobs[id] for lanes in store.lanes.values() for id in lanes.leased)
     held = [job for job in leased if job.worker == worker_id]
     for job in held:
-        take_back(store, job, now, "its worker is gone")
+        reclaim_job(store, job, now, "its worker is gone")
     return held
 
 
-def take_back(store: Store, job: Job, now: float, why: str) -> None:
+def reclaim_job(store: Store, job: Job, now: float, why: str) -> None:
     """End the lease of a running job, as a reclaim."""
     job.parked_reason = job.parked_at = job.park_ttl = None
     visible_at = now if job.lease_until is None else min(now, job.lease_until)
-    lose(store, job, Event.RECLAIM, now, visible_at=visible_at, why=why)
+    lose_delivery(store, job, Event.RECLAIM, now, visible_at=visible_at, why=why)
 
 
 def drop_expired(
     store: Store, queues: Iterable[str], now: float, limit: int | None = None
 ) -> list[Job]:
-    """End the jobs that nobody started in time."""
+    """Expire the jobs that did not start in time."""
     expired: list[Job] = []
     for queue in queues:
         left = None if limit is None else limit - len(expired)
@@ -98,8 +98,10 @@ def drop_expired(
 
 
 def reserve(store: Store, turns: Turns, wanted: Reservation, now: float) -> list[Delivery]:
-    """The most urgent ready jobs: by priority, then by turns of the queues, then in store order.
-    What a limit does not let pass is held."""
+    """Reserve ready jobs by priority, then by weighted round-robin over queues, then in order.
+
+    Jobs that exceed a limit are held.
+    """
     gates = open_gates(store, now)
     deliveries: list[Delivery] = []
     while True:
@@ -140,13 +142,13 @@ def _reserve_named(
     deliveries: list[Delivery],
     now: float,
 ) -> None:
-    """These and no others, in this order."""
+    """Reserve only these jobs, in this order."""
     for job in [store.jobs[name] for name in names if name in store.jobs]:
         if len(deliveries) >= wanted.limit or is_full(deliveries):
             break
         if job.queue not in open_queues(wanted, deliveries) or not store.is_ready(job):
             continue
-        delivery = _try(store, gates, job, wanted, now)
+        delivery = _try_lease(store, gates, job, wanted, now)
         if delivery is not None:
             deliveries.append(delivery)
             _serve(store, Line(job.queue, job.priority), [job.turn])
@@ -162,7 +164,7 @@ def _take(
     size = 0
     while ready and len(taken) < count and size < MAX_BATCH_BYTES:
         job = store.jobs[ready.pop()]
-        delivery = _try(store, gates, job, wanted, now)
+        delivery = _try_lease(store, gates, job, wanted, now)
         if delivery is not None:
             taken.append(delivery)
             turns.append(job.turn)
@@ -171,23 +173,25 @@ def _take(
     return taken
 
 
-def _try(store: Store, gates: Gates, job: Job, wanted: Reservation, now: float) -> Delivery | None:
+def _try_lease(
+    store: Store, gates: Gates, job: Job, wanted: Reservation, now: float
+) -> Delivery | None:
     """Lease a ready job, or hold it."""
-    gate = _obstacle(store, gates, job)
+    gate = _blocking_gate(store, gates, job)
     delivery = None
     if gate is None:
         delivery = lease(store, job, wanted, now)
     else:
         store.hold(job, gate, now)
-    if job.limits and gates.pressing:
-        gates.press_on()
+    if job.limits and gates.has_urgent_lanes:
+        gates.refill_urgent()
     return delivery
 
 
-def _obstacle(store: Store, gates: Gates, job: Job) -> str | None:
+def _blocking_gate(store: Store, gates: Gates, job: Job) -> str | None:
     """The gate that a ready job has to be held at, if it may not run."""
     if job.workflow in store.paused_workflows:
-        gates.step_aside(job.limits, job.queue, job.priority)
+        gates.withdraw(job.limits, job.queue, job.priority)
         return pause_gate(job.workflow or "")
     return gates.admit(job.limits, job.queue, job.priority) if job.limits else None
 
@@ -199,7 +203,7 @@ def _serve(store: Store, line: Line, turns: Iterable[Turn | None]) -> None:
 
 
 def quotas_left(wanted: Reservation, deliveries: Iterable[Delivery]) -> dict[str, int]:
-    """How many more may be of each queue that has a quota."""
+    """The remaining quota of each queue that has one."""
     if not wanted.quotas:
         return {}
     taken = Counter(delivery.queue for delivery in deliveries)
@@ -239,7 +243,7 @@ def lease(store: Store, job: Job, wanted: Reservation, now: float) -> Delivery:
 
 
 def dropped_of(jobs: Iterable[Job]) -> list[Dropped]:
-    """Those of these jobs that housekeeping has ended."""
+    """The jobs among these that the sweep has ended."""
     ended = (job for job in jobs if job.state in TERMINAL)
     return [Dropped(job.id, job.task, job.queue, _reason(job)) for job in ended]
 

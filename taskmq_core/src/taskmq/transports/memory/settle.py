@@ -1,4 +1,4 @@
-"""What each settlement does to its job."""
+"""Apply each settlement to its job."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from .enqueue import check, enqueue
 from .job import Job
 from .store import Store
 
-__all__ = ["check_new_jobs", "lose", "settle"]
+__all__ = ["check_new_jobs", "lose_delivery", "settle"]
 
 WORKER_LOST = "worker_lost"
 
@@ -47,7 +47,7 @@ def settle(store: Store, settlement: Settlement, now: float) -> Settled:
 
 
 def check_new_jobs(store: Store, settlements: Sequence[Settlement], now: float) -> None:
-    """Raises what keeps jobs from being stored that settlements bring, before anything changes."""
+    """Validate the jobs that settlements spawn, raising before anything changes."""
     batch: list[Sealed] = []
     for settlement in settlements:
         job = store.jobs.get(settlement.delivery.job_id)
@@ -60,20 +60,22 @@ def check_new_jobs(store: Store, settlements: Sequence[Settlement], now: float) 
         check(store, batch, now)
 
 
-def lose(store: Store, job: Job, event: Event, now: float, *, visible_at: float, why: str) -> None:
-    """A delivery came to nothing: run the job again, or make it a dead letter."""
+def lose_delivery(
+    store: Store, job: Job, event: Event, now: float, *, visible_at: float, why: str
+) -> None:
+    """Handle a lost delivery: requeue the job, or dead-letter it."""
     job.reclaims += 1
     if job.cancel_requested:
         terminal_states.end(store, job, Event.REVOKE, now)
     elif job.ack == "on_receipt" or job.reclaims >= job.max_deliveries:
-        terminal_states.give_up(store, job, WORKER_LOST, now)
+        terminal_states.dead_letter(store, job, WORKER_LOST, now)
     else:
-        job.note(event, now, why)
-        _back(store, job, event, now, visible_at=visible_at)
+        job.add_history(event, now, why)
+        _requeue(store, job, event, now, visible_at=visible_at)
 
 
-def _back(store: Store, job: Job, event: Event, now: float, *, visible_at: float) -> None:
-    """Into the queue again, unless somebody asked it to stop."""
+def _requeue(store: Store, job: Job, event: Event, now: float, *, visible_at: float) -> None:
+    """Return a job to its queue, or revoke it if cancellation was requested."""
     if job.cancel_requested:
         terminal_states.end(store, job, Event.REVOKE, now)
     else:
@@ -98,23 +100,23 @@ def _delegate(store: Store, job: Job, settlement: Delegate, now: float) -> None:
 
 def _retry(store: Store, job: Job, settlement: RetryLater, now: float) -> None:
     failure = settlement.failure
-    job.note(Event.RETRY, now, f"{failure.type}: {failure.message}")
+    job.add_history(Event.RETRY, now, f"{failure.type}: {failure.message}")
     job.failure = failure
     if settlement.envelope is not None:
         store.replace(job, settlement.envelope, now)
     job.attempt += 1
     if not job.cancel_requested:
         store.move_to_end(job)
-    _back(store, job, Event.RETRY, now, visible_at=now + settlement.delay)
+    _requeue(store, job, Event.RETRY, now, visible_at=now + settlement.delay)
 
 
 def _nack(store: Store, job: Job, settlement: Nack, now: float) -> None:
     visible_at = now + settlement.delay
-    lose(store, job, Event.NACK, now, visible_at=visible_at, why=settlement.detail)
+    lose_delivery(store, job, Event.NACK, now, visible_at=visible_at, why=settlement.detail)
 
 
 def _dead_letter(store: Store, job: Job, settlement: DeadLetter, now: float) -> None:
-    terminal_states.give_up(store, job, settlement.reason, now, settlement.failure)
+    terminal_states.dead_letter(store, job, settlement.reason, now, settlement.failure)
 
 
 def _defer(store: Store, job: Job, settlement: Defer, now: float) -> None:
@@ -125,13 +127,13 @@ def _defer(store: Store, job: Job, settlement: Defer, now: float) -> None:
         job.parked_at = now if job.parked_at is None else job.parked_at
     if settlement.behind and not job.cancel_requested:
         store.move_to_end(job)
-    _back(store, job, Event.DEFER, now, visible_at=now + settlement.delay)
+    _requeue(store, job, Event.DEFER, now, visible_at=now + settlement.delay)
 
 
 def _release(store: Store, job: Job, settlement: Release, now: float) -> None:
     job.deliveries -= 1
     job.yields += 1
-    _back(store, job, Event.RELEASE, now, visible_at=job.visible_at)
+    _requeue(store, job, Event.RELEASE, now, visible_at=job.visible_at)
 
 
 def _expire(store: Store, job: Job, settlement: Expire, now: float) -> None:

@@ -30,7 +30,7 @@ CAN_DEPART = frozenset({JobState.QUEUED, JobState.RETRYING, JobState.RUNNING})
 
 
 class Key(msgspec.Struct, frozen=True):
-    """What an idempotency key stands for."""
+    """The job that an idempotency key belongs to."""
 
     job_id: str
     fingerprint: bytes
@@ -45,14 +45,14 @@ class Lease(msgspec.Struct, frozen=True):
 
 
 class Store:
-    """All that is stored. Not locked: the transport holds its lock around every operation."""
+    """All stored data. It has no lock: the transport holds its own around every operation."""
 
     def __init__(self) -> None:
         self.jobs: dict[str, Job] = {}  # in store order
         self.dependents: dict[str, list[str]] = {}
         self.workflows: defaultdict[str, dict[str, None]] = defaultdict(dict)  # ids of their jobs
         self.lanes: defaultdict[str, Lanes] = defaultdict(Lanes)
-        self.parked = Ordered[float]()  # by the end of their patience
+        self.parked = Ordered[float]()  # by the time at which they are dead-lettered
         self.finished = Ordered[float]()  # by the end of their retention
         self.keys: dict[str, Key] = {}
         self.key_ends = Ordered[float]()
@@ -70,7 +70,7 @@ class Store:
         self._token = 0
 
     def next_token(self) -> int:
-        """Never the same twice."""
+        """A token that was never used before."""
         self._token += 1
         return self._token
 
@@ -91,23 +91,23 @@ class Store:
         self.jobs[job.id] = job
         if job.workflow is not None:
             self.workflows[job.workflow][job.id] = None
-        self._place(job, now)
+        self._index_job(job, now)
         return job
 
     def move(self, job: Job, event: Event, now: float) -> None:
-        """Let ``event`` happen to a job, and put it where it belongs then.
+        """Apply ``event`` to a job and reindex it.
 
-        What else the event changes (``visible_at``, counters) is set before the call.
+        Set other fields that the event changes (``visible_at``, counters) before the call.
         """
         state = next_state(job.state, event)
         if state is None:
             raise AssertionError(f"no transition from {job.state} by {event.value}")
-        self._displace(job)
+        self._unindex(job)
         if job.limits and job.state in CAN_DEPART and event is not Event.RESERVE:
             refunded = event is Event.RELEASE
             self.departures.append(Departure(job.limits, job.queue, job.priority, refunded))
         if event in NEVER_RUNS and job.state is not JobState.RUNNING:
-            job.forfeit()
+            job.refund_turn()
         job.state = state
         if state is not JobState.RUNNING:
             job.lease_until = None
@@ -117,16 +117,16 @@ class Store:
         if state in TERMINAL:
             job.finished_at = now
             job.parked_reason = job.parked_at = job.park_ttl = None
-        self._place(job, now)
+        self._index_job(job, now)
 
     def replace(self, job: Job, sealed: Sealed, now: float) -> None:
         """Give a job another envelope."""
-        self._displace(job)
+        self._unindex(job)
         if job.limits and job.state is JobState.RUNNING:
             self.departures.append(Departure(job.limits, job.queue, job.priority))
-        job.held, job.gate = False, None  # which are those of its old limits
+        job.held, job.gate = False, None  # they belong to its old limits
         job.describe(sealed.envelope, sealed.data)
-        self._place(job, now)
+        self._index_job(job, now)
 
     def move_to_end(self, job: Job) -> None:
         """Put a running job behind all others. The `move` that must follow indexes it there."""
@@ -143,40 +143,40 @@ class Store:
 
     def reschedule(self, job: Job, now: float, *, visible_at: float) -> None:
         """Make a job that has not started visible at another time."""
-        self._displace(job)
+        self._unindex(job)
         job.visible_at = visible_at
-        self._place(job, now)
+        self._index_job(job, now)
 
     def hold(self, job: Job, gate: str, now: float) -> None:
-        """Keep a job that could run behind a gate."""
-        self._displace(job)
+        """Hold a ready job at a gate."""
+        self._unindex(job)
         job.held, job.gate = True, gate
-        self._place(job, now)
+        self._index_job(job, now)
 
-    def let_go(self, lane: Lane, now: float, visible_at: float | None) -> None:
-        """Let the first job of a lane stand for it."""
+    def promote_first(self, lane: Lane, now: float, visible_at: float | None) -> None:
+        """Make the first held job of a lane one of its representatives."""
         job = self.jobs[self.gates.held[lane].peek()]
-        self._displace(job)
+        self._unindex(job)
         job.held = False
         job.visible_at = job.visible_at if visible_at is None else visible_at
-        self._place(job, now)
+        self._index_job(job, now)
 
     def open(self, gate: str, now: float) -> None:
-        """Give all that is held behind a gate its place among the ready back."""
+        """Release all jobs held at a gate."""
         for lane in list(self.gates.lanes.get(gate, ())):
             for job in [self.jobs[job_id] for job_id in self.gates.held[lane]]:
-                self._displace(job)
+                self._unindex(job)
                 job.held, job.gate = False, None
-                self._place(job, now)
+                self._index_job(job, now)
 
     def extend(self, job: Job, lease_until: float) -> None:
-        """Let the lease of a running job end at another time."""
+        """Change the lease deadline of a running job."""
         job.lease_until = lease_until
         self.lanes[job.queue].leased.put(job.id, lease_until)
 
     def delete(self, job: Job) -> None:
-        """Forget a job."""
-        self._displace(job)
+        """Delete a job."""
+        self._unindex(job)
         del self.jobs[job.id]
         self.dependents.pop(job.id, None)
         if job.workflow is not None:
@@ -187,14 +187,14 @@ class Store:
         self.signals.job_ended(job.id)
 
     def free_key(self, job: Job) -> None:
-        """Let the key of a job stand for it no longer."""
+        """Release a job's idempotency key."""
         key = None if job.key is None else self.keys.get(job.key)
         if job.key is not None and key is not None and key.job_id == job.id:
             del self.keys[job.key]
             self.key_ends.discard(job.key)
 
     def is_ready(self, job: Job) -> bool:
-        """Whether a job stands among those that can be reserved."""
+        """Whether a job is in the ready index."""
         line = self.lanes[job.queue].ready.get(job.priority)
         return line is not None and job.id in line
 
@@ -204,7 +204,7 @@ class Store:
             for job_id in self.lanes[queue].delayed.due((now, math.inf), limit):
                 self.lanes[queue].place(self.jobs[job_id], now)
 
-    def _place(self, job: Job, now: float) -> None:
+    def _index_job(self, job: Job, now: float) -> None:
         self.lanes[job.queue].place(job, now)
         if job.gate is not None:
             self.gates.place(job)
@@ -217,7 +217,7 @@ class Store:
             self.finished.put(job.id, (job.finished_at or now) + job.result_ttl)
         self.signals.job_ended(job.id)
 
-    def _displace(self, job: Job) -> None:
+    def _unindex(self, job: Job) -> None:
         self.lanes[job.queue].remove(job)
         if job.gate is not None:
             self.gates.remove(job)

@@ -14,12 +14,12 @@ from .job import Job
 from .store import Store
 
 __all__ = [
+    "dead_letter",
+    "dead_letter_all",
     "discard",
     "discard_if",
     "end",
     "end_all",
-    "give_up",
-    "give_up_all",
     "replay",
     "revoke_all",
     "succeed",
@@ -29,23 +29,26 @@ BY_WORKFLOW = "workflow"
 
 
 def succeed(store: Store, job: Job, result: Payload | None, now: float) -> None:
-    """SUCCEEDED. A job that keeps nothing is deleted in the same step."""
+    """Mark a job as SUCCEEDED. Without a result TTL it is deleted at once."""
     store.move(job, Event.ACK, now)
-    job.keep(result)
-    dependencies.spread(store, [job], now, result)
+    job.store_success(result)
+    dependencies.propagate(store, [job], now, result)
 
 
 def end(store: Store, job: Job, event: Event, now: float) -> None:
-    """Any end without success."""
+    """End a job without success."""
     end_all(store, [job], event, now)
 
 
 def end_all(store: Store, jobs: Sequence[Job], event: Event, now: float) -> None:
-    """The same end for several. One that waits for another of them ends as it does, and is not
-    skipped because of it."""
+    """End several jobs with the same event.
+
+    All change state before dependents are updated, so a job that depends on another of them is not
+    skipped instead.
+    """
     for job in jobs:
         store.move(job, event, now)
-    dependencies.spread(store, jobs, now)
+    dependencies.propagate(store, jobs, now)
     if event in (Event.DEAD, Event.EXPIRE):
         for job in jobs:
             if job.fail_fast and job.workflow is not None:
@@ -55,7 +58,7 @@ def end_all(store: Store, jobs: Sequence[Job], event: Event, now: float) -> None
 def revoke_all(
     store: Store, jobs: Iterable[Job], now: float, *, by: str, terminate: bool = False
 ) -> None:
-    """Take out what has not started, and ask what runs to stop."""
+    """Revoke unstarted jobs, and ask running jobs to stop."""
     unstarted = []
     for job in jobs:
         if job.revoked_at is None:
@@ -67,33 +70,35 @@ def revoke_all(
     end_all(store, unstarted, Event.REVOKE, now)
 
 
-def give_up(
+def dead_letter(
     store: Store, job: Job, reason: str, now: float, failure: Failure | None = None
 ) -> None:
-    """FAILED: into the dead letters."""
+    """Dead-letter a job."""
     text = f"{reason}: {failure.type}: {failure.message}" if failure else reason
-    job.note(Event.DEAD, now, text)
+    job.add_history(Event.DEAD, now, text)
     job.dead_reason = reason
     job.failure = failure or job.failure
     end(store, job, Event.DEAD, now)
 
 
-def give_up_all(store: Store, jobs: Sequence[Job], now: float) -> None:
-    """The same for several that have their ``dead_reason``: all at once, since one that fails fast
-    would revoke the others."""
+def dead_letter_all(store: Store, jobs: Sequence[Job], now: float) -> None:
+    """Dead-letter jobs whose ``dead_reason`` is set.
+
+    They end together, because a fail-fast job would otherwise revoke the others.
+    """
     for job in jobs:
-        job.note(Event.DEAD, now, job.dead_reason or "")
+        job.add_history(Event.DEAD, now, job.dead_reason or "")
     end_all(store, jobs, Event.DEAD, now)
 
 
 def discard(store: Store, job: Job, now: float) -> None:
-    """Deleted, finished or not."""
-    dependencies.spread(store, [job], now)
+    """Delete a job in any state, and update its dependents."""
+    dependencies.propagate(store, [job], now)
     store.delete(job)
 
 
 def discard_if(store: Store, ids: Iterable[str], states: Container[JobState], now: float) -> int:
-    """Delete the jobs that are in one of these states; how many there were."""
+    """Delete the jobs that are in one of these states. Returns their number."""
     deleted = 0
     for job_id in ids:
         job = store.jobs.get(job_id)
@@ -110,15 +115,15 @@ def replay(store: Store, job_id: str, envelope: Sealed | None, now: float) -> bo
         return False
     if envelope is not None:
         store.replace(job, envelope, now)
-    job.note(Event.REPLAY, now)
-    job.begin_again(now)
+    job.add_history(Event.REPLAY, now)
+    job.reset_for_replay(now)
     store.move(job, Event.REPLAY, now)
     dependencies.restore(store, job, now)
     return True
 
 
 def _end_workflow(store: Store, workflow: str, now: float) -> None:
-    """One of its jobs failed: the others are not wanted any more, but for those that see to it."""
+    """Fail fast: revoke a workflow's unfinished jobs, except those with a ``run_if``."""
     members = [store.jobs[job_id] for job_id in store.workflows[workflow]]
     others = [job for job in members if job.state not in TERMINAL and job.run_if == "succeeded"]
     revoke_all(store, others, now, by=BY_WORKFLOW)

@@ -51,7 +51,7 @@ from .reserve import (
     reclaim_from,
     reserve,
     respect_pauses,
-    tidy,
+    sweep,
     top_priority,
 )
 from .settle import check_new_jobs, settle
@@ -136,7 +136,7 @@ class MemoryTransport:
         refill(store, now)
         reservation = respect_pauses(store, reservation)
         queues = reservation.queues
-        dropped = tidy(store, queues, now)
+        dropped = sweep(store, queues, now)
         refill(store, now)
         deliveries = reserve(store, self._turns, reservation, now)
         dues = (store.lanes[queue].next_due_at() for queue in queues)

@@ -20,7 +20,7 @@ from .errors import translate
 __all__ = ["CallersConnection"]
 
 LIBRARIES = ("psycopg", "psycopg2", "asyncpg")
-ALONE = "the connection is in autocommit mode with no open transaction: begin one first"
+NO_TRANSACTION = "the connection is in autocommit mode with no open transaction: begin one first"
 IDENTITY = "SELECT current_database()::text, extract(epoch FROM pg_postmaster_start_time())::text"
 """Tells databases apart, whichever host name, user or pooler leads to them."""
 
@@ -30,9 +30,9 @@ class _OtherDatabase(WrongDatabase, SchemaMismatch):
 
 
 class CallersConnection:
-    """Runs statements on what the caller passed. Raises `ConfigError` if that cannot be.
+    """Runs statements on the caller's connection. Raises `ConfigError` if it is unusable.
 
-    ``role`` says in errors whose database this is: ``store`` or ``outbox``.
+    ``role`` names the database in errors: ``store`` or ``outbox``.
     """
 
     def __init__(self, database: Database, connection: object, role: str = "store") -> None:
@@ -47,8 +47,8 @@ class CallersConnection:
                 f"connection= must connect to the {role}'s database ({database.options.where}) "
                 f"through psycopg, psycopg2 or asyncpg, got a connection of {library}"
             )
-        if _commits_by_itself(driver):
-            raise ConfigError(f"connection=: {ALONE}")
+        if _is_autocommitting(driver):
+            raise ConfigError(f"connection=: {NO_TRANSACTION}")
         self._check_database(driver, role)
 
     def execute(self, statement: str, values: Sequence[object]) -> Rows:
@@ -99,7 +99,7 @@ def _library_of(driver: object) -> str:
     return next((name for name in packages if name in LIBRARIES), packages[0])
 
 
-def _commits_by_itself(driver: Any) -> bool:
+def _is_autocommitting(driver: Any) -> bool:
     if isinstance(driver, psycopg.Connection | psycopg.AsyncConnection):
         return driver.autocommit and driver.info.transaction_status == TransactionStatus.IDLE
     if hasattr(driver, "is_in_transaction"):  # asyncpg

@@ -83,7 +83,7 @@ def _with_timeout(gen: PQGen[R], timeout: float) -> PQGen[R]:
 
 def connect(options: Options) -> Connection:
     """Open a connection in autocommit mode. Raises ``psycopg.Error``."""
-    # Each host has its share of what is left; libpq counts whole seconds, and no less than two.
+    # Split the remaining time between the hosts. libpq takes whole seconds, and at least two.
     connection = Connection.connect(
         options.conninfo,
         connect_timeout=max(2, int(left(options.connect_timeout * options.hosts) / options.hosts)),

@@ -90,7 +90,7 @@ def deregister(database: Database, worker_id: str) -> None:
 
 
 def entry_of(database: Database, worker: WorkerRecord) -> str | None:
-    """What is registered of this very worker, as it is stored."""
+    """The stored registry entry, if it belongs to this run of the worker."""
     rows = database.call(ENTRY, (worker.id,))
     if not rows or not _decode(rows[0][0]).is_same_run(worker):
         return None
@@ -108,7 +108,7 @@ def acquire(database: Database, name: str, owner: str, ttl: float, now: float | 
     given = {"name": name, "owner": owner, "ttl": ttl, "now": now}
     holder = database.call(HOLDER, given)
     if holder and holder[0][0] != owner:
-        return False  # without writing: those who wait for leadership ask often
+        return False  # skip the write: standby candidates poll often
     return bool(database.call(ACQUIRE, given))
 
 

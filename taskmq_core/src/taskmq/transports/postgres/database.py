@@ -1,8 +1,8 @@
-"""The connections to one database: opened when needed, used one call at a time, closed when broken.
+"""A connection pool for one database. Connections open on demand and are closed when broken.
 
-A call is one statement in autocommit mode: one round trip, one transaction. Behind a pooler no
-state is left in a session. A pool with threads of its own would hide why a
-connection cannot be had, and keep callers waiting for it; see docs/adr.
+A call is one statement in autocommit mode: one round trip, one transaction. Behind a pooler, no
+state is left in a session. A pool with background threads would hide connection errors and keep
+callers waiting; see ADR 6.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from taskmq.support.deadlines import left
 
 from . import fork, schema
 from .connection import Connection, Rows, Values, connect
-from .errors import ONCE_MORE_ALONE, breaks_connection, is_conflict, translate
+from .errors import NEEDS_EXCLUSIVE_LOCK, breaks_connection, is_conflict, translate
 from .options import Options
 
 __all__ = ["Database", "Rows"]
@@ -33,12 +33,12 @@ __all__ = ["Database", "Rows"]
 R = TypeVar("R")
 
 ATTEMPTS = 8
-"""How often a transaction that stood in another's way is repeated."""
+"""Attempts for a transaction that fails with a conflict."""
 PAUSE = 0.005
 IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR)
 SECONDS_TO_CANCEL = 1.0
-SECONDS_TO_MAKE = 60.0
-"""For a schema that is missing, whoever waits for it."""
+CREATE_SCHEMA_TIMEOUT = 60.0
+"""The timeout for creating a missing schema, regardless of the caller's deadline."""
 
 
 def _configure_session(connection: Connection, options: Options) -> None:
@@ -77,26 +77,26 @@ class Database:
     def _begin(self) -> None:
         self._idle: list[Connection] = []
         self._finalizer = weakref.finalize(self, _close_all, self._idle)
-        # A permit for each connection that may be in use. A semaphore takes ten calls of Python.
+        # One permit per connection. A semaphore would cost ten Python calls.
         self._free: SimpleQueue[None] = SimpleQueue()
         for _ in range(self.options.connections):
             self._free.put(None)
         self._checking = threading.Lock()
         self._checked = False
         self.pids: set[int] = set()
-        """The server's names for our sessions."""
+        """The backend process ids of our sessions."""
 
     def named(self, statement: str) -> str:
-        """A statement that was written for schema ``taskmq``, for ours."""
+        """Rewrite a statement from the schema ``taskmq`` to the configured one."""
         if statement not in self._named:
             self._named[statement] = schema.for_schema(statement, self.options.schema)
         return self._named[statement]
 
     def call(self, query: str, values: Values = (), *, call_timeout: float | None = None) -> Rows:
-        """The rows of one statement. It is repeated if it stood in another transaction's way.
+        """Run one statement and return its rows. Transaction conflicts are retried.
 
-        Raises a `taskmq.errors.TransportError`; then nothing has changed, or nobody knows
-        (the connection was lost).
+        Raises a `taskmq.errors.TransportError`. Then nothing has changed, unless the connection was
+        lost, which leaves the outcome unknown.
         """
         statement = self.named(query)
         timeout = self.options.timeout if call_timeout is None else call_timeout
@@ -109,23 +109,25 @@ class Database:
             time.sleep(random.random() * PAUSE * attempt)
         raise AssertionError("unreachable")
 
-    def call_beside(
+    def call_with_lock(
         self, query: str, values: Callable[[bool], Sequence[object]], **how: float
     ) -> Rows:
-        """The same for a function that runs beside others, or alone if it finds that it must:
-        ``values(alone)`` gives its values."""
+        """Call a function under the shared lock, and again under the exclusive lock if it asks.
+
+        ``values(exclusive)`` returns the parameters.
+        """
         try:
             return self.call(query, values(False), **how)
         except TransportUnavailable:
             raise
         except Exception as error:
             cause = error.__cause__
-            if isinstance(cause, psycopg.Error) and cause.sqlstate == ONCE_MORE_ALONE:
+            if isinstance(cause, psycopg.Error) and cause.sqlstate == NEEDS_EXCLUSIVE_LOCK:
                 return self.call(query, values(True), **how)
             raise
 
     def prepare(self) -> None:
-        """See to it that the schema is there. Raises a `taskmq.errors.TransportError`."""
+        """Check or create the schema. Raises a `taskmq.errors.TransportError`."""
         if self._checked:
             return
         try:
@@ -194,7 +196,7 @@ class Database:
             try:
                 schema.check(connection, replace(self.options, create=False))
             except SchemaMismatch:
-                connection.call_timeout = max(SECONDS_TO_MAKE, self.options.timeout)
+                connection.call_timeout = max(CREATE_SCHEMA_TIMEOUT, self.options.timeout)
                 schema.check(connection, self.options)
             self._checked = True
 
@@ -213,8 +215,8 @@ class Database:
         with contextlib.suppress(psycopg.Error):
             self.pids.discard(connection.info.backend_pid)
             if connection.info.transaction_status == TransactionStatus.ACTIVE:
-                # Nobody waits for its answer any more, but others may wait for its locks. Who
-                # has waited long enough does not wait for this too.
+                # The abandoned statement may hold locks. Cancel it in a thread, since the caller
+                # has already timed out.
                 threading.Thread(
                     target=_cancel, args=(connection,), name="taskmq-cancel", daemon=True
                 ).start()
@@ -224,13 +226,13 @@ class Database:
     # -- fork.ForkAware ----------------------------------------------------------------------
 
     def after_fork_in_child(self) -> None:
-        self._finalizer.detach()  # a goodbye here would end the parent's sessions
+        self._finalizer.detach()  # closing them here would end the parent's sessions
         _abandoned.append(self._idle)
         self._begin()
 
 
 _abandoned: list[list[Connection]] = []
-"""Connections of a parent process, in its child."""
+"""The connections that a forked child inherited. They are never used or closed."""
 
 
 def _cancel(connection: Connection) -> None:
@@ -254,4 +256,4 @@ def _execute(connection: Connection, query: str, values: Values, timeout: float)
     finally:
         if connection.info.transaction_status in IN_TRANSACTION:
             connection.call_timeout = left(timeout)
-            connection.execute("COMMIT")  # of a failed transaction, a rollback
+            connection.execute("COMMIT")  # rolls back if the transaction failed

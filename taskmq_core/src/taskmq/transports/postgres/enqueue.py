@@ -1,4 +1,4 @@
-"""Storing a batch of jobs: all of them, or none."""
+"""Store a batch of jobs atomically."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ from .wire import Batch, is_plain, links_of
 
 __all__ = ["REFUSALS", "enqueue", "refusal"]
 
-REFUSALS = ("TQ001", "TQ002", "TQ003")
-"""Of `sql/functions/enqueue.sql`: the key is in use, a dependency is unknown, the queue is full."""
+KEY_CONFLICT, UNKNOWN_DEPENDENCY, QUEUE_FULL = REFUSALS = ("TQ001", "TQ002", "TQ003")
+"""SQLSTATEs from ``sql/functions/enqueue.sql``."""
 
 PLAIN = "SELECT taskmq.enqueue(%s::float8, %s::text[], %s::int[], %s::json, %s::int[], %s::bytea)"
 LINKED = (
@@ -39,8 +39,10 @@ Execute = Callable[[str, Sequence[object]], Rows]
 def enqueue(
     database: Database, sealed: Sequence[Sealed], now: float | None, execute: Execute | None = None
 ) -> list[Enqueued]:
-    """See `taskmq.transport.Producer.enqueue`. ``execute`` runs a statement on a connection of
-    the caller, within whose transaction all of it happens then."""
+    """See `taskmq.transport.Producer.enqueue`.
+
+    ``execute``, if given, runs the statements in the caller's transaction.
+    """
     run = database.call if execute is None else execute
     plain = all_plain(sealed, is_plain)
     if plain and len(sealed) == 1:
@@ -54,8 +56,8 @@ def enqueue(
             return _plain(sealed, None if answer is None else _decode(answer))
     values = (now, *batch.values, *links_of(sealed))
     if execute is None:
-        alone = _needs_the_store(sealed)
-        rows = database.call_beside(LINKED, lambda again: (*values, alone or again))
+        exclusive = _needs_exclusive_lock(sealed)
+        rows = database.call_with_lock(LINKED, lambda again: (*values, exclusive or again))
     else:
         rows = execute(LINKED, (*values, None))
     if rows[0][0] is None:
@@ -85,8 +87,8 @@ def _one(sealed: Sealed, now: float | None) -> tuple[object, ...]:
     )
 
 
-def _needs_the_store(sealed: Sequence[Sealed]) -> bool:
-    """Whether nobody else may be at work: limits, turns and capacities are counted."""
+def _needs_exclusive_lock(sealed: Sequence[Sealed]) -> bool:
+    """Limits, fair turns and capacities count other jobs, so they need the exclusive lock."""
     return any(
         one.envelope.limits or one.envelope.fair is not None or one.capacity is not None
         for one in sealed
@@ -105,8 +107,8 @@ def _plain(sealed: Sequence[Sealed], created: list[str] | None) -> list[Enqueued
 
 
 def refusal(sealed: Sequence[Sealed], code: str, why: list[Any]) -> TransportError:
-    """Why none of these jobs was stored: the code and the detail are the database's."""
-    if code == "TQ003":
+    """The error for a refused batch, from the database's SQLSTATE and detail."""
+    if code == QUEUE_FULL:
         queue, depth, count, capacity = why
         more = "one more" if count == 1 else f"{count:,} more"
         return QueueFull(
@@ -119,7 +121,7 @@ def refusal(sealed: Sequence[Sealed], code: str, why: list[Any]) -> TransportErr
         )
     job_id, other = why
     envelope = next(one.envelope for one in sealed if one.envelope.id == job_id)
-    if code == "TQ002":
+    if code == UNKNOWN_DEPENDENCY:
         return UnknownDependency(
             f"job {envelope.id} ({envelope.task}) waits for job {other}, which is neither in the "
             "same batch nor in the store; nothing was stored"

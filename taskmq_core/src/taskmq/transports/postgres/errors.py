@@ -14,10 +14,10 @@ from taskmq.errors import (
 
 from .options import Options
 
-__all__ = ["ONCE_MORE_ALONE", "breaks_connection", "is_conflict", "translate"]
+__all__ = ["NEEDS_EXCLUSIVE_LOCK", "breaks_connection", "is_conflict", "translate"]
 
-ONCE_MORE_ALONE = "TQ000"
-"""Of `sql/functions/base.sql`: the transaction needs the store for itself."""
+NEEDS_EXCLUSIVE_LOCK = "TQ000"
+"""Raised by ``sql/functions/base.sql``: retry the transaction with the exclusive lock."""
 
 CONFLICTS = ("40001", "40P01", "55P03")  # serialization, deadlock, lock not available
 EXPLANATIONS: dict[str, tuple[type[TransportError], str]] = {
@@ -42,36 +42,35 @@ EXPLANATIONS: dict[str, tuple[type[TransportError], str]] = {
     "XX001": (StoreCorrupt, "has damaged data; restore it from a backup, or see pg_amcheck"),
     "XX002": (StoreCorrupt, "has a damaged index; run REINDEX"),
 }  # fmt: skip
-"""By SQLSTATE, or its beginning: https://www.postgresql.org/docs/current/errcodes-appendix.html"""
+"""By SQLSTATE or its prefix: https://www.postgresql.org/docs/current/errcodes-appendix.html"""
 MISSING = ("3F000", "42P01", "42883", "42703", "42704")
 
 
 def translate(error: psycopg.Error, options: Options) -> TransportError:
-    """The error of the port that stands for any error of the driver; never raises."""
+    """The taskmq error for a driver error. Never raises."""
     code = error.sqlstate or ""
-    said = _first_line(error)
+    detail = _first_line(error)
     if code in MISSING:
         return SchemaMismatch(
             f"{options.where}: schema {options.schema!r} lacks a part of taskmq's tables and "
-            f"functions ({said}); run: taskmq migrate-schema"
+            f"functions ({detail}); run: taskmq migrate-schema"
         )
     for length in (5, 3, 2):
         if len(code) == 5 and code[:length] in EXPLANATIONS:
             kind, text = EXPLANATIONS[code[:length]]
-            return kind(f"{options.where} {text} ({said})")
+            return kind(f"{options.where} {text} ({detail})")
     if not code and isinstance(error, (psycopg.OperationalError, psycopg.InterfaceError)):
-        return TransportUnavailable(f"{options.where} cannot be reached: {said}")
-    return TransportError(f"{options.where}: unexpected error: {type(error).__name__}: {said}")
+        return TransportUnavailable(f"{options.where} cannot be reached: {detail}")
+    return TransportError(f"{options.where}: unexpected error: {type(error).__name__}: {detail}")
 
 
 def is_conflict(error: psycopg.Error) -> bool:
-    """Whether two transactions stood in each other's way: this one was undone, and may be
-    repeated."""
+    """Whether the transaction was rolled back because of another one, and can be retried."""
     return error.sqlstate in CONFLICTS
 
 
 def breaks_connection(error: BaseException) -> bool:
-    """Whether the connection is better closed: it is broken, or leads to the wrong server."""
+    """Whether to close the connection, because it is broken or leads to the wrong server."""
     if not isinstance(error, psycopg.Error):
         return True
     code = error.sqlstate or ""

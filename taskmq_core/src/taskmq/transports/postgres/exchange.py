@@ -47,14 +47,14 @@ RESERVE = (
 )
 OUTCOMES = (Settled.DONE, Settled.REPEATED, Settled.LEASE_LOST)
 MAX_DETAIL = 500
-NOTHING = (None, None, None, None, None)
+NO_ACKS = (None, None, None, None, None)
 
 _decode = msgspec.json.Decoder().decode
 _decode_loss = msgspec.json.Decoder(Loss).decode
 
 
 class Exchanger:
-    """Exchanges of one process. It remembers whose turn it is between queues."""
+    """Runs the exchanges of one process, and keeps the weighted round-robin state of its queues."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -71,19 +71,19 @@ class Exchanger:
         """See `taskmq.transport.Reserver.exchange`."""
         if reservation is not None and not settlements and _is_for_any_of_one_queue(reservation):
             return self._reserve(reservation, now)
-        acks, others = _apart(settlements)
+        acks, others = _split_acks(settlements)
         values = (
-            *(_acks(acks) if acks else NOTHING),
+            *(_acks(acks) if acks else NO_ACKS),
             *(_others(others) if others else (None, None)),
             *self._reservation(reservation),
         )
         added = [one for each in others for one in _jobs_of(each)]
         try:
-            rows = self._database.call_beside(
+            rows = self._database.call_with_lock(
                 CALL, lambda again: (now, again or bool(added), *values)
             )
         except TransportError as error:
-            raise _explained(error, added) from error.__cause__
+            raise _refusal_or_error(error, added) from error.__cause__
         answer = _decode(rows.pop()[11])
         if answer.get("turns"):
             with self._lock:
@@ -101,7 +101,7 @@ class Exchanger:
     def _reserve(self, wanted: Reservation, now: float | None) -> Exchange:
         (queue,) = wanted.queues
         values = (queue, wanted.worker, wanted.lease, wanted.limit)
-        rows = self._database.call_beside(RESERVE, lambda again: (now, again, *values))
+        rows = self._database.call_with_lock(RESERVE, lambda again: (now, again, *values))
         answer = _decode(rows.pop()[11])
         return Exchange(
             deliveries=_deliveries(rows, _instant(answer.get("lease_until")) or 0.0),
@@ -144,10 +144,12 @@ def _readied(job_id: str, queue: str, priority: int, visible_at: float) -> Readi
     return Readied(job_id, queue, priority, float(visible_at))
 
 
-def _apart(settlements: Sequence[Settlement]) -> tuple[list[Ack], list[Settlement]]:
-    """Successes, which are settled all at once, and all else (such that add jobs, too). Where two
-    are about the same job, or one fails that may revoke the others of its workflow, their order
-    decides: then everything is settled one by one."""
+def _split_acks(settlements: Sequence[Settlement]) -> tuple[list[Ack], list[Settlement]]:
+    """Split settlements into plain acks, which are applied in bulk, and all others.
+
+    Order matters if two are for the same job, or if a failure may revoke the rest of its workflow.
+    Then all are applied one by one.
+    """
     acks = [each for each in settlements if isinstance(each, Ack) and not each.spawn]
     if len({each.delivery.job_id for each in settlements}) < len(settlements):
         return [], list(settlements)
@@ -166,15 +168,15 @@ def _fails_fast(settlement: Settlement) -> bool:
 
 
 def _jobs_of(settlement: Settlement) -> Sequence[Sealed]:
-    """What is to be stored with it."""
+    """The jobs that a settlement spawns."""
     match settlement:
         case Ack(spawn=jobs) | Delegate(jobs=jobs):
             return jobs
     return ()
 
 
-def _explained(error: TransportError, added: Sequence[Sealed]) -> TransportError:
-    """The same, or why one of the jobs that settlements add was refused."""
+def _refusal_or_error(error: TransportError, added: Sequence[Sealed]) -> TransportError:
+    """The refusal of a spawned job if that caused the error, otherwise the error itself."""
     cause = error.__cause__
     if not isinstance(cause, psycopg.Error) or cause.sqlstate not in REFUSALS:
         return error
@@ -254,7 +256,7 @@ def _failure(failure: Failure, before: str = "") -> dict[str, str]:
 
 
 def _text(detail: str) -> str:
-    """Encoded here: PostgreSQL's texts hold no NUL, its JSON may."""
+    """Encode as JSON here, because PostgreSQL's text type cannot hold NUL."""
     return encode(detail[:MAX_DETAIL]).decode()
 
 
@@ -284,7 +286,7 @@ def _deliveries(rows: Rows, lease_until: float) -> list[Delivery]:
     if rows and rows[-1][0] != "job":
         for row in rows:
             if row[0] == "input":
-                inputs[row[1]] = _handed(_decode(row[11]), row[10])
+                inputs[row[1]] = _inputs(_decode(row[11]), row[10])
             elif row[0] == "loss":
                 losses.setdefault(row[1], {})[row[2]] = _decode_loss(row[11])
     return [
@@ -308,13 +310,15 @@ def _deliveries(rows: Rows, lease_until: float) -> list[Delivery]:
     ]
 
 
-def _handed(columns: list[list[Any]], data: bytes | None) -> dict[str, Payload]:
-    """What a job was handed, by the job that did: some had nothing to hand over. The columns are
-    jobs, codecs and lengths."""
-    handed: dict[str, Payload] = {}
+def _inputs(columns: list[list[Any]], data: bytes | None) -> dict[str, Payload]:
+    """A job's inputs, by dependency. ``columns`` has the ids, codecs and lengths.
+
+    Dependencies without a result are omitted.
+    """
+    inputs: dict[str, Payload] = {}
     start = 0
     for parent, codec, length in zip(*columns, strict=True):
         if length is not None and data is not None:
-            handed[parent] = Payload(codec, data[start : start + length])
+            inputs[parent] = Payload(codec, data[start : start + length])
             start += length
-    return handed
+    return inputs

@@ -12,14 +12,14 @@ __all__ = ["ForkAware", "watch"]
 
 class ForkAware(Protocol):
     def after_fork_in_child(self) -> None:
-        """Begin anew: no other thread exists, and every connection is the parent's."""
+        """Reset all state: no other thread exists, and every connection is the parent's."""
 
 
 _watched: weakref.WeakSet[ForkAware] = weakref.WeakSet()
 
 
 def watch(subject: ForkAware) -> None:
-    """Tell ``subject`` about forks for as long as it lives."""
+    """Notify ``subject`` of forks for as long as it lives."""
     _install()
     _watched.add(subject)
 

@@ -1,10 +1,10 @@
-"""Waking up when something was committed: LISTEN on one connection that all listeners share.
+"""Wake listeners after commits, using LISTEN on one shared connection.
 
-A thread reads notifications and wakes whom they concern. It connects when the first listener comes,
-and again after the connection is lost; whoever waits is woken then, since something may have been
-missed. While nothing can notify (no connection, or a pooler that gives no session), one look a
-while at the server's snapshot of transactions tells whether anything was committed, in any of its
-databases: at intervals that grow while no job is got.
+A thread reads notifications and wakes the listeners concerned. It connects for the first listener
+and reconnects after a loss, which wakes all listeners, since they may have missed something.
+Without notifications (no connection, or a transaction pooler), listeners poll the server's
+transaction snapshot, which changes with any commit in any of its databases. The interval grows
+while no job is reserved.
 """
 
 from __future__ import annotations
@@ -29,15 +29,15 @@ from .database import Database
 __all__ = ["Hub", "PostgresListener"]
 
 TOPICS = {"queues": 1, "jobs": 2, "kinds": 4}
-"""What can be listened to, and the advisory lock that says that somebody does."""
+"""Each channel, and the advisory lock that tells writers that it has a listener."""
 FIRST_INTERVAL, LONGEST_INTERVAL = 0.01, 1.0
-"""Seconds between two looks where nothing notifies."""
+"""The polling interval without notifications, in seconds."""
 FIRST_PAUSE, LONGEST_PAUSE = 0.1, 5.0
-"""Seconds before the listening connection is tried again."""
+"""The backoff before reconnecting the listening connection, in seconds."""
 SECONDS_TO_SUBSCRIBE = 5.0
-LOOK_EVERY = 3.0
-"""Seconds of silence after which the listening connection is asked whether it lives, and for which
-its answer is waited for. Keepalives do not tell where a proxy answers them."""
+PROBE_INTERVAL = 3.0
+"""Seconds of silence before the listening connection is probed, and the probe's timeout. TCP
+keepalives are not enough, because a proxy may answer them."""
 PROBE = "SELECT 1 -- does the listening connection live?"
 SNAPSHOT = "SELECT pg_current_snapshot()::text"
 
@@ -53,7 +53,7 @@ class PostgresListener(TokenListener):
         self._hub = hub
         self._snapshot: str | None = None
         self._interval = FIRST_INTERVAL
-        self._hauls = hub.hauls
+        self._reservations = hub.reservations
 
     def clear(self) -> None:
         super().clear()
@@ -76,7 +76,7 @@ class PostgresListener(TokenListener):
                 return False
 
     def call_back(self, on_change: Callable[[], None]) -> bool:
-        # Should the connection be lost after the look here, the hub wakes everybody.
+        # If the connection is lost after this check, the hub wakes all listeners.
         return self._hub.is_listening and super().call_back(on_change)
 
     def close(self) -> None:
@@ -85,22 +85,24 @@ class PostgresListener(TokenListener):
 
     def _has_changed(self) -> bool:
         now = self._hub.snapshot()
-        # What was committed may be others': looking often is worth it while jobs come of it.
-        hauls = self._hub.hauls
+        # The commits may be unrelated, so poll quickly only while that yields jobs.
+        reservations = self._hub.reservations
         self._interval = (
-            min(2 * self._interval, LONGEST_INTERVAL) if hauls == self._hauls else FIRST_INTERVAL
+            min(2 * self._interval, LONGEST_INTERVAL)
+            if reservations == self._reservations
+            else FIRST_INTERVAL
         )
-        self._hauls = hauls
+        self._reservations = reservations
         return now is None or now != self._snapshot
 
 
 class Hub:
-    """What the listeners of one process on one store share."""
+    """The state shared by one process's listeners on one store."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
-        self.hauls = 0
-        """How often jobs were got from the store so far."""
+        self.reservations = 0
+        """The number of exchanges that have reserved jobs."""
         self._begin()
         fork.watch(self)
 
@@ -108,7 +110,7 @@ class Hub:
         self._lock = threading.Lock()
         self._listeners: set[PostgresListener] = set()
         self._topics: set[str] = set()
-        self._heard = threading.Event()  # the thread has done what was asked last
+        self._subscribed = threading.Event()  # the thread has handled the last request
         self._thread: threading.Thread | None = None
         self._wakeup: WakeupSocket | None = None
         self._closed = False
@@ -117,7 +119,7 @@ class Hub:
     def listen(
         self, queues: Sequence[str], jobs: Sequence[str], kinds: Sequence[str]
     ) -> PostgresListener:
-        """A new listener, which hears of every commit from now on."""
+        """A new listener, which is notified of every commit from now on."""
         wanted = {"queues": frozenset(queues), "jobs": frozenset(jobs), "kinds": frozenset(kinds)}
         listener = PostgresListener(self, wanted)
         topics = {topic for topic, names in wanted.items() if names}
@@ -138,14 +140,16 @@ class Hub:
         """End every wait, and the thread."""
         self._closed = True
         self._wake_all()
-        self._poke()
+        self._wake_thread()
         thread = self._thread
         if thread is not None and thread is not threading.current_thread():
             thread.join(SECONDS_TO_SUBSCRIBE)
 
     def snapshot(self) -> str | None:
-        """Differs after every commit in the server, in whichever database; ``None`` if it cannot
-        be asked. Whoever looks into the store then is told why."""
+        """A value that changes with every commit in any of the server's databases.
+
+        ``None`` on an error, which the caller's next query will then report.
+        """
         try:
             return str(self._database.call(SNAPSHOT)[0][0])
         except TransportError:
@@ -154,7 +158,7 @@ class Hub:
     # -- the thread --------------------------------------------------------------------------
 
     def _subscribe(self) -> None:
-        self._heard.clear()
+        self._subscribed.clear()
         with self._lock:
             if self._thread is None:
                 self._wakeup = WakeupSocket()
@@ -162,10 +166,10 @@ class Hub:
                     target=self._run, args=[self._wakeup], name="taskmq-listen", daemon=True
                 )
                 self._thread.start()
-        self._poke()
-        self._heard.wait(SECONDS_TO_SUBSCRIBE)
+        self._wake_thread()
+        self._subscribed.wait(SECONDS_TO_SUBSCRIBE)
 
-    def _poke(self) -> None:
+    def _wake_thread(self) -> None:
         if (wakeup := self._wakeup) is not None:
             wakeup.wake()
 
@@ -179,7 +183,7 @@ class Hub:
                     self._serve(connection, wakeup)
             except (psycopg.Error, OSError):
                 self.is_listening = False
-                self._heard.set()
+                self._subscribed.set()
                 self._wake_all()
                 if not self._closed:
                     select.select([wakeup], [], [], pause)
@@ -189,43 +193,43 @@ class Hub:
         wakeup.close()
 
     def _serve(self, connection: Connection, wakeup: WakeupSocket) -> None:
-        heard: set[str] = set()
+        subscribed: set[str] = set()
         poll = new_poll()
         poll.register(connection.fileno(), POLLIN)
         poll.register(wakeup, POLLIN)
         while not self._closed:
             wakeup.drain()
-            for topic in self._topics - heard:
-                self._hear(connection, topic)
-                heard.add(topic)
-            if heard >= self._topics:
+            for topic in self._topics - subscribed:
+                self._listen_to(connection, topic)
+                subscribed.add(topic)
+            if subscribed >= self._topics:
                 if not self.is_listening:
                     self.is_listening = True
                     self._wake_all()
-                self._heard.set()
-            if not poll.poll(LOOK_EVERY * 1000):
-                connection.call_timeout = LOOK_EVERY
+                self._subscribed.set()
+            if not poll.poll(PROBE_INTERVAL * 1000):
+                connection.call_timeout = PROBE_INTERVAL
                 connection.execute(PROBE)
             connection.pgconn.consume_input()
             while notification := connection.pgconn.notifies():
-                self._tell(notification.relname, notification.extra, notification.be_pid)
+                self._dispatch(notification.relname, notification.extra, notification.be_pid)
         self.is_listening = False
 
-    def _hear(self, connection: Connection, topic: str) -> None:
+    def _listen_to(self, connection: Connection, topic: str) -> None:
         schema = self._database.options.schema
         connection.execute(f'LISTEN "{schema}.{topic}"')
-        # Waits for those who did not know yet that somebody listens: what they commit is seen.
+        # Wait for transactions that saw no listener, so that their commits are visible afterwards.
         connection.execute(
             "SELECT pg_advisory_lock_shared(hashtext(%s), %s)", (schema, TOPICS[topic])
         )
 
     def _on_notify(self, notify: psycopg.Notify) -> None:
-        self._tell(notify.channel.encode(), notify.payload.encode(), notify.pid)
+        self._dispatch(notify.channel.encode(), notify.payload.encode(), notify.pid)
 
-    def _tell(self, channel: bytes, payload: bytes, pid: int) -> None:
+    def _dispatch(self, channel: bytes, payload: bytes, pid: int) -> None:
         topic = channel.decode().rpartition(".")[2]
         if topic == "queues":
-            # A reservation tells others when to look next; who made it knows.
+            # A reservation changes the next deadline. The process that made it already knows.
             if payload[:1] == b"r" and pid in self._database.pids:
                 return
             payload = payload[1:]
@@ -244,9 +248,8 @@ class Hub:
     # -- fork.ForkAware ----------------------------------------------------------------------
 
     def after_fork_in_child(self) -> None:
-        """The thread is the parent's, and so is its connection. A listener of the parent that is
-        used here goes by looking, until a new one is made."""
-        nudge = self._wakeup
+        """The thread and connection are the parent's. Inherited listeners fall back to polling."""
+        wakeup = self._wakeup
         self._begin()
-        if nudge is not None:
-            nudge.close()
+        if wakeup is not None:
+            wakeup.close()

@@ -26,7 +26,7 @@ DEFAULTS = {
     "keepalives_interval": "2",
     "keepalives_count": "2",
 }
-"""Of libpq's own options, where the URL does not say otherwise."""
+"""Defaults for libpq's options."""
 CONNECT_TIMEOUT = 5
 
 
@@ -35,9 +35,9 @@ class Options:
     """Where the store is and how it is used."""
 
     conninfo: str = field(repr=False)
-    """For libpq. It may hold a password: never printed."""
+    """The libpq connection string. It may contain a password, so it is never printed."""
     where: str
-    """For people: user, hosts and database."""
+    """The user, hosts and database, for messages."""
     hosts: int = 1
     connect_timeout: int = CONNECT_TIMEOUT
     """How long each of the hosts has to accept a connection, in seconds."""
@@ -45,11 +45,11 @@ class Options:
     timeout: float = 5.0
     """How long to wait for an answer, in seconds."""
     connections: int = 10
-    """At most so many are open at once, besides the one that listens."""
+    """The maximum number of open connections, not counting the listening one."""
     pooler: bool = False
-    """A pooler in between gives every transaction another session, as PgBouncer may."""
+    """Whether a pooler such as PgBouncer may give each transaction another session."""
     create: bool = True
-    """A missing schema is made on first use."""
+    """Whether to create a missing schema on first use."""
 
 
 def parse(url: str) -> Options:
@@ -74,14 +74,14 @@ def parse(url: str) -> Options:
     try:
         values = conninfo_to_dict(f"postgresql://{parts.netloc}{parts.path}?{query}")
         hosts = str(values.get("host") or values.get("hostaddr") or "").count(",") + 1
-        shared = max(2, CONNECT_TIMEOUT // hosts)  # so that there is time for the last one
+        shared = max(2, CONNECT_TIMEOUT // hosts)  # leave time for the last host
         usual = {**DEFAULTS, **_user_timeout(ours), "connect_timeout": str(shared)}
         conninfo = make_conninfo("", **{**usual, **values, "client_encoding": "UTF8"})
     except psycopg.Error as error:
-        said = without_passwords(str(error).strip())  # libpq quotes what it cannot read
+        detail = without_passwords(str(error).strip())  # libpq quotes what it cannot read
         if parts.password:
-            said = said.replace(parts.password, "***")
-        raise ConfigError(f"postgresql:// URL: {said}") from None
+            detail = detail.replace(parts.password, "***")
+        raise ConfigError(f"postgresql:// URL: {detail}") from None
     return Options(
         conninfo=conninfo,
         where=_where(values),
@@ -96,7 +96,7 @@ def parse(url: str) -> Options:
 
 
 def _user_timeout(ours: dict[str, str]) -> dict[str, str]:
-    # What was sent and is not acknowledged by the other side's kernel for so long: a dead network.
+    # Treat the network as dead if sent data stays unacknowledged for this long.
     seconds = _seconds(ours.get("timeout", str(Options.timeout)))
     return {"tcp_user_timeout": str(int(seconds * 1000))}
 
@@ -145,7 +145,7 @@ def _count(text: str) -> int:
 
 
 def _choice(name: str, text: str, usual: str, other: str) -> bool:
-    """Whether it is the other one."""
+    """Validate an option with two values. Returns whether it is ``other``."""
     if text not in (usual, other):
         hint = nearest(text, (usual, other))
         raise ConfigError(

@@ -14,6 +14,7 @@ from typing import Any
 from taskmq.errors import SchemaMismatch
 from taskmq.model.ids import new_id
 from taskmq.model.outbox_table import WAITING, CommitListener, NewRow, OutboxTable
+from taskmq.transports._sql_constants import CONSTANTS
 
 from . import control
 from .caller import CallersConnection
@@ -33,7 +34,7 @@ SELECT 1 FROM pg_tables WHERE schemaname = 'taskmq' AND tablename = 'outbox'
 """
 CREATE = f"""
 DO $$ BEGIN
-PERFORM pg_advisory_xact_lock(hashtext('taskmq'), 3);
+PERFORM pg_advisory_xact_lock(hashtext('taskmq'), {CONSTANTS["SCHEMA_LOCK"]});
 IF NOT EXISTS ({EXISTS}) THEN
     CREATE TABLE taskmq.outbox (
         place bigserial PRIMARY KEY,

@@ -19,8 +19,8 @@ from .wire import numbers, texts
 
 __all__ = ["check", "extend", "find", "get", "stats"]
 
-ASKED = (LeaseStatus.HELD, LeaseStatus.CANCEL_REQUESTED, LeaseStatus.TERMINATE_REQUESTED)
-"""Column ``cancel_requested`` is a position in this."""
+LEASE_STATUSES = (LeaseStatus.HELD, LeaseStatus.CANCEL_REQUESTED, LeaseStatus.TERMINATE_REQUESTED)
+"""The column ``cancel_requested`` is an index into this."""
 STATES = {state.value: state for state in JobState}
 
 RECORD = substitute("""
@@ -62,13 +62,13 @@ FROM taskmq.jobs WHERE phase <= {DEAD} {only} GROUP BY queue, phase
 MEMBERS = "SELECT members.seq FROM taskmq.members WHERE members.workflow = %s"
 PLACE = "(SELECT jobs.seq FROM taskmq.jobs WHERE jobs.id = %s)"
 
-HOLDERS = """
+HOLDERS = substitute("""
 SELECT job.id, job.token, cancel_requested::int
 FROM unnest(%s::text[], %s::bigint[]) AS g (id, token)
 JOIN taskmq.jobs AS job
-    ON seq = ANY (ARRAY[g.token >> 20]) AND job.token = g.token AND job.id || '' = g.id
+    ON seq = ANY (ARRAY[g.token >> {DELIVERY_BITS}]) AND job.token = g.token AND job.id || '' = g.id
     AND state = 'RUNNING'
-"""
+""")
 EXTEND = "SELECT * FROM taskmq.extend(%s::float8, %s::float8, %s::text[], %s::bigint[])"
 
 _decode_failure = msgspec.json.Decoder(Failure).decode
@@ -170,13 +170,13 @@ def _record(row: tuple[Any, ...]) -> JobRecord:
 
 
 def _held(limits: str | None, gate: str, running: int) -> Held | None:
-    """``None`` for a job that its workflow's pause holds."""
+    """``None`` for a job that is held because its workflow is paused."""
     own = () if limits is None else _decode_limits(limits)
     return next((Held(limit=each, running=running) for each in own if each.gate == gate), None)
 
 
 def stats(database: Database, queues: Sequence[str] | None, now: float | None) -> list[QueueStats]:
-    """See `taskmq.transport.JobStore.stats`: all of it at one moment."""
+    """See `taskmq.transport.JobStore.stats`. All counts come from one snapshot."""
     only = "" if queues is None else "AND queue = ANY (%(queues)s::text[])"
     query = STATS.format(only=only)
     given = {"now": now, "queues": None if queues is None else texts(queues)}
@@ -227,4 +227,4 @@ def _names(deliveries: Sequence[Delivery]) -> tuple[str, str]:
 def _statuses(deliveries: Sequence[Delivery], rows: Rows) -> list[LeaseStatus]:
     asked = {(job_id, token): how for job_id, token, how in rows}
     held = [asked.get((delivery.job_id, delivery.token)) for delivery in deliveries]
-    return [LeaseStatus.LOST if how is None else ASKED[how] for how in held]
+    return [LeaseStatus.LOST if how is None else LEASE_STATUSES[how] for how in held]

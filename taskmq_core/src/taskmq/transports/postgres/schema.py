@@ -1,9 +1,12 @@
 """Create, migrate and check the database schema.
 
-Tables change by numbered migrations (``sql/NNNN_name.sql``), which must not keep workers waiting;
-functions (``sql/functions``) are replaced as a whole with each of them, and whenever ``taskmq
-migrate-schema`` finds one missing or different. A store says which version
-it has, and the oldest version of taskmq's schema whose programs can still use it.
+Tables change by numbered migrations (``sql/NNNN_name.sql``), which must not block workers.
+Functions (``sql/functions``) are replaced with each migration, and whenever ``taskmq
+migrate-schema`` finds one missing or different. A store records its schema version, and the oldest
+version whose programs can still use it.
+
+The functions that clients call keep their names and signatures. Helper functions may be renamed.
+Their old versions are not dropped, since a call in progress may still use them.
 """
 
 from __future__ import annotations
@@ -30,7 +33,7 @@ FUNCTIONS = (
     "upkeep",
 )  # fmt: skip
 OLDEST_USER = 1
-"""Programs with an older schema version than this cannot use a store of ours."""
+"""Programs with an older schema version than this cannot use the current schema."""
 NAME = re.compile(r"\btaskmq\.|'taskmq'")
 DEFINITION = re.compile(
     r"^CREATE OR REPLACE FUNCTION taskmq\.(\w+)\(.*?\$\$(.*?)\$\$", re.MULTILINE | re.DOTALL
@@ -38,12 +41,12 @@ DEFINITION = re.compile(
 LOCK_SCHEMA = substitute("SELECT pg_advisory_xact_lock(hashtext(%s), {SCHEMA_LOCK})")
 
 MIGRATIONS = {1: "0001_tables.sql"}
-"""By the version that they make."""
+"""The files, by the schema version that they produce."""
 VERSION = max(MIGRATIONS)
 
 
 def check(connection: psycopg.Connection[tuple[int, int]], options: Options) -> None:
-    """Make a missing schema, where that is wanted; refuse what we cannot work with.
+    """Create a missing schema if that is allowed, and check that an existing one is compatible.
 
     Raises `SchemaMismatch`.
     """
@@ -72,9 +75,9 @@ def check(connection: psycopg.Connection[tuple[int, int]], options: Options) -> 
 
 
 def migrate(connection: psycopg.Connection[tuple[int, int]], options: Options) -> list[str]:
-    """Create the schema, or bring it up to date, in one transaction; the files that were run.
+    """Create or update the schema in one transaction. Returns the files that were run.
 
-    Several processes may do so at once: they wait for each other.
+    Concurrent calls are safe: they wait for each other.
     """
     name = options.schema
     ran: list[str] = []
@@ -115,10 +118,10 @@ def migrate(connection: psycopg.Connection[tuple[int, int]], options: Options) -
 def migrate_schema(
     options: Options, *, check_only: bool = False
 ) -> tuple[int | None, int, list[str]]:
-    """What ``taskmq migrate-schema`` does: the version found (``None``: no schema), ours, and the
-    files that were run, or would be.
+    """Implement ``taskmq migrate-schema``. Raises a `TransportError`.
 
-    Raises a `TransportError`.
+    Returns the version found (``None``: no schema), the current version, and the files that were
+    run or would be.
     """
     try:
         connection: psycopg.Connection[tuple[int, int]]
@@ -156,7 +159,7 @@ def _stale_functions(connection: psycopg.Connection[Any], schema: str) -> list[s
 
 
 def _found(connection: psycopg.Connection[tuple[int, int]], schema: str) -> tuple[int, int] | None:
-    """The version of a schema and its oldest user; ``None`` if taskmq is not in it."""
+    """The schema's version and its oldest compatible version; ``None`` if it is not installed."""
     name = sql.Identifier(schema, "meta")
     try:
         with connection.transaction():
@@ -173,6 +176,6 @@ def _exists(connection: psycopg.Connection[tuple[int, int]], schema: str) -> boo
 
 
 def for_schema(text: str, schema: str) -> str:
-    """A script that was written for schema ``taskmq``, for another one."""
+    """Rewrite a script from the schema ``taskmq`` to another one."""
     quoted = {"taskmq.": f'"{schema}".', "'taskmq'": f"'{schema}'"}
     return NAME.sub(lambda match: quoted[match[0]], text)

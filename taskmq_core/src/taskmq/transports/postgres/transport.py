@@ -65,11 +65,11 @@ BEHIND_A_POOLER = Capabilities(
         "pooler=transaction: no LISTEN; waiting clients poll at growing intervals, up to a second",
     ),
 )
-LONG = 60.0
-"""Seconds to wait for what may take longer than a call of a worker."""
-MOST, LEAST = 1000, 10
-"""Jobs of each kind that maintenance is asked for at once. A worker waits for it no longer than for
-any other call: where that is not enough, the next one is asked for less."""
+ADMIN_TIMEOUT = 60.0
+"""The timeout for administrative calls, in seconds."""
+MAX_MAINTENANCE_BATCH, MIN_MAINTENANCE_BATCH = 1000, 10
+"""Bounds on the jobs of each kind per maintenance call. It has the usual timeout, so the batch
+shrinks after a call times out."""
 DEAD = ("FAILED",)
 FINISHED = ("SUCCEEDED", "EXPIRED", "REVOKED", "SKIPPED")
 
@@ -105,7 +105,7 @@ class PostgresTransport:
         self._clock = None if isinstance(clock, SystemClock) else clock
         self._exchanger = Exchanger(self.database)
         self._hub = Hub(self.database)
-        self._portion = MOST
+        self._maintenance_batch = MAX_MAINTENANCE_BATCH
 
     def reopen_specs(self) -> list[ReopenSpec]:
         """See `taskmq.transport.reopen_specs`."""
@@ -118,15 +118,15 @@ class PostgresTransport:
     def _call(
         self, function: str, casts: str, *values: object, call_timeout: float | None = None
     ) -> Any:
-        """The value of one function."""
+        """Call a database function and return its value."""
         placeholders = ", ".join(f"%s::{cast}" for cast in casts.split())
         statement = f"SELECT taskmq.{function}({placeholders})"
         return self.database.call(statement, values, call_timeout=call_timeout)[0][0]
 
     def _call_long(self, function: str, casts: str, *values: object) -> Any:
-        """The same for one that people call, and that may take longer than a call of a worker."""
+        """Like `_call`, with the longer timeout of administrative calls."""
         return self._call(
-            function, casts, *values, call_timeout=max(LONG, self.database.options.timeout)
+            function, casts, *values, call_timeout=max(ADMIN_TIMEOUT, self.database.options.timeout)
         )
 
     # -- producers ---------------------------------------------------------------------------
@@ -159,7 +159,7 @@ class PostgresTransport:
             return Exchange()
         exchanged = self._exchanger.exchange(settlements, reservation, self._now)
         if exchanged.deliveries:
-            self._hub.hauls += 1
+            self._hub.reservations += 1
         return exchanged
 
     def reserve(self, reservation: Reservation) -> Sequence[Delivery]:
@@ -196,7 +196,9 @@ class PostgresTransport:
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
     ) -> list[bool]:
-        how = 2 if terminate else 1
+        how = query.LEASE_STATUSES.index(
+            LeaseStatus.TERMINATE_REQUESTED if terminate else LeaseStatus.CANCEL_REQUESTED
+        )
         found = self._call_long(
             "revoke", "float8 text[] int text", self._now, texts(job_ids), how, by
         )
@@ -223,7 +225,7 @@ class PostgresTransport:
         values = (self._now, texts(job_ids), encode(new).decode(), data)
         left = set(self._call_long("replay", "float8 text[] json bytea", *values))
         answers = []
-        for job_id in job_ids:  # named twice: replayed once
+        for job_id in job_ids:  # a repeated id counts once
             answers.append(job_id in left)
             left.discard(job_id)
         return answers
@@ -259,7 +261,7 @@ class PostgresTransport:
     def surrender(self, name: str, owner: str) -> bool:
         return control.surrender(self.database, name, owner, self._now)
 
-    # -- what people decide ------------------------------------------------------------------
+    # -- pauses ------------------------------------------------------------------------------
 
     def pause(self, queue: str, *, by: str, reason: str = "") -> bool:
         return control.pause(self.database, queue, by, reason, self._now)
@@ -292,22 +294,24 @@ class PostgresTransport:
 
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
         statement = "SELECT taskmq.maintain(%s::float8, %s::bool, %s::int)"
-        now, portion = self._now, min(limit, self._portion)
+        now, batch = self._now, min(limit, self._maintenance_batch)
         try:
-            rows = self.database.call_beside(statement, lambda alone: (now, alone, portion))
+            rows = self.database.call_with_lock(
+                statement, lambda exclusive: (now, exclusive, batch)
+            )
         except TransportUnavailable:
-            self._portion = max(LEAST, self._portion // 4)
+            self._maintenance_batch = max(MIN_MAINTENANCE_BATCH, self._maintenance_batch // 4)
             raise
-        self._portion = min(MOST, 2 * self._portion)
+        self._maintenance_batch = min(MAX_MAINTENANCE_BATCH, 2 * self._maintenance_batch)
         report = _decode(rows[0][0])
         report["dropped"] = tuple(Dropped(*each) for each in report["dropped"])
         return MaintenanceReport(**report)
 
     def migrate_schema(self, *, check_only: bool = False) -> tuple[int | None, int, list[str]]:
-        """Make the schema or bring it up to date: the version that was there (``None``: no
-        schema), the one that this taskmq needs, and the files that were run, or would be.
+        """Create or update the schema. Raises a `taskmq.errors.TransportError`.
 
-        Raises a `taskmq.errors.TransportError`.
+        Returns the version found (``None``: no schema), the version that this taskmq needs, and the
+        files that were run or would be.
         """
         return migrate_schema(self.database.options, check_only=check_only)
 

@@ -1,7 +1,7 @@
 """Encode job batches as compact statement parameters.
 
-Lists of texts and numbers are PostgreSQL's array literals; byte strings are joined into one, with
-the place where each of them ends.
+Lists of strings and numbers become PostgreSQL array literals. Byte strings are concatenated and
+sent with their end offsets.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from taskmq.envelope import Envelope, Sealed, fingerprint
-from taskmq.transports._shared_fields import is_free
+from taskmq.transports._shared_fields import is_unconstrained
 
 __all__ = ["Batch", "array", "batch_of", "is_plain", "links_of", "numbers", "replacement", "texts"]
 
@@ -23,7 +23,7 @@ encode = msgspec.json.Encoder().encode
 def texts(items: Sequence[str | None]) -> str:
     """An array of texts, as a literal."""
     if None not in items:
-        plain = '{"' + '","'.join(items) + '"}' if items else "{}"  # type: ignore[arg-type]  # as seen
+        plain = '{"' + '","'.join(items) + '"}' if items else "{}"  # type: ignore[arg-type]  # no None
         if "\\" not in plain and plain.count('"') == 2 * len(items):
             return plain
     return "{" + ",".join(["NULL" if item is None else _quoted(item) for item in items]) + "}"
@@ -46,7 +46,7 @@ def array(items: Iterable[bytes | None]) -> str:
 
 
 class Batch:
-    """Jobs on their way into the store: ``values`` of ``enqueue`` after the time."""
+    """An encoded batch. ``values`` has the arguments of ``enqueue`` that follow the time."""
 
     def __init__(self, sealed: Sequence[Sealed]) -> None:
         shapes: dict[tuple[Any, ...], int] = {}
@@ -86,7 +86,7 @@ SHAPE = (
 
 
 def _shape(envelope: Envelope) -> tuple[Any, ...]:
-    """What a row needs besides id and envelope: mostly the same for a whole batch."""
+    """A row's columns other than id and envelope, which a whole batch usually shares."""
     return (
         envelope.queue,
         envelope.priority,
@@ -114,14 +114,16 @@ def _run_if(envelope: Envelope) -> str | None:
 
 
 def is_plain(one: Sealed) -> bool:
-    """Whether nothing ties a job to others, but what it waits for."""
+    """Whether a job uses no feature that involves other jobs, apart from dependencies."""
     envelope = one.envelope
-    return is_free(one) and not envelope.fail_fast and envelope.run_if == "succeeded"
+    return is_unconstrained(one) and not envelope.fail_fast and envelope.run_if == "succeeded"
 
 
 def links_of(sealed: Sequence[Sealed]) -> tuple[str | None, str | None, str | None]:
-    """What ties jobs to others, as ``accept`` reads it: keys, turns and capacities; the places of
-    those that wait for others, and beside each what it waits for."""
+    """The links (keys, fair keys, capacities) and the dependency edges, for ``store_batch``.
+
+    The edges are parallel arrays of positions in the batch and dependency ids.
+    """
     links = [_links(one) for one in sealed]
     children: list[int] = []
     parents: list[str] = []
@@ -138,7 +140,7 @@ def links_of(sealed: Sequence[Sealed]) -> tuple[str | None, str | None, str | No
 
 
 def batch_of(sealed: Sequence[Sealed]) -> tuple[dict[str, Any], bytes]:
-    """Jobs that come with a settlement: an object, and the bytes that belong to it."""
+    """Encode the jobs that a settlement spawns, as a JSON object and their envelopes."""
     ids, shape, shapes, ends, data = Batch(sealed).values
     links, children, parents = links_of(sealed)
     batch = {"ids": ids, "shape": shape, "shapes": shapes, "ends": ends, "size": len(data)}
@@ -165,7 +167,7 @@ def _links(one: Sealed) -> dict[str, Any]:
 
 
 def replacement(sealed: Sealed) -> dict[str, Any]:
-    """What a replacement envelope brings, apart from its bytes."""
+    """The columns derived from a replacement envelope."""
     envelope = sealed.envelope
     return {
         "task": envelope.task,

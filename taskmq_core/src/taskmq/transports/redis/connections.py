@@ -172,7 +172,7 @@ class MasterConnection(DeadlineConnection, SentinelManagedConnection):
 
     def connect_to(self, address: Address) -> None:
         self.shorten_timeouts()
-        super().connect_to(address)  # type: ignore[no-untyped-call]  # of the driver
+        super().connect_to(address)  # type: ignore[no-untyped-call]  # untyped in redis-py
 
 
 class TlsMasterConnection(MasterConnection, SentinelManagedSSLConnection):
@@ -180,7 +180,7 @@ class TlsMasterConnection(MasterConnection, SentinelManagedSSLConnection):
 
 
 class Sentinels(Sentinel):
-    """Asks over new connections each time, so that all sentinels together keep to the deadline."""
+    """Opens new connections for each query, so that all sentinels together meet the deadline."""
 
     def __init__(self, options: Options) -> None:
         super().__init__(())
@@ -191,7 +191,7 @@ class Sentinels(Sentinel):
         asked = self._sentinels(left(self._options.connect_timeout) / len(self._addresses))
         try:
             found: Address = asked.discover_master(service_name)
-        except MasterNotFoundError:  # with a text of some kilobytes
+        except MasterNotFoundError:  # its message is several kilobytes long
             raise MasterNotFoundError("no reachable sentinel reports a master") from None
         finally:
             for each in asked.sentinels:

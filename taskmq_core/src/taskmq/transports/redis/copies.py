@@ -19,7 +19,7 @@ __all__ = ["Copies", "Delivered", "Successor"]
 logger = logging.getLogger("taskmq.redis")
 
 MAX_BYTES = 256 << 20
-"""For the jobs that wait in the store. Those that the worker holds are in its memory anyway."""
+"""The limit for copies of jobs that wait in the store. Leased jobs are in memory anyway."""
 OVERHEAD = 500
 """Bytes that a copy takes beside its envelope."""
 MAX_ENDED = 10_000
@@ -27,7 +27,7 @@ MAX_ENDED = 10_000
 
 @dataclass(slots=True, eq=False)
 class Delivered:
-    """A job that the worker holds, or has given back with a delay."""
+    """A job that the worker holds, or has requeued with a delay."""
 
     delivery: Delivery
     step: int
@@ -50,7 +50,7 @@ class Successor:
     dependencies: Sequence[str]
     step: int
     results: dict[str, Payload | None] = field(default_factory=dict)
-    """Of its dependencies that succeeded in this worker, while it waits for others."""
+    """The results of its dependencies that succeeded in this worker, while it waits for others."""
 
     @property
     def size(self) -> int:
@@ -94,7 +94,7 @@ class Copies:
         return copy
 
     def settle(self, copy: Delivered, settlement: Settlement, step: int, now: float) -> None:
-        """Keep what is still this worker's concern after an accepted settlement."""
+        """Update the copies after an accepted settlement."""
         if not isinstance(settlement, (RetryLater, Nack, Defer, Release)):
             self.ended.append((copy.delivery.job_id, copy.delivery.token, step))
             if copy.dependents and isinstance(settlement, Ack):
@@ -116,7 +116,7 @@ class Copies:
                 self.joins[job_id] = join
 
     def add_successor(self, successor: Successor) -> bool:
-        """Whether it fits. A copy that exists stays, with its results."""
+        """Add a copy if it fits, and return whether it does. An existing copy is kept."""
         if successor.id in self.successors:
             return True
         if not self._reserve(successor.size):

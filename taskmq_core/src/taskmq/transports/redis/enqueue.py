@@ -65,7 +65,7 @@ def _send_once(
 
 
 class _Refusal(msgspec.Struct):
-    """Why nothing was stored, or the jobs that were there already, by position."""
+    """The reason why nothing was stored, or the jobs that already existed, by position."""
 
     others: list[tuple[int, str]] = []
     error: str = ""
@@ -94,7 +94,7 @@ def _answers(sealed: Sequence[Sealed], data: bytes) -> list[Enqueued]:
 
 
 def refusal(data: bytes) -> TransportError:
-    """Why a script has refused to store jobs."""
+    """The error for a script's refusal to store jobs."""
     return _error(_decode(data))
 
 

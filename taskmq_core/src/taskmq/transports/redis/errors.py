@@ -34,7 +34,7 @@ TEMPORARY = {
     "BUSY": "is busy with another program's script",
     "UNBLOCKED": "has changed its role",
 }
-"""By the first word of the server's error; it may be tried again."""
+"""Retryable errors, by the first word of the server's reply."""
 DENIALS = (
     "noperm",
     "unknown command",
@@ -49,7 +49,7 @@ DENIALS = (
 
 
 def translate(error: Exception, where: str, namespace: str, *, lua: bool = True) -> TransportError:
-    """The error of the port that stands for any error of the driver; never raises."""
+    """The taskmq error for a driver error. Never raises."""
     text = str(error)
     if isinstance(error, driver.AuthenticationError) or text.startswith(("NOAUTH", "WRONGPASS")):
         return TransportError(

@@ -29,13 +29,20 @@ from taskmq.transport import (
 from .batch_limit import check_batch_size
 from .wire import Arguments, entry_of, packed, payload_of, raw_bytes, replacement_of
 
-__all__ = ["LONE", "Answer", "deliveries_of", "is_lone", "reservation_of", "settlement_of"]
+__all__ = [
+    "FAST_PATH",
+    "Answer",
+    "deliveries_of",
+    "may_use_fast_path",
+    "reservation_of",
+    "settlement_of",
+]
 
 MAX_DETAIL = 500
-LONE = b"lone"
-"""Said of an exchange that lua/exchange_one.lua may be enough for."""
-FEW = 20
-"""Queues that it looks at."""
+FAST_PATH = b"lone"
+"""The argument that enables the fast path in lua/exchange_one.lua."""
+MAX_FAST_PATH_QUEUES = 20
+"""The most queues for which the fast path is tried."""
 
 _encode_json = msgspec.json.Encoder().encode
 _decode_failure = msgspec.json.Decoder(Failure).decode
@@ -43,7 +50,7 @@ _decode_loss = msgspec.msgpack.Decoder(list[str]).decode
 
 
 def settlement_of(settlement: Settlement, max_batch: int | None) -> tuple[Any, ...]:
-    """Kind, job, token, and what else there is to say."""
+    """Encode a settlement: its kind, job id and token, then the arguments of that kind."""
     job_id, token = settlement.delivery.job_id, settlement.delivery.token
     match settlement:
         case Ack(result=result, spawn=spawn):
@@ -60,7 +67,7 @@ def settlement_of(settlement: Settlement, max_batch: int | None) -> tuple[Any, .
                 "retry",
                 job_id,
                 token,
-                _words(failure)[:MAX_DETAIL],
+                _summary(failure)[:MAX_DETAIL],
                 _failure(failure),
                 delay,
                 *replacement_of(sealed),
@@ -68,7 +75,7 @@ def settlement_of(settlement: Settlement, max_batch: int | None) -> tuple[Any, .
         case Nack(delay=delay, detail=detail):
             return ("nack", job_id, token, delay, detail[:MAX_DETAIL])
         case DeadLetter(reason=reason, failure=failure):
-            detail = f"{reason}: {_words(failure)}"[:MAX_DETAIL]
+            detail = f"{reason}: {_summary(failure)}"[:MAX_DETAIL]
             return ("dead", job_id, token, reason, detail, _failure(failure))
         case Defer(delay=delay, park=park, park_ttl=park_ttl, behind=behind):
             return ("defer", job_id, token, delay, park or None, park_ttl, behind)
@@ -80,7 +87,7 @@ def settlement_of(settlement: Settlement, max_batch: int | None) -> tuple[Any, .
             return ("revoke", job_id, token)
 
 
-def _words(failure: Failure) -> str:
+def _summary(failure: Failure) -> str:
     return f"{failure.type}: {failure.message}"
 
 
@@ -88,16 +95,18 @@ def _failure(failure: Failure) -> msgspec.Raw:
     return raw_bytes(_encode_json(failure))
 
 
-def is_lone(settlements: Sequence[Settlement], wanted: Reservation | None) -> bool:
-    """Whether an exchange is that of a worker with one job at most, and looks for the next."""
+def may_use_fast_path(settlements: Sequence[Settlement], wanted: Reservation | None) -> bool:
+    """Whether an exchange has at most one settlement, and a simple reservation."""
     if wanted is None or wanted.jobs is not None or wanted.quotas or wanted.limit < 1:
         return False
-    return len(settlements) <= 1 and 0 < len(wanted.queues) <= FEW
+    return len(settlements) <= 1 and 0 < len(wanted.queues) <= MAX_FAST_PATH_QUEUES
 
 
 def reservation_of(wanted: Reservation) -> Arguments:
-    """A reservation; the queues in the order that the caller gives, each with its place by name,
-    which decides equal turns."""
+    """Encode a reservation, with the queues in the caller's order.
+
+    Each queue's ``place`` is its alphabetical position, which breaks ties between equal turns.
+    """
     places = {name: place for place, name in enumerate(sorted(wanted.queues))}
     queues: list[Arguments] = []
     for name, weight in wanted.queues.items():
@@ -117,9 +126,8 @@ def reservation_of(wanted: Reservation) -> Arguments:
     return reservation
 
 
-class Handed(msgspec.Struct, array_like=True, gc=False):
-    """A delivery, but for what all of an exchange have in common; the first of a plain job, unless
-    more is said."""
+class DeliveryFields(msgspec.Struct, array_like=True, gc=False):
+    """The per-job fields of a delivery. The defaults are those of a plain job's first delivery."""
 
     job_id: str
     queue: str
@@ -134,13 +142,13 @@ class Handed(msgspec.Struct, array_like=True, gc=False):
 
 
 class Answer(msgspec.Struct, gc=False):
-    """The answer of an exchange."""
+    """The reply of the exchange script."""
 
     settled: list[int] = []
-    deliveries: list[Handed | str] = []
-    """Of plain jobs the ids alone."""
+    deliveries: list[DeliveryFields | str] = []
+    """Plain jobs appear as bare ids."""
     lines: list[tuple[str, int, int]] = []
-    """Queue and priority of those, and how many follow each other."""
+    """The queue, priority and length of each run of plain jobs."""
     dropped: list[tuple[str, str, str, str]] = []
     readied: list[tuple[str, str, int, float]] = []
     due: float | None = None
@@ -149,26 +157,29 @@ class Answer(msgspec.Struct, gc=False):
     now: float | None = None
     """The server's time, if the exchange has a marker."""
     error: str = ""
-    """Nothing was done, since jobs that were to be stored are refused; see enqueue.py."""
+    """If set, spawned jobs were refused and nothing was changed; see enqueue.py."""
     staged: list[str] = []
     """Large fan-outs that the caller is to finish; see slices.py."""
     survived: int | None = None
-    """Nothing was done, since the server has lost the steps after this one; see recovery.py."""
+    """If set, the server lost the steps after this one and nothing was changed; see recovery.py."""
     has_lost_edges: bool = False
-    """Nothing was done, since a settled job could not reach its dependents."""
+    """If set, a settled job's dependency keys were lost and nothing was changed."""
     feeding: list[tuple[str, str, bool]] = []
     """Deliveries that other jobs wait for: the id, the first dependent, whether there are more."""
 
 
 def deliveries_of(
-    answer: Answer, envelopes: Sequence[bytes | None], handed: Sequence[Any]
+    answer: Answer, envelopes: Sequence[bytes | None], edges: Sequence[Any]
 ) -> list[Delivery]:
-    """The deliveries of an exchange. ``handed`` has what dependencies gave in threes: the position
-    of the delivery, the dependency, ``=`` and its result or ``!`` and how it was lost."""
+    """Decode the deliveries of an exchange.
+
+    ``edges`` has triples: the delivery's position, the dependency, and ``=`` with its result or
+    ``!`` with its failure.
+    """
     inputs: dict[int, dict[str, Payload]] = {}
     losses: dict[int, dict[str, Loss]] = {}
-    for start in range(0, len(handed), 3):
-        position, job_id, data = handed[start : start + 3]
+    for start in range(0, len(edges), 3):
+        position, job_id, data = edges[start : start + 3]
         if data.startswith(b"="):
             inputs.setdefault(position, {})[job_id.decode()] = payload_of(data[1:])
         else:
@@ -189,17 +200,20 @@ def deliveries_of(
             inputs=inputs.get(position, {}) if each.joins else None,
             losses=losses.get(position),
         )
-        for position, (each, envelope) in enumerate(zip(_whole(answer), envelopes, strict=True), 1)
+        for position, (each, envelope) in enumerate(
+            zip(_expand_plain(answer), envelopes, strict=True), 1
+        )
     ]
 
 
-def _whole(answer: Answer) -> list[Handed]:
-    """Of plain jobs the ids alone were said, and once what they have in common."""
+def _expand_plain(answer: Answer) -> list[DeliveryFields]:
+    """Expand the bare ids of plain jobs with their queue and priority."""
     places = chain.from_iterable(
         repeat((queue, priority), count) for queue, priority, count in answer.lines
     )
     return [
-        Handed(each, *next(places)) if isinstance(each, str) else each for each in answer.deliveries
+        DeliveryFields(each, *next(places)) if isinstance(each, str) else each
+        for each in answer.deliveries
     ]
 
 

@@ -117,7 +117,7 @@ class InboundStore(RedisTransport):
         unrecorded: Sequence[Delivery] = (),
         budgeted: Budgeted | None = None,
     ) -> Exchange:
-        """``unrecorded`` are inbound jobs among the successes that are to leave no record."""
+        """``unrecorded`` are acked inbound jobs whose records are deleted at once."""
         if not settlements and reservation is None:
             return Exchange()
         arguments = self._arguments(settlements, reservation)
@@ -130,8 +130,8 @@ class InboundStore(RedisTransport):
             arguments["budgeted"] = {name: data is None or raw_bytes(data) for name, data in kept}
         recovery = self._recovery
         arguments["feeding"] = recovery.feeding(settlements) or None
-        answer, handed = self._exchange_restoring(arguments)
-        exchange = self._exchange_of(answer, handed)
+        answer, parts = self._exchange_restoring(arguments)
+        exchange = self._exchange_of(answer, parts)
         recovery.record(arguments["marker"]["next"], settlements, reservation, exchange, answer)
         audit_at = 0.0 if recovery.audit() else recovery.next_audit_at()
         due_at = exchange.next_due_at
@@ -147,7 +147,7 @@ class InboundStore(RedisTransport):
             if self._clock_offset is not None:
                 marker["timeout_at"] = self._local_time() + self._clock_offset + self._reply_timeout
             try:
-                data, *handed = self._server.send("exchange", encode(arguments))
+                data, *parts = self._server.send("exchange", encode(arguments))
             except TransportUnavailable:
                 self._unanswered = [*(unanswered or ()), marker["next"]]
                 raise
@@ -160,7 +160,7 @@ class InboundStore(RedisTransport):
                 self._recovery.restore_edges(arguments.pop("feeding"))
             else:
                 self._unanswered = [] if unanswered else self._unanswered
-                return answer, handed
+                return answer, parts
         raise TransportUnavailable(
             "Redis evicts this worker's tasks as fast as they are stored: raise maxmemory, or set "
             "maxmemory-policy to noeviction"

@@ -30,7 +30,7 @@ logger = logging.getLogger("taskmq.redis")
 
 RECONNECT_DELAY = 0.5
 DRAIN_INTERVAL = 0.5
-"""Seconds between two reads of the socket while nobody waits, and between two checks for close."""
+"""Seconds between socket reads while no thread waits, and between checks for close."""
 FAST_POLL, SLOW_POLL = 0.05, 2.0
 """Default seconds between two polls without tracking: with several lists in use, and with one."""
 
@@ -52,14 +52,14 @@ class _Signal(TokenListener):
     """A listener that only the watcher wakes."""
 
     def close(self) -> None:
-        """It holds nothing."""
+        """There is nothing to release."""
 
 
 class ListWatcher:
     """A `taskmq.transport.Listener` for lists and channels. Raises `TransportError` if it cannot
     connect; later it reconnects by itself, and signals after each attempt.
 
-    The lists are read only while somebody waits, so a busy worker is not woken for every push.
+    The lists are read only while a thread waits, so a busy worker is not woken for every push.
     ``listen`` subscribes to the channels if this connection cannot.
     """
 

@@ -52,7 +52,7 @@ class Options:
     """The server; the known nodes of a cluster; or the sentinels."""
     unix_socket: str | None = None
     service: str | None = None
-    """The name that the sentinels know the servers by."""
+    """The service name that the sentinels monitor."""
     cluster: bool = False
     tls: bool = False
     db: int = 0
@@ -61,7 +61,7 @@ class Options:
     sentinel_username: str | None = None
     sentinel_password: str | None = field(default=None, repr=False)
     namespace: str = "taskmq"
-    """Begins every key: applications that share a server have one each."""
+    """The prefix of every key. Applications that share a server each use their own."""
     connect_timeout: float = 2.0
     timeout: float = 5.0
     """How long to wait for an answer, in seconds."""
@@ -84,7 +84,7 @@ class Options:
 
     @property
     def where(self) -> str:
-        """For people: never with a password."""
+        """The server's address for messages, without a password."""
         if self.unix_socket is not None:
             return f"Redis at {self.unix_socket}"
         places = ",".join(f"{host}:{port}" for host, port in self.addresses)

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from taskmq.envelope import Envelope, Sealed
-from taskmq.transports._shared_fields import is_free
+from taskmq.transports._shared_fields import is_unconstrained
 
 from .wire import encode, fields_of, raw_bytes
 
@@ -17,20 +17,20 @@ STRING_8 = b"\xd9"
 FLOAT_64 = b"\xcb"
 SMALL_MAP = 0x80
 ADDED_FIELDS = 3
-"""How many the scripts add: ``enqueued_at``, ``visible_at``, ``seq``."""
-MOST_KEPT = 100
+"""The number of fields that the scripts add: ``enqueued_at``, ``visible_at``, ``seq``."""
+MAX_CACHED = 100
 
-_kept: dict[int, tuple[Envelope, bytes]] = {}
-"""The beginning of the records of the patterns that came last, by `id`."""
+_cached_records: dict[int, tuple[Envelope, bytes]] = {}
+"""The record prefixes of recent patterns, by `id`."""
 
 
 def is_plain(sealed: Sealed) -> bool:
-    """Whether a new job that waits for no other needs nothing but its place in a queue."""
-    return is_free(sealed) and sealed.envelope.workflow is None
+    """Whether a job without dependencies can take the fast enqueue scripts."""
+    return is_unconstrained(sealed) and sealed.envelope.workflow is None
 
 
 def one_of(sealed: Sealed, now: float | None) -> tuple[bytes | str, ...]:
-    """Such a job, as enqueue_one.lua wants it."""
+    """The arguments of enqueue_one.lua for a plain job."""
     envelope = sealed.envelope
     eta, expires_at = envelope.eta, envelope.expires_at
     return (
@@ -46,8 +46,7 @@ def one_of(sealed: Sealed, now: float | None) -> tuple[bytes | str, ...]:
 
 
 def runs_of(sealed: Sequence[Sealed]) -> list[tuple[Any, ...]]:
-    """Such jobs, as enqueue_plain.lua wants them. Those that follow each other with one pattern are
-    one run: what they have in common is packed once."""
+    """The runs for enqueue_plain.lua: consecutive jobs with one pattern share their fields."""
     runs: list[tuple[Any, ...]] = []
     seen: Envelope | None = None
     ids: list[str] = []
@@ -69,21 +68,21 @@ def _place_of(envelope: Envelope) -> tuple[Any, ...]:
 
 
 def _record_of(sealed: Sealed) -> bytes:
-    """The record of a new job up to the value of ``enqueued_at``, which the scripts know."""
+    """A new job's record, up to the value of ``enqueued_at``, which the script appends."""
     pattern = sealed.pattern
     if pattern is None:
         return _new_record(sealed.envelope)
-    found = _kept.get(id(pattern))
+    found = _cached_records.get(id(pattern))
     if found is None:
-        if len(_kept) >= MOST_KEPT:
-            _kept.clear()
-        found = _kept[id(pattern)] = pattern, _new_record(sealed.envelope)
+        if len(_cached_records) >= MAX_CACHED:
+            _cached_records.clear()
+        found = _cached_records[id(pattern)] = pattern, _new_record(sealed.envelope)
     return found[1]
 
 
 def _new_record(envelope: Envelope) -> bytes:
-    """With the mark of lua/plain.lua, where nothing can happen to a job but that it is leased and
-    ends; the fields stand where that looks for them."""
+    """A record prefix. A job that can only be leased and end gets the mark and the field layout
+    that lua/plain_records.lua expects."""
     fields = fields_of(envelope)
     packed, skipped = encode(fields), len(encode("id")) + len(encode(fields.id))
     count = packed[0] - SMALL_MAP - len(("id",)) + ADDED_FIELDS

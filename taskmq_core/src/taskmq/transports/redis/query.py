@@ -51,14 +51,17 @@ LANES = {
     JobState.RUNNING: ("leased",),
     JobState.FAILED: ("dead",),
 }
-"""Where the jobs of a state are, in each queue; those of any other are in ``finished``."""
-MOST_LOOKED_UP = 5000
-LOOKED_AT_ONCE = 1000
+"""The per-queue indexes of each state. Jobs in other states are in ``finished``."""
+MAX_CANDIDATES = 5000
+SEARCH_BATCH = 1000
 
 
 def find(server: Server, wanted: JobFilter) -> list[JobRecord]:
-    """See `taskmq.transport.JobStore.find`. A search is made of steps, since all others wait for
-    each: what changes meanwhile is seen as it is when its place is reached."""
+    """See `taskmq.transport.JobStore.find`.
+
+    A search runs in several scripts, since each blocks the server. It is not a snapshot: each job
+    is seen as it is when the search reaches it.
+    """
     arguments = _arguments(wanted)
     if wanted.ids:
         return _records(_search(server, arguments))
@@ -77,7 +80,7 @@ def find(server: Server, wanted: JobFilter) -> list[JobRecord]:
 
 
 Placed = tuple[int, JobRecord]
-"""A record, and its place in the store."""
+"""A job's position in the store order, and its record."""
 
 
 def _records(found: Sequence[Placed]) -> list[JobRecord]:
@@ -89,7 +92,7 @@ def queue_names(server: Server) -> list[str]:
 
 
 def look_up(server: Server, wanted: JobFilter) -> list[str] | None:
-    """All that may match, in store order, where that are few by its state; else ``None``."""
+    """The candidate ids in store order, if the state indexes have few; otherwise ``None``."""
     if wanted.parked:
         lanes, shared = ["leased"], ["forsaken"]
     elif wanted.states:
@@ -98,7 +101,7 @@ def look_up(server: Server, wanted: JobFilter) -> list[str] | None:
         shared = [] if all(known) else ["finished"]
     else:
         return None
-    arguments: Arguments = {"lanes": lanes, "shared": shared, "most": MOST_LOOKED_UP}
+    arguments: Arguments = {"lanes": lanes, "shared": shared, "most": MAX_CANDIDATES}
     if wanted.queue is not None:
         arguments["queue"] = wanted.queue
     found = server.run("lookup", arguments)
@@ -107,11 +110,11 @@ def look_up(server: Server, wanted: JobFilter) -> list[str] | None:
 
 def search_among(server: Server, arguments: Arguments, ids: Sequence[str]) -> list[Placed]:
     found: list[Placed] = []
-    for start in range(0, len(ids), LOOKED_AT_ONCE):
+    for start in range(0, len(ids), SEARCH_BATCH):
         left = arguments["limit"] - len(found)
         if left < 1:
             break
-        part = ids[start : start + LOOKED_AT_ONCE]
+        part = ids[start : start + SEARCH_BATCH]
         found += _search(server, {**arguments, "ids": part, "limit": left})
     return found
 
@@ -133,7 +136,7 @@ def _arguments(wanted: JobFilter) -> Arguments:
 
 
 def _search(server: Server, arguments: Arguments) -> list[Placed]:
-    """The records, each with its place in the store."""
+    """The matching records, each with its position in the store order."""
     found: list[Placed] = []
     place: int | None = 0
     while place is not None:
@@ -153,7 +156,7 @@ def placed(columns: Any) -> list[Placed]:
 
 
 def stats(server: Server, queues: Sequence[str] | None, now: float | None) -> list[QueueStats]:
-    """See `taskmq.transport.JobStore.stats`: all of it at one moment."""
+    """See `taskmq.transport.JobStore.stats`. All counts come from one snapshot."""
     arguments: Arguments = {"now": now}
     if queues is not None:
         arguments["queues"] = sorted(set(queues))

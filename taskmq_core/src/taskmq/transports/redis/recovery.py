@@ -46,7 +46,7 @@ logger = logging.getLogger("taskmq.redis")
 GONE, INTACT, DAMAGED = range(3)
 """The statuses of lua/audit.lua."""
 AUDIT_INTERVAL = 1.0
-"""Seconds between audits, at least."""
+"""The minimum number of seconds between audits."""
 OBJECTION_TIME = 2.0
 """Seconds by which a restored job that was due is delayed, so that a worker that has run it
 meanwhile can remove it."""
@@ -56,7 +56,7 @@ PAGE = 500
 """Jobs in one script."""
 MAX_AUDITED = 10 * PAGE
 PAGES_AT_ONCE = 4
-"""Of successors. Later audits copy the rest of a larger workflow."""
+"""Pages of successors read in one call. Later audits copy the rest of a larger workflow."""
 
 Copy = Delivered | Successor
 Run = Callable[[str, Arguments], Any]
@@ -144,7 +144,7 @@ class Recovery:
         self._unread = []
 
     def _keep_successors(self, found: Sequence[Any]) -> bool:
-        """Copy the jobs in an answer of lua/successors.lua; whether all fit."""
+        """Copy the jobs in a reply of lua/successors.lua. Returns whether all fit."""
         for name, names, *stored in found:
             job_id, dependents = name.decode(), _texts(names)
             if not stored:
@@ -186,7 +186,7 @@ class Recovery:
             return None if due is None else max(due, self._audited_at + AUDIT_INTERVAL)
 
     def audit(self) -> bool:
-        """Check the copies that are due; whether any was restored. Does not raise."""
+        """Check the copies that are due, and return whether any was restored. Does not raise."""
         now = self._clock.now()
         if now < self._audited_at + AUDIT_INTERVAL or not self._lock.acquire(blocking=False):
             return False
@@ -277,7 +277,7 @@ class Recovery:
         )
 
     def restore_edges(self, job_ids: Iterable[str]) -> None:
-        """Let the end of these leased jobs reach their dependents again."""
+        """Restore the links from these leased jobs to their dependents."""
         with self._lock:
             copies = self._copies
             leased = [copies.leased[job_id] for job_id in job_ids if job_id in copies.leased]
@@ -296,7 +296,7 @@ def _texts(values: Iterable[bytes]) -> list[str]:
 
 
 def _dependencies_of(record: bytes, envelope: bytes) -> list[str]:
-    """Of a waiting job whose edges were evicted before they could be copied."""
+    """The dependencies of a waiting job whose edges were evicted before they were copied."""
     if target := decode_stored(record).delegated_to:
         return [target]
     try:
@@ -360,5 +360,5 @@ def _of_successor(copy: Successor) -> Arguments:
 
 
 def _edge(result: Payload | None) -> msgspec.Raw:
-    """What a dependency that has succeeded hands over, as lua/dependencies.lua stores it."""
+    """The edge value of a succeeded dependency, as lua/dependencies.lua stores it."""
     return raw_bytes(b"+" if result is None else b"=%b\0%b" % (result.codec.encode(), result.data))

@@ -75,7 +75,7 @@ def allows_scripting(options: Options) -> bool:
 
 
 class Server:
-    """Everything that the transport asks of Redis goes through here."""
+    """The transport's only access to Redis."""
 
     def __init__(self, options: Options) -> None:
         self.where = options.where
@@ -84,8 +84,8 @@ class Server:
         self.uses_tls = any(each.tls for each in (options, *options.alternates))
         self.prefix = f"{options.key_prefix}{{{options.namespace}}}:"
         self._key = self.name("jobs")
-        # A key that never is. While a cluster moves the slot elsewhere, a script that names a key
-        # which is not there is refused as a whole: some of the others may be on the other node.
+        # A key that never exists. While a cluster migrates the slot, it refuses any script that
+        # names a missing key. That is what we want: some of the other keys may have moved already.
         self._missing = self.name("none")
         self._link = _open_link(options, self._key)
         self.timeout = options.timeout
@@ -100,7 +100,7 @@ class Server:
         return f"{self.prefix}{key}"
 
     def sender(self) -> str:
-        """What tells this store's messages from those of others; a fork is another."""
+        """An id that marks this store's own messages. It differs in a forked child."""
         return f"{self._token}{os.getpid()}"
 
     def run(self, command: str, arguments: Arguments) -> Any:
@@ -108,7 +108,7 @@ class Server:
         return self.send(command, encode(arguments))
 
     def send(self, command: str, *values: bytes | str, receipt: Receipt | None = None) -> Any:
-        """Run a script that has its arguments one by one. Raises `TransportError`."""
+        """Run a script with already encoded arguments. Raises `TransportError`."""
         if receipt is None:
             wanted, words = script(command), ("2", self._key, self._missing, *values)
         else:
@@ -252,7 +252,7 @@ class Server:
         return self._link.pubsub(channel)
 
     def translated(self, error: Exception) -> TransportError:
-        """The error of the port for one of the driver's."""
+        """The taskmq error for a driver error."""
         return translate(error, self.where, self.namespace, lua=self.mode is not False)
 
     def close(self) -> None:
@@ -262,7 +262,7 @@ class Server:
         if not self._checked:
             with within(self.timeout), self._checking:
                 if not self._checked:
-                    self._look()
+                    self._check_server()
                     self._checked = True
 
     def _version(self) -> bytes | None:
@@ -272,7 +272,7 @@ class Server:
             raise self.translated(error) from error
         return version
 
-    def _look(self) -> None:
+    def _check_server(self) -> None:
         """Refuse a server that is too old, and a namespace in another format."""
         self.check_version(self._version())
         info = self._info()

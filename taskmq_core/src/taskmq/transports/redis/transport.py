@@ -42,7 +42,14 @@ from taskmq.transport import (
 
 from . import documents, query
 from .enqueue import enqueue, refusal
-from .exchange import LONE, Answer, deliveries_of, is_lone, reservation_of, settlement_of
+from .exchange import (
+    FAST_PATH,
+    Answer,
+    deliveries_of,
+    may_use_fast_path,
+    reservation_of,
+    settlement_of,
+)
 from .listener import Hub
 from .options import Options, parse
 from .server import Server
@@ -118,8 +125,8 @@ class RedisTransport:
         self._server = Server(options)
         self._failure_ttl = options.failure_ttl
         self._hub = Hub(self._server)
-        self._asked: tuple[Reservation | None, str, bytes] = (None, "", b"")
-        """What was reserved last without a settlement, by whom, and how that was said."""
+        self._last_request: tuple[Reservation | None, str, bytes] = (None, "", b"")
+        """The last reservation without settlements, its sender, and its encoded form."""
 
     @property
     def lua_enabled(self) -> bool:
@@ -132,7 +139,7 @@ class RedisTransport:
         return [(f"{__name__}:reopen", self._options)]
 
     def _now(self) -> float | None:
-        """The time, where it is not the server's."""
+        """The injected clock's time, or ``None`` to use the server's."""
         return None if self._clock is None else self._clock.now()
 
     def _count(self, command: str, **arguments: object) -> int:
@@ -153,12 +160,12 @@ class RedisTransport:
         if not settlements and reservation is None:
             return Exchange()
         arguments = self._encoded(settlements, reservation)
-        if is_lone(settlements, reservation):
-            return self._exchanged(*self._server.send("exchange", arguments, LONE))
+        if may_use_fast_path(settlements, reservation):
+            return self._exchanged(*self._server.send("exchange", arguments, FAST_PATH))
         return self._exchanged(*self._server.send("exchange", arguments))
 
-    def _exchanged(self, data: bytes, *handed: Any) -> Exchange:
-        return self._exchange_of(self._answer_of(data), handed)
+    def _exchanged(self, data: bytes, *parts: Any) -> Exchange:
+        return self._exchange_of(self._answer_of(data), parts)
 
     def _answer_of(self, data: bytes) -> Answer:
         answer = _decode_answer(data)
@@ -170,10 +177,10 @@ class RedisTransport:
             answer.due = 0.0
         return answer
 
-    def _exchange_of(self, answer: Answer, handed: Sequence[Any]) -> Exchange:
+    def _exchange_of(self, answer: Answer, parts: Sequence[Any]) -> Exchange:
         return Exchange(
             settled=[SETTLED[outcome] for outcome in answer.settled] if answer.settled else (),
-            deliveries=deliveries_of(answer, *handed) if answer.deliveries else (),
+            deliveries=deliveries_of(answer, *parts) if answer.deliveries else (),
             dropped=[Dropped(*each) for each in answer.dropped] if answer.dropped else (),
             readied=[Readied(*each) for each in answer.readied] if answer.readied else (),
             next_due_at=answer.due,
@@ -181,9 +188,9 @@ class RedisTransport:
         )
 
     def _encoded(self, settlements: Sequence[Settlement], reservation: Reservation | None) -> bytes:
-        """What an exchange sends. A worker that has nothing asks for the same each time."""
+        """An exchange's encoded arguments. They are cached, since an idle worker repeats them."""
         sender, now = self._server.sender(), self._now()
-        asked, before, encoded = self._asked
+        asked, before, encoded = self._last_request
         if not settlements and now is None and reservation == asked and sender == before:
             return encoded
         encoded = encode(self._arguments(settlements, reservation))
@@ -191,7 +198,7 @@ class RedisTransport:
             kept = replace(
                 reservation, queues=dict(reservation.queues), quotas=dict(reservation.quotas)
             )
-            self._asked = kept, sender, encoded
+            self._last_request = kept, sender, encoded
         return encoded
 
     def _arguments(
@@ -259,8 +266,8 @@ class RedisTransport:
         return query.stats(self._server, queues, self._now())
 
     def purge(self, queue: str) -> int:
-        """In steps of some thousands, since all others wait for each: not more than waited at the
-        first one."""
+        """Deletes in batches, since a script blocks the server, and no more than were queued at
+        first."""
         return sum(self._purge(queue))
 
     def _purge(self, queue: str) -> Iterator[int]:
@@ -316,7 +323,7 @@ class RedisTransport:
     def surrender(self, name: str, owner: str) -> bool:
         return bool(self._count("surrender", name=name, owner=owner))
 
-    # -- what people decide ------------------------------------------------------------------
+    # -- pauses ------------------------------------------------------------------------------
 
     def pause(self, queue: str, *, by: str, reason: str = "") -> bool:
         return bool(self._count("pause", queue=queue, by=by, reason=reason))
@@ -331,8 +338,11 @@ class RedisTransport:
         return bool(self._count("pause_workflow", workflow=workflow, by=by, reason=reason))
 
     def resume_workflow(self, workflow: str) -> bool:
-        """See `taskmq.transport.WorkflowControl.resume_workflow`; in steps, as others have to wait
-        meanwhile. Should this process end, a worker goes on in passing."""
+        """See `taskmq.transport.WorkflowControl.resume_workflow`.
+
+        Jobs are released in batches, since a script blocks the server. If this process dies, a
+        worker's maintenance finishes the work.
+        """
         given: Arguments = {"now": self._now(), "workflow": workflow, "limit": RESUMED_AT_ONCE}
         was_paused, left = self._server.run("resume_workflow", given)
         while left:

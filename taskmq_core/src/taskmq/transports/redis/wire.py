@@ -1,7 +1,7 @@
 """Encode script arguments and decode replies as MessagePack.
 
-Redis' own MessagePack has no binary type, only strings of bytes: so bytes are sent as those, and
-what comes back as bytes is beside the MessagePack, not in it.
+Redis's MessagePack library has no binary type, so bytes are sent as strings. Binary values in a
+reply are returned beside the MessagePack value, not inside it.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _decode_failure = msgspec.json.Decoder(Failure).decode
 
 
 def raw_bytes(data: bytes) -> msgspec.Raw:
-    """Bytes as a string of MessagePack."""
+    """Encode bytes as a MessagePack string."""
     size = len(data)
     if size < 1 << 16:
         return msgspec.Raw(b"\xda" + size.to_bytes(2, "big") + data)
@@ -54,7 +54,7 @@ def raw_bytes(data: bytes) -> msgspec.Raw:
 
 
 class Fields(msgspec.Struct, omit_defaults=True, gc=False):
-    """What an envelope says of its job. A field that has its default is left out."""
+    """The record fields that come from the envelope. Default values are omitted."""
 
     id: str
     queue: str
@@ -107,7 +107,7 @@ _decode_history = msgspec.msgpack.Decoder(tuple[HistoryEntry, ...]).decode
 
 
 def fields_of(envelope: Envelope) -> Fields:
-    """What an envelope says of its job."""
+    """The record fields of an envelope."""
     return Fields(
         envelope.id,
         envelope.queue,
@@ -128,7 +128,7 @@ def fields_of(envelope: Envelope) -> Fields:
 
 
 def entry_of(sealed: Sealed) -> Arguments:
-    """A new job."""
+    """Encode a new job for lua/intake.lua."""
     envelope = sealed.envelope
     entry: Arguments = {"job": fields_of(envelope), "data": raw_bytes(sealed.data)}
     if envelope.after:
@@ -144,20 +144,20 @@ def entry_of(sealed: Sealed) -> Arguments:
 
 
 def replacement_of(sealed: Sealed | None) -> tuple[Any, ...]:
-    """What replaces an envelope: what it says, and its bytes."""
+    """The record fields and bytes of a replacement envelope."""
     return () if sealed is None else (fields_of(sealed.envelope), raw_bytes(sealed.data))
 
 
-# -- what is read --------------------------------------------------------------------------------
+# -- replies -------------------------------------------------------------------------------------
 
 
 def packed(payload: Payload) -> msgspec.Raw:
-    """A result, as it is stored."""
+    """Encode a result for storage."""
     return raw_bytes(payload.codec.encode() + b"\0" + payload.data)
 
 
 def payload_of(data: bytes) -> Payload:
-    """A result that was stored."""
+    """Decode a stored result."""
     codec, _, value = data.partition(b"\0")
     return Payload(codec.decode(), value)
 
@@ -223,13 +223,13 @@ def _record(
 def _held(job: Stored, running: int) -> Held | None:
     if not job.held:
         return None
-    # No limit of its own: the pause of its workflow holds it.
+    # If none of its limits matches, it is held because its workflow is paused.
     own = (each for each in job.limits or () if each.gate == job.gate)
     return next((Held(limit=limit, running=running) for limit in own), None)
 
 
 def record_from_reply(job_id: str, word: bytes) -> JobRecord | None:
-    """The record of a job that has succeeded, from a notification by lua/exchange_one.lua.
+    """The record of a succeeded job, from a notification by lua/exchange_one.lua.
 
     ``None`` if the notification only says that the job has ended.
     """
@@ -244,7 +244,7 @@ def record_from_reply(job_id: str, word: bytes) -> JobRecord | None:
 
 
 def run_of(worker: WorkerRecord) -> str:
-    """What tells one run of a worker from every other; without a newline."""
+    """A single-line value that identifies one run of a worker."""
     return _encode_json((worker.id, worker.started_at, worker.pid, worker.process)).decode()
 
 

@@ -20,11 +20,11 @@ __all__ = ["callers_connection"]
 def callers_connection(
     connection: object, path: Path, role: str = "store"
 ) -> Iterator[sqlite3.Connection]:
-    """The connection, in a transaction and ready for our statements; then as it was before.
+    """Yield the connection in a transaction, set up for our statements, and restore its settings.
 
-    Raises `ConfigError` if it is none, or to another file, and a `taskmq.errors.TransportError`
-    for what SQLite raises. The transaction stays open: it is the caller's. ``role`` says in errors
-    whose file this is: ``store`` or ``outbox``.
+    Raises `ConfigError` if it is not a connection to this file, and a
+    `taskmq.errors.TransportError` for SQLite errors. The transaction is the caller's and stays
+    open. ``role`` names the file in errors: ``store`` or ``outbox``.
     """
     caller = driver = driver_connection(connection)
     wanted = f"connection= must connect to the {role}'s file {path}"
@@ -44,7 +44,7 @@ def callers_connection(
                     "connection=: it is in autocommit mode with no open transaction: "
                     "BEGIN one first"
                 )
-            caller.execute("BEGIN IMMEDIATE")  # as its own first change would
+            caller.execute("BEGIN IMMEDIATE")  # as its first write would
         yield caller
     except sqlite3.Error as error:
         if "same thread" in str(error):

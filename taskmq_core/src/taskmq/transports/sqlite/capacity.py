@@ -11,7 +11,7 @@ from . import fair
 from .gates import refill
 from .rows import json_of_numbers, load
 from .statements import ENQUEUE as SQL
-from .terminal_states import departures_of, give_up, write_back
+from .terminal_states import dead_letter, departures_of, write_back
 
 __all__ = ["SqliteRoom"]
 
@@ -36,7 +36,7 @@ class SqliteRoom:
         rows = load(self._connection, seqs).values()
         departures = departures_of(rows)
         for row in rows:
-            give_up(row, DROPPED, self._now)
+            dead_letter(row, DROPPED, self._now)
         write_back(self._connection, rows, self._now)
         if departures:
             refill(self._connection, departures, self._now)

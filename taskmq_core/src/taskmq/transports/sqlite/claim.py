@@ -20,27 +20,27 @@ from .rows import json_of, json_of_numbers, update_many
 from .statements import CONTROL, GATES
 from .statements import RESERVE as SQL
 
-__all__ = ["Claim", "highest", "without_used_up"]
+__all__ = ["Claim", "highest", "without_exhausted"]
 
 CHUNK = 200
-"""How many jobs to look at next when limits have kept some from running."""
-MOST_HELD = 5_000
-"""How many jobs one exchange holds: some 50 ms. If there are more, it has not finished."""
+"""The number of jobs to fetch next after limits have held some."""
+MAX_HELD = 5_000
+"""The most jobs that one exchange holds (about 50 ms). Beyond that it reports unfinished work."""
 
 Claimed = tuple[Any, ...]
 ENVELOPE = 10
-CONTROLLED = 11  # whether it has limits or a turn: mostly not, and then nothing more is read
-PARTS = itemgetter(12, 1, 10)  # of an envelope: its pattern, the id, what is in the row
+CONTROLLED = 11  # whether it has limits or a turn; if not, no further query is needed
+PARTS = itemgetter(12, 1, 10)  # the envelope's pattern, the id, and the part stored in the row
 QUEUE = 13  # in statement ``claim_named`` only
 Controls = Mapping[int, "tuple[str | None, int]"]
-"""The limits and the rank of jobs that have either, by their place in the store."""
+"""The limits and rank of jobs that have either, by ``seq``."""
 FREE = (None, 0)
 Tops = Mapping[str, "int | None"]
 """The highest ready priority of each queue."""
 
 
 class Claim:
-    """One reservation in the making."""
+    """The state of one reservation."""
 
     def __init__(
         self, connection: sqlite3.Connection, turns: Turns, wanted: Reservation, now: float
@@ -53,23 +53,23 @@ class Claim:
         self._gates: Gates | None = None  # until a job with limits is seen
         self._held = 0
         self._bytes = 0
-        self._is_free = not any_paused_workflow(connection)
+        self._no_paused_workflows = not any_paused_workflow(connection)
         self._quotas = dict(wanted.quotas)
 
     @property
     def has_moved_others(self) -> bool:
-        """Whether jobs were held or let go."""
+        """Whether jobs may have been held or released."""
         return self._gates is not None or self._held > 0
 
     @property
     def is_unfinished(self) -> bool:
-        """Whether there may be more that can be had at once."""
-        return self._held >= MOST_HELD or self._bytes >= MAX_BATCH_BYTES
+        """Whether the claim stopped at a size limit, so more jobs may be available now."""
+        return self._held >= MAX_HELD or self._bytes >= MAX_BATCH_BYTES
 
     def run(self, tops: Tops) -> Tops:
-        """Lease jobs, level by level or as they are named; the tops that are left."""
+        """Lease jobs by priority or by id. Returns the remaining top priorities."""
         lease = self._lease_ready if self._wanted.jobs is None else self._lease_named
-        tops = lease(without_used_up(tops, self._quotas))
+        tops = lease(without_exhausted(tops, self._quotas))
         while self._gates is not None and self._gates.refill():
             tops = self._tops()
             if self._left < 1 or self.is_unfinished:
@@ -85,7 +85,7 @@ class Claim:
         tops = dict(
             self._connection.execute(SQL["top_priorities"], (json_of(self._wanted.queues),))
         )
-        return without_used_up(tops, self._quotas)
+        return without_exhausted(tops, self._quotas)
 
     def _lease_ready(self, tops: Tops) -> Tops:
         while self._left > 0 and highest(tops) is not None and not self.is_unfinished:
@@ -93,10 +93,10 @@ class Claim:
             for queue, level, count in self._shares(tops):
                 self._take(queue, level, count)
             if len(tops) == 1 and self._left > 0 and not self.is_unfinished:
-                return dict.fromkeys(tops)  # the one queue gave all it had
+                return dict.fromkeys(tops)  # the only queue is drained
             tops = self._tops()
             if len(self.deliveries) + self._held == before:
-                break  # all of that level have expired, more than could be dropped at once
+                break  # this priority has only expired jobs, left over by the bounded sweep
         return tops
 
     def _lease_named(self, tops: Tops) -> Tops:
@@ -142,11 +142,17 @@ class Claim:
             size = max(count, CHUNK)
 
     def _lease_first(self, queue: str, rows: list[Claimed], count: int) -> tuple[int, bool]:
-        """Lease the first of some jobs that may run, up to ``count``; how many were, and whether
-        another may have to come before the rest of them."""
-        if not self._is_free:
-            rows = self._without_stopped(queue, rows)
-            if self._gates is not None and self._gates.pressing and self._gates.press_on():
+        """Lease up to ``count`` of these jobs, in order, skipping those that must be held.
+
+        Returns the number leased, and whether a promoted job may sort before the remaining ones.
+        """
+        if not self._no_paused_workflows:
+            rows = self._without_paused(queue, rows)
+            if (
+                self._gates is not None
+                and self._gates.has_urgent_lanes
+                and self._gates.refill_urgent()
+            ):
                 return 0, True
         controlled = [row[0] for row in rows if row[CONTROLLED]]
         is_stale = False
@@ -179,8 +185,8 @@ class Claim:
         self._bytes = size
         return rows
 
-    def _without_stopped(self, queue: str, rows: list[Claimed]) -> list[Claimed]:
-        """Those of some jobs whose workflow is not paused; the others are held."""
+    def _without_paused(self, queue: str, rows: list[Claimed]) -> list[Claimed]:
+        """Hold the jobs of paused workflows, and return the others."""
         seqs = json_of_numbers([row[0] for row in rows])
         found = self._connection.execute(CONTROL["jobs_in_paused_workflows"], (seqs,)).fetchall()
         stopped = {seq: limits for seq, _, limits in found}
@@ -191,7 +197,7 @@ class Claim:
         for row in rows:
             if stopped.get(row[0]) is not None:
                 self._gates = self._gates or open_gates(self._connection, self._now)
-                self._gates.step_aside(limits_of(stopped[row[0]]), queue, row[2])
+                self._gates.withdraw(limits_of(stopped[row[0]]), queue, row[2])
         return [row for row in rows if row[0] not in stopped]
 
     def _controls_of(self, seqs: Sequence[int]) -> Controls:
@@ -201,7 +207,7 @@ class Claim:
     def _pass(
         self, queue: str, rows: list[Claimed], count: int, controls: Controls
     ) -> tuple[int, bool]:
-        """See `_lease_first`. Those that may not run are held."""
+        """Like `_lease_first`, checking each job's limits."""
         gates = self._gates = self._gates or open_gates(self._connection, self._now)
         taken, passed, held = 0, list[Claimed](), list[tuple[str, int]]()
         for row in rows:
@@ -214,10 +220,10 @@ class Claim:
                 taken += 1
             else:
                 held.append((gate, row[0]))
-            if gates.pressing:
+            if gates.has_urgent_lanes:
                 self._write(queue, passed, held, controls)
                 passed, held = [], []
-                if gates.press_on():
+                if gates.refill_urgent():
                     return taken, True
         self._write(queue, passed, held, controls)
         return taken, False
@@ -268,8 +274,8 @@ class Claim:
         ]
 
 
-def without_used_up(tops: Tops, quotas: Mapping[str, int]) -> Tops:
-    """The same, where nothing is ready in a queue of which no more may be had."""
+def without_exhausted(tops: Tops, quotas: Mapping[str, int]) -> Tops:
+    """The top priorities, with ``None`` for queues whose quota is used up."""
     if not quotas:
         return tops
     return {queue: top if quotas.get(queue, 1) > 0 else None for queue, top in tops.items()}

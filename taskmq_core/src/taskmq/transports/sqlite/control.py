@@ -45,7 +45,7 @@ def paused(connection: Connection) -> list[PausedQueue]:
 
 
 def respect_pauses(connection: Connection, wanted: Reservation) -> Reservation:
-    """The same, with a quota of 0 for the queues that are paused."""
+    """The reservation, with a quota of 0 for paused queues."""
     rows = connection.execute(SQL["names"]).fetchall()
     if not rows:
         return wanted
@@ -81,5 +81,5 @@ def paused_workflows(connection: Connection) -> list[PausedWorkflow]:
 
 
 def any_paused_workflow(connection: Connection) -> bool:
-    """Whether jobs have to be looked at before they are leased."""
+    """Whether any workflow is paused, so that jobs must be checked before they are leased."""
     return bool(connection.execute(SQL["any_paused_workflow"]).fetchone()[0])

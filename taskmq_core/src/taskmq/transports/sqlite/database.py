@@ -36,7 +36,7 @@ LOG_LIMIT_BYTES = 32 << 20
 SETTINGS = (
     "PRAGMA cache_size = -8000",  # KiB
     "PRAGMA temp_store = MEMORY",
-    f"PRAGMA journal_size_limit = {LOG_LIMIT_BYTES}",  # it is cut to that when it begins anew
+    f"PRAGMA journal_size_limit = {LOG_LIMIT_BYTES}",  # truncated to this when the log restarts
 )
 FIRST_PAUSE, LONGEST_PAUSE = 0.000_1, 0.001
 SECONDS_BETWEEN_FILE_CHECKS = 1.0
@@ -44,8 +44,8 @@ SECONDS_FOR_OTHER_THREADS = 10.0
 MILLISECONDS_FOR_READERS = 500
 
 _abandoned: list[sqlite3.Connection] = []
-"""Connections of a parent process in a child that was forked in C. Closing one, as the garbage
-collector would, releases the parent's locks: they are kept for good instead."""
+"""The connections inherited by a child that was forked in C. They are kept forever, because closing
+one, as the garbage collector would, releases the parent's locks."""
 
 
 class Database:
@@ -62,14 +62,14 @@ class Database:
             )
         self.path = options.path
         self._clock = clock
-        self._patience = options.busy_timeout
+        self._busy_timeout = options.busy_timeout
         self._log_checked_at = 0.0
         self._writer = _Slot(options, clock, "PRAGMA busy_timeout = 0")  # see _execute
         self._reader = _Slot(options, clock, "PRAGMA query_only = ON")
         fork.watch(self)
         # Also at the interpreter's exit, so that the log is written back and removed.
         self._finalizer = weakref.finalize(self, _close_all, (self._writer, self._reader))
-        self._writer.run(_nothing)
+        self._writer.run(_no_op)
 
     @property
     def is_shared(self) -> bool:
@@ -87,29 +87,29 @@ class Database:
         Raises a `taskmq.errors.TransportError`; the connection is usable again afterwards.
         """
         writer = self._writer
-        result = writer.run(_in_transaction, self._patience, work, *args, **kwargs)
+        result = writer.run(_in_transaction, self._busy_timeout, work, *args, **kwargs)
         if writer.checked_at != self._log_checked_at:
             self._bound_log()
         return result
 
     def change(self, statement: str, values: Sequence[object]) -> int:
-        """Run one statement, which is a transaction of its own: how many rows it has changed.
+        """Run one statement as its own transaction, and return the number of changed rows.
 
-        The locks and the commit are the same as with `write`. What is saved is three calls of
-        SQLite, which take a tenth of the time of a small transaction. Raises as `write` does.
+        Locking, durability and errors are those of `write`. It saves three SQLite calls, a tenth of
+        the time of a small transaction.
         """
         writer = self._writer
-        count = writer.run(_execute, self._patience, statement, values).rowcount
+        count = writer.run(_execute, self._busy_timeout, statement, values).rowcount
         if writer.checked_at != self._log_checked_at:
             self._bound_log()
         return count
 
     def read(self, work: Work[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Run ``work``, which reads; each statement of it sees one state of the store."""
+        """Run the read-only ``work``. Each of its statements sees a consistent snapshot."""
         return self._reader.run(work, *args, **kwargs)
 
     def version(self) -> tuple[int, int]:
-        """Differs after every commit of any process. Takes no I/O."""
+        """A value that changes with every commit of any process. Needs no I/O."""
         return self._reader.run(self._version_now)
 
     def close(self) -> None:
@@ -117,10 +117,13 @@ class Database:
         self._finalizer()
 
     def _bound_log(self) -> None:
-        """SQLite begins the log anew when it was written back and nobody reads from it. Among busy
-        processes somebody always does, and it would grow for ever."""
-        self._log_checked_at = self._writer.checked_at  # as often as the file
-        with contextlib.suppress(OSError, TransportError):  # in vain: then the next time
+        """Force a restart of an oversized log.
+
+        SQLite restarts it only after a checkpoint with no readers. With busy processes there is
+        always a reader, and the log would grow forever.
+        """
+        self._log_checked_at = self._writer.checked_at  # as often as the file is checked
+        with contextlib.suppress(OSError, TransportError):  # retried at the next check
             if self.log_path.stat().st_size > LOG_LIMIT_BYTES:
                 self._writer.run(_restart_log)
 
@@ -140,11 +143,11 @@ class Database:
 
     def after_fork_in_child(self) -> None:
         for slot in (self._writer, self._reader):
-            slot.begin_anew()
+            slot.reset_after_fork()
 
 
 class _Slot:
-    """One connection, opened when it is needed, and the lock of those who use it."""
+    """One lazily opened connection and its lock."""
 
     def __init__(self, options: Options, clock: Clock, *settings: str) -> None:
         self._options = options
@@ -158,10 +161,10 @@ class _Slot:
         self.is_shared = False
         self._file: tuple[int, int] | None = None
         self.checked_at = 0.0
-        """When it was opened, or its file looked at."""
+        """When the connection was opened or its file last checked."""
 
     def run(self, work: Work[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Call ``work`` with the connection, alone, and translate what SQLite raises."""
+        """Call ``work`` with the connection under the lock, and translate SQLite errors."""
         with self._lock:
             try:
                 now, connection = self._clock.monotonic(), self._connection
@@ -181,7 +184,7 @@ class _Slot:
             self._lock.release()
 
     def freeze(self) -> None:
-        """Close the connection and let nobody open another one before `thaw`."""
+        """Close the connection, and block new ones until `thaw`."""
         self._frozen = self._lock.acquire(timeout=SECONDS_FOR_OTHER_THREADS)
         if self._frozen:
             self._disconnect()
@@ -191,8 +194,8 @@ class _Slot:
             self._frozen = False
             self._lock.release()
 
-    def begin_anew(self) -> None:
-        """In a child process: whatever the parent's threads were doing does not concern it."""
+    def reset_after_fork(self) -> None:
+        """Drop the connection and the lock inherited from the parent process."""
         if self._connection is not None:
             _abandoned.append(self._connection)
         self._connection = None
@@ -240,7 +243,7 @@ class _Slot:
         self.generation += 1
 
     def _check_file(self) -> None:
-        # Somebody deleted or replaced the file: what we wrote to it would be lost without a word.
+        # If the file was deleted or replaced, writes to the old one would be lost silently.
         path = self._options.path
         if _identity(path) != self._file:
             self._disconnect()
@@ -284,12 +287,11 @@ def _in_transaction(
 def _execute(
     connection: sqlite3.Connection, busy_timeout: float, statement: str, values: Sequence[Any] = ()
 ) -> sqlite3.Cursor:
-    """Run a statement that begins a transaction which writes, when no other process is in one.
+    """Run a statement that starts a write transaction, waiting for other writers.
 
-    BEGIN has to be IMMEDIATE: one that begins by reading could not become one that writes if
-    another process wrote in between. We wait ourselves: SQLite asks ever more seldom, down to ten
-    times a second, so that among busy processes one may starve; asking once a millisecond is fair
-    and costs little.
+    BEGIN must be IMMEDIATE: a read transaction cannot be upgraded if another process wrote in
+    between. We poll here because SQLite's busy handler backs off to ten tries a second, which can
+    starve a process. Polling every millisecond is fair and cheap.
     """
     pause, deadline = FIRST_PAUSE, None
     while True:
@@ -305,7 +307,7 @@ def _execute(
 
 
 def _restart_log(connection: sqlite3.Connection) -> None:
-    """Write the log back, and wait a moment for those who read from it."""
+    """Checkpoint and restart the log, waiting briefly for its readers."""
     connection.execute(f"PRAGMA busy_timeout = {MILLISECONDS_FOR_READERS}")
     try:
         connection.execute("PRAGMA wal_checkpoint(RESTART)").fetchall()
@@ -313,7 +315,7 @@ def _restart_log(connection: sqlite3.Connection) -> None:
         connection.execute("PRAGMA busy_timeout = 0")
 
 
-def _nothing(connection: sqlite3.Connection) -> None:
+def _no_op(connection: sqlite3.Connection) -> None:
     pass
 
 

@@ -21,11 +21,11 @@ __all__ = [
     "any_nodes",
     "count_down",
     "delete_inputs",
-    "feed",
     "inputs_of",
     "losses_of",
+    "propagate_failure",
+    "propagate_success",
     "restore",
-    "spread",
     "update_dependents",
 ]
 
@@ -35,43 +35,49 @@ _decode_loss = msgspec.json.Decoder(Loss).decode
 
 
 def any_edges(connection: sqlite3.Connection) -> bool:
-    """Whether any job depends on any other: mostly not, and then nothing more is asked."""
+    """Whether any job has a dependency. If none has, the other statements are skipped."""
     return bool(connection.execute(SQL["any_edges"]).fetchone()[0])
 
 
 def any_nodes(connection: sqlite3.Connection) -> bool:
-    """Whether any job has a condition, or has delegated: likewise."""
+    """Whether any job sets ``run_if`` or ``fail_fast``, or has delegated."""
     return bool(connection.execute(SQL["any_nodes"]).fetchone()[0])
 
 
-def feed(
-    connection: sqlite3.Connection, results: Results, unkept: Collection[str], now: float
+def propagate_success(
+    connection: sqlite3.Connection, results: Results, unstored: Collection[str], now: float
 ) -> list[Readied]:
-    """Jobs have succeeded: hand their results over (those that are ``unkept`` have to be stored for
-    that), and queue what waited for nothing else, which is named."""
+    """Update the dependents of succeeded jobs, and return those that became ready.
+
+    The results of the jobs in ``unstored`` are not kept with the job, so they are stored as inputs.
+    """
     readied: list[Readied] = []
     while results and any_edges(connection):
         parents = [row[0] for row in connection.execute(SQL["parents"], (json_of(results),))]
         if not parents:
             break
-        if unkept:
-            wanted = [id for id in parents if id in unkept]
-            handed = [(id, r.codec, r.data) for id in wanted if (r := results[id]) is not None]
-            connection.executemany(ENQUEUE["insert_input"], handed)
+        if unstored:
+            wanted = [id for id in parents if id in unstored]
+            inputs = [(id, r.codec, r.data) for id in wanted if (r := results[id]) is not None]
+            connection.executemany(ENQUEUE["insert_input"], inputs)
         children = count_down(connection, connection.execute(SQL["mark_met"], (json_of(parents),)))
         if not any_nodes(connection):
             return readied + _queue_met(connection, children, now)
         values = {"now": now, "seqs": json_of_numbers(children)}
         unneeded = connection.execute(SQL["skip_unneeded"], values).fetchall()
-        results, unkept = _forward(connection, children, results, now)
+        results, unstored = _forward(connection, children, results, now)
         readied += _queue_met(connection, children, now)
-        readied += spread(connection, [job_id for (job_id,) in unneeded], now)
+        readied += propagate_failure(connection, [job_id for (job_id,) in unneeded], now)
     return readied
 
 
-def spread(connection: sqlite3.Connection, lost: Sequence[str], now: float) -> list[Readied]:
-    """Jobs are lost, or are about to be deleted: what needs them cannot run, nor what needs that;
-    what runs all the same may be ready, and is named."""
+def propagate_failure(
+    connection: sqlite3.Connection, lost: Sequence[str], now: float
+) -> list[Readied]:
+    """Skip the direct and indirect dependents of jobs that did not succeed or are being deleted.
+
+    Returns the dependents that run anyway (``run_if``) and became ready.
+    """
     readied: list[Readied] = []
     if not lost or not any_edges(connection):
         return readied
@@ -91,8 +97,10 @@ def spread(connection: sqlite3.Connection, lost: Sequence[str], now: float) -> l
 def update_dependents(
     connection: sqlite3.Connection, parents: Iterable[str], now: float
 ) -> list[Readied]:
-    """Some jobs have just begun to wait for these, which may have ended before, or are not there;
-    those that need not wait."""
+    """Process new edges to these jobs, which may already have ended or may not exist.
+
+    Returns the dependents that became ready.
+    """
     succeeded: dict[str, Payload | None] = {}
     lost = set(parents)
     names = json_of(sorted(lost))
@@ -103,18 +111,19 @@ def update_dependents(
             succeeded[job_id] = None if codec is None else Payload(codec, data)
         if state == JobState.SUCCEEDED or state not in TERMINAL:
             lost.remove(job_id)
-    return feed(connection, succeeded, (), now) + spread(connection, sorted(lost), now)
+    return propagate_success(connection, succeeded, (), now) + propagate_failure(
+        connection, sorted(lost), now
+    )
 
 
 def delete_inputs(connection: sqlite3.Connection, children: Sequence[int]) -> None:
-    """Jobs that will not run again need no longer what they were handed."""
+    """Delete the edges, and so the inputs, of jobs that no longer need them."""
     if children:
         connection.execute(SQL["drop_edges"], (json_of_numbers(children),))
 
 
 def restore(connection: sqlite3.Connection, replayed: Iterable[str]) -> None:
-    """Jobs are out of the dead letters: who still waits takes them into account again, and what
-    was skipped because of them waits again."""
+    """After a replay, make the dependents wait for these jobs again, including skipped ones."""
     conditional = any_nodes(connection)
     restored = list(replayed)
     while restored:
@@ -128,7 +137,7 @@ def restore(connection: sqlite3.Connection, replayed: Iterable[str]) -> None:
 def count_down(
     connection: sqlite3.Connection, met: Iterable[tuple[int]], by: int = 1
 ) -> Counter[int]:
-    """Let each child wait for less, by as much as it was told of; which they are."""
+    """Decrement each child's pending count by ``by`` for each occurrence. Returns the children."""
     children = Counter(child for (child,) in list(met))
     less = [(by * count, seq) for seq, count in children.items()]
     connection.executemany(SQL["count_down"], less)
@@ -138,7 +147,7 @@ def count_down(
 def inputs_of(
     connection: sqlite3.Connection, children: Sequence[int]
 ) -> dict[int, dict[str, Payload]]:
-    """What each of these jobs was handed, by job id."""
+    """The results of each job's dependencies, by dependency id."""
     inputs: dict[int, dict[str, Payload]] = {child: {} for child in children}
     if inputs:
         rows = connection.execute(RESERVE["inputs"], (json_of_numbers(children),))
@@ -150,7 +159,7 @@ def inputs_of(
 def losses_of(
     connection: sqlite3.Connection, children: Sequence[int]
 ) -> dict[int, dict[str, Loss]]:
-    """How those ended that these jobs waited for and that are lost, by job id."""
+    """The failures of each job's unsuccessful dependencies, by dependency id."""
     losses: dict[int, dict[str, Loss]] = {}
     if children and any_nodes(connection):
         rows = connection.execute(RESERVE["losses"], (json_of_numbers(children),))
@@ -169,8 +178,10 @@ def _queue_met(
 def _forward(
     connection: sqlite3.Connection, children: Iterable[int], results: Results, now: float
 ) -> tuple[Results, set[str]]:
-    """Of these jobs, those that have delegated succeed with what they were handed; that, and which
-    of them do not keep it."""
+    """Complete the jobs that delegated, with their delegates' results.
+
+    Returns those results, and the ids of the jobs that do not store theirs.
+    """
     found = connection.execute(SQL["delegates"], (json_of_numbers(children),)).fetchall()
     if not found:
         return {}, set()
@@ -184,8 +195,8 @@ def _forward(
     ]
     insert_many(connection, SETTLE["insert_results"], kept)
     delete_inputs(connection, seqs)
-    forgotten = [seq for seq, _, _, result_ttl, _ in found if result_ttl <= 0]
-    if forgotten:
-        connection.execute(SETTLE["delete"], (json_of_numbers(forgotten),))
+    without_ttl = [seq for seq, _, _, result_ttl, _ in found if result_ttl <= 0]
+    if without_ttl:
+        connection.execute(SETTLE["delete"], (json_of_numbers(without_ttl),))
     forwarded = {job_id: results[to] for _, job_id, _, _, to in found}
     return forwarded, {job_id for _, job_id, keep, ttl, _ in found if not keep or ttl <= 0}

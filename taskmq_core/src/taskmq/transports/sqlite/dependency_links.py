@@ -20,7 +20,7 @@ from .statements import ENQUEUE as SQL
 
 __all__ = ["Node", "Stored", "insert_links", "link", "look_up"]
 
-AWAITED, MET, LOST = range(3)
+UNMET, MET, LOST = range(3)
 """Column ``met`` of the edges."""
 
 _encode = msgspec.json.Encoder().encode
@@ -54,16 +54,16 @@ class Node(msgspec.Struct):
 
     @property
     def pending(self) -> int:
-        return sum(each == AWAITED for each in self.met.values())
+        return sum(each == UNMET for each in self.met.values())
 
     @property
     def is_unneeded(self) -> bool:
-        """It would run only if something was lost, and nothing is."""
+        """Whether the job runs only after a failure, and all its dependencies succeeded."""
         return self.run_if == "failed" and set(self.met.values()) == {MET}
 
 
 def look_up(connection: sqlite3.Connection, names: Iterable[str]) -> dict[str, Stored]:
-    """Those of these jobs that are stored."""
+    """The stored jobs among these ids."""
     rows = connection.execute(SQL["stored"], (json_of(names),)).fetchall()
     return {
         job_id: Stored(state, None if codec is None else Payload(codec, data), reason, failure)
@@ -87,7 +87,7 @@ def link(envelopes: Iterable[Envelope], stored: Mapping[str, Stored]) -> dict[st
                     )
                 known = stored.get(parent)
                 succeeded = known is not None and known.state == JobState.SUCCEEDED
-                node.met[parent] = MET if succeeded else AWAITED
+                node.met[parent] = MET if succeeded else UNMET
                 waiting[parent].append(envelope.id)
     lost = [parent for parent, known in stored.items() if known.is_lost]
     for job_id, node in nodes.items():
@@ -112,15 +112,15 @@ def insert_links(
     nodes: Mapping[str, Node],
     stored: Mapping[str, Stored],
 ) -> None:
-    """Store what new jobs wait for, what they were handed already, and their conditions."""
+    """Store new jobs' dependency edges, the inputs already available, and their conditions."""
     edges: list[tuple[str, int, int]] = []
     for seq, envelope in placed:
         if envelope.id in nodes:
             edges += [(parent, seq, met) for parent, met in nodes[envelope.id].met.items()]
     connection.executemany(SQL["insert_edge"], edges)
     results = {id: stored[id].result for id, _, met in edges if met == MET}
-    handed = [(id, r.codec, r.data) for id, r in results.items() if r is not None]
-    connection.executemany(SQL["insert_input"], handed)
+    inputs = [(id, r.codec, r.data) for id, r in results.items() if r is not None]
+    connection.executemany(SQL["insert_input"], inputs)
     skipped = Loss(state=JobState.SKIPPED.value)
     lost = {id for id, _, met in edges if met == LOST}
     losses = [(id, _encode(stored[id].loss if id in stored else skipped).decode()) for id in lost]

@@ -1,4 +1,4 @@
-"""Storing a batch of jobs: all of them, or none."""
+"""Store a batch of jobs atomically."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from taskmq.errors import IdempotencyConflict
 from taskmq.model.ids import random_bits
 from taskmq.transport import Enqueued
 from taskmq.transports._capacity import make_room
-from taskmq.transports._shared_fields import all_plain, is_free
+from taskmq.transports._shared_fields import all_plain, is_unconstrained
 
 from . import fair, gates, patterns
 from .capacity import SqliteRoom
@@ -21,7 +21,7 @@ from .dependency_links import Node, Stored, insert_links, link, look_up
 from .rows import (
     DELAYED,
     FINISHED,
-    MOST_IN_ROW,
+    MAX_INLINE_BYTES,
     READY,
     WAITING,
     in_row,
@@ -31,11 +31,11 @@ from .rows import (
 )
 from .statements import ENQUEUE as SQL
 
-__all__ = ["enqueue", "lone_row", "row_of"]
+__all__ = ["enqueue", "row_of", "single_row"]
 
 
 class _Key(msgspec.Struct):
-    """What an idempotency key stands for."""
+    """The job that an idempotency key belongs to."""
 
     job_id: str
     fingerprint: bytes
@@ -53,14 +53,13 @@ def enqueue(connection: sqlite3.Connection, batch: Sequence[Sealed], now: float)
 
 
 def _is_plain(sealed: Sealed) -> bool:
-    return is_free(sealed) and not sealed.envelope.fail_fast
+    return is_unconstrained(sealed) and not sealed.envelope.fail_fast
 
 
-def lone_row(sealed: Sealed, now: float) -> tuple[Any, ...] | None:
-    """The values of statement ``insert_alone``, which may be all that there is to do for a single
-    job; ``None`` if there is more."""
+def single_row(sealed: Sealed, now: float) -> tuple[Any, ...] | None:
+    """The values of statement ``insert_one``; ``None`` if the job cannot take that fast path."""
     envelope, data = sealed.envelope, sealed.data
-    if envelope.after or not _is_plain(sealed) or len(data) > MOST_IN_ROW:
+    if envelope.after or not _is_plain(sealed) or len(data) > MAX_INLINE_BYTES:
         return None
     rest = _rest_of(envelope, token=_first_token(now), now=now, node=None)
     return (None, envelope.id, data, *rest)
@@ -72,10 +71,10 @@ def _insert(
     nodes: Mapping[str, Node],
     now: float,
 ) -> list[int | None]:
-    """Store jobs and their envelopes; for each its place, or ``None`` if it was stored before."""
+    """Store jobs and their envelopes. Returns each job's ``seq``, or ``None`` if it existed."""
     (last,) = connection.execute(SQL["last_seq"]).fetchone()
     token = _first_token(now)
-    groups = _alike(batch, nodes, token=token, now=now)
+    groups = _group_similar(batch, nodes, token=token, now=now)
     inserted = 0
     for group in groups:
         inserted += _insert_group(connection, group, last + 1 + inserted)
@@ -94,20 +93,20 @@ def _insert(
 
 
 class _Group(NamedTuple):
-    """Rows that follow each other and differ in nothing but id and envelope."""
+    """Consecutive rows that differ only in id and envelope."""
 
     rest: tuple[Any, ...]
     first: Envelope
     ids: list[str]
     envelopes: list[bytes | None]
-    """``None`` for what is stored apart."""
+    """``None`` for a large envelope, which is stored outside the row."""
 
 
 def _insert_group(connection: sqlite3.Connection, group: _Group, seq: int) -> int:
-    """Store jobs from that place on, which is the next one; how many were new."""
+    """Store jobs starting at ``seq``, the next free position. Returns how many were new."""
     rest, first, ids, envelopes = group
     shared = None
-    if len(ids) >= patterns.FEWEST and None not in envelopes:
+    if len(ids) >= patterns.MIN_JOBS and None not in envelopes:
         shared = patterns.split(first, ids, cast("list[bytes]", envelopes))
     if shared is None:
         return insert_similar(connection, SQL["insert_similar"], (ids, envelopes), (*rest, None))
@@ -118,7 +117,7 @@ def _insert_group(connection: sqlite3.Connection, group: _Group, seq: int) -> in
     return inserted
 
 
-def _alike(
+def _group_similar(
     batch: Iterable[Sealed], nodes: Mapping[str, Node], *, token: int, now: float
 ) -> list[_Group]:
     groups: list[_Group] = []
@@ -134,13 +133,13 @@ def _alike(
             seen = pattern if node is None else None
         ids.append(envelope.id)
         data = sealed.data
-        envelopes.append(data if len(data) <= MOST_IN_ROW else None)
+        envelopes.append(data if len(data) <= MAX_INLINE_BYTES else None)
     return groups
 
 
 def _first_token(now: float) -> int:
-    # A job's deliveries count up from here. The time and 16 random bits keep the tokens of a job
-    # that was deleted and stored again apart from those that it had.
+    # Each delivery increments the token. The time and 16 random bits keep a job that was deleted
+    # and stored again from reusing its earlier tokens.
     return int(now * 1000) << 20 | random_bits(16) << 4
 
 
@@ -191,7 +190,7 @@ def _rest_of(envelope: Envelope, *, token: int, now: float, node: Node | None) -
 def _enqueue_linked(
     connection: sqlite3.Connection, batch: Sequence[Sealed], now: float
 ) -> list[Enqueued]:
-    """A batch with keys or dependencies: look at what is there, and insert what is acceptable."""
+    """The general path: resolve keys, dependencies, capacities, fair turns and limits."""
     names = {sealed.envelope.id for sealed in batch}
     names |= {each.job for sealed in batch for each in sealed.envelope.after}
     stored = look_up(connection, names)
@@ -236,13 +235,13 @@ def _accept(
         key = _Key(envelope.id, fingerprint(envelope))
         held = keys.setdefault(envelope.key, key)
         if held is not key:
-            _refuse_another(envelope, key, held)
+            _check_fingerprint(envelope, key, held)
             return Enqueued(held.job_id, False)
     new[envelope.id] = sealed
     return Enqueued(envelope.id, True)
 
 
-def _refuse_another(envelope: Envelope, key: _Key, held: _Key) -> None:
+def _check_fingerprint(envelope: Envelope, key: _Key, held: _Key) -> None:
     if key.fingerprint != held.fingerprint:
         raise IdempotencyConflict(
             f"key {envelope.key!r} is in use by job {held.job_id}, which has another task or other "
@@ -255,7 +254,7 @@ def _refuse_another(envelope: Envelope, key: _Key, held: _Key) -> None:
 def _placed(
     places: Sequence[int | None], new: Mapping[str, Sealed]
 ) -> Iterator[tuple[int, Envelope]]:
-    """New jobs, with their places in the store."""
+    """The new jobs, with their ``seq``."""
     for seq, envelope in zip(places, _envelopes(new), strict=True):
         if seq is not None:
             yield seq, envelope

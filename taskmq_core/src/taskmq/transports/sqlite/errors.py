@@ -61,7 +61,7 @@ EXPLANATIONS: dict[int, tuple[type[TransportError], str]] = {
 
 
 def translate(error: sqlite3.Error, path: Path) -> TransportError:
-    """The error of the port that stands for any error of SQLite; never raises."""
+    """The taskmq error for an SQLite error. Never raises."""
     code = _primary_code(error)
     if code == IOERR and _disk_is_full(path):
         code = FULL
@@ -74,12 +74,12 @@ def translate(error: sqlite3.Error, path: Path) -> TransportError:
 
 
 def is_busy(error: sqlite3.Error) -> bool:
-    """Whether it is another process that stands in the way."""
+    """Whether another process holds the lock."""
     return _primary_code(error) == BUSY
 
 
 def breaks_connection(error: sqlite3.Error) -> bool:
-    """Whether the connection is better closed and opened anew, which also looks at the file."""
+    """Whether to close and reopen the connection, which also checks the file."""
     return _primary_code(error) not in (BUSY, LOCKED, FULL)
 
 

@@ -46,7 +46,7 @@ def any_lines(connection: sqlite3.Connection) -> bool:
 
 
 def enter(connection: sqlite3.Connection, batch: Iterable[tuple[int, Envelope]]) -> None:
-    """Give new jobs, by their place in the store, their turns."""
+    """Assign turns to new jobs, given with their ``seq``."""
     fair_scheduler = FairScheduler(SqliteFairState(connection))
     entered = []
     for seq, envelope in batch:
@@ -72,18 +72,18 @@ def renew(connection: sqlite3.Connection, seq: int) -> None:
 
 
 def refund_turns(connection: sqlite3.Connection, seqs: str) -> None:
-    """Jobs (a JSON list of their places in the store) never ran, so their keys need not pay."""
+    """Do not charge the keys of jobs that never ran. ``seqs`` is a JSON list."""
     connection.execute(SQL["refund_turns"], (seqs,))
 
 
 def leave(connection: sqlite3.Connection, seq: int) -> None:
-    """A job goes to another line, in which it has no turn."""
+    """Delete the turn of a job that moves to another line."""
     connection.execute(SQL["leave"], (seq,))
     connection.execute(SQL["set_rank"], (0, seq))
 
 
 def serve(connection: sqlite3.Connection, seqs: Iterable[int]) -> None:
-    """Some jobs with turns, by their place in the store, are handed out."""
+    """Charge the turns of jobs that were just reserved."""
     taken: defaultdict[Line, list[Turn]] = defaultdict(list)
     rows = connection.execute(SQL["turns"], (json_of_numbers(seqs),)).fetchall()
     for queue, priority, rank, key, length in rows:

@@ -1,12 +1,12 @@
 """Keep SQLite connections safe across ``os.fork()``.
 
-SQLite must not be carried over a fork: a child that uses or even closes its parent's connection
-breaks the parent's locks, and one that opens the same file inherits SQLite's private notes about
-locks it does not hold. So connections are closed before the fork, and each side opens its own when
-it needs one. https://www.sqlite.org/howtocorrupt.html (2.7)
+A child that uses or even closes its parent's connection breaks the parent's locks. A child that
+opens the same file inherits SQLite's internal record of locks that it does not hold. So connections
+are closed before the fork, and each process reopens its own on demand.
+https://www.sqlite.org/howtocorrupt.html (2.7)
 
-Fork hooks are a matter of the process and cannot be taken back, hence the state of this module:
-one set of hooks, installed when the first store is opened, over whatever is alive.
+Fork hooks are global and cannot be removed, hence the module state: one set of hooks, installed
+when the first store is opened, serves all live objects.
 """
 
 from __future__ import annotations
@@ -21,14 +21,13 @@ __all__ = ["ForkAware", "watch"]
 
 class ForkAware(Protocol):
     def before_fork(self) -> None:
-        """Let go of what must not exist twice, and keep other threads out."""
+        """Close resources that must not be shared, and block other threads."""
 
     def after_fork_in_parent(self) -> None:
-        """Let other threads in again."""
+        """Unblock other threads."""
 
     def after_fork_in_child(self) -> None:
-        """Begin anew: no other thread exists. Also called when ``before_fork`` was not, by
-        programs that fork in C."""
+        """Reset all state: no other thread exists. A fork in C skips ``before_fork``."""
 
 
 _watched: weakref.WeakSet[ForkAware] = weakref.WeakSet()
@@ -36,7 +35,7 @@ _prepared: list[ForkAware] = []
 
 
 def watch(subject: ForkAware) -> None:
-    """Tell ``subject`` about forks for as long as it lives."""
+    """Notify ``subject`` of forks for as long as it lives."""
     _install()
     _watched.add(subject)
 

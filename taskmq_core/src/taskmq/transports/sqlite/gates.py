@@ -1,6 +1,6 @@
 """Concurrency and rate limit state of the SQLite transport.
 
-Nothing is counted apart: how many run or wait is read from the index of jobs that have a gate.
+There are no counters: running and held jobs are counted in the index of jobs that have a gate.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _decode = msgspec.json.Decoder(tuple[Limit, ...]).decode
 
 
 class Departure(NamedTuple):
-    """A job runs no longer, or will not run. ``refunded``: it was let pass, but has not started."""
+    """A job that stopped running or will not run. ``refunded``: admitted, but never started."""
 
     limits: str
     queue: str
@@ -68,7 +68,7 @@ class SqliteGateState:
                 row = self._execute(SQL["next_queue"], (gate, found[-1].queue)).fetchone()
         return found
 
-    def hasten(self, gate: str, visible_at: float) -> None:
+    def bring_forward(self, gate: str, visible_at: float) -> None:
         self._execute(SQL["bring_forward"], {"gate": gate, "at": visible_at})
 
     def promote(self, lane: Lane, count: int, visible_at: float | None) -> None:
@@ -82,7 +82,7 @@ def open_gates(connection: sqlite3.Connection, now: float) -> Gates:
 
 
 def refill(connection: sqlite3.Connection, departures: Iterable[Departure], now: float) -> None:
-    """Let others take the place of those that have departed."""
+    """Promote held jobs to replace the departed ones."""
     gates = open_gates(connection, now)
     for departure in departures:
         limits = limits_of(departure.limits)
@@ -99,9 +99,10 @@ def place(
     *,
     in_turns: bool,
 ) -> None:
-    """Give new jobs, by their place in the store, their limits, and hold those that must wait.
+    """Store the limits of new jobs, given with their ``seq``, and hold those that must wait.
 
-    ``in_turns``: a new one may come before others."""
+    ``in_turns``: fair scheduling applies, so a new job may sort before others.
+    """
     gates = open_gates(connection, now)
     limited: list[tuple[str | None, int]] = []
     moved: dict[str, list[tuple[str, int]]] = {"hold": [], "next": []}
@@ -121,17 +122,17 @@ def place(
 
 
 def pass_gates(connection: sqlite3.Connection, passed: Iterable[tuple[int, str]]) -> None:
-    """Let jobs with limits, by their place in the store, run behind their gates."""
+    """Count admitted jobs, given by ``seq``, as running under their concurrency gates."""
     rows = [(concurrency_gate(limits_of(limits)), seq) for seq, limits in passed]
     connection.executemany(SQL["set_running_gate"], rows)
 
 
 @functools.lru_cache(maxsize=1024)
 def limits_of(text: str) -> tuple[Limit, ...]:
-    """Limits, as they are stored."""
+    """Decode stored limits."""
     return _decode(text)
 
 
 def limits_text(limits: Sequence[Limit]) -> str | None:
-    """Limits, as they are stored."""
+    """Encode limits for storage."""
     return _encode(limits).decode() if limits else None

@@ -1,11 +1,10 @@
-"""Waking up when any process has committed something, without polling at a fixed interval.
+"""Wake listeners when any process commits, without polling at a fixed interval.
 
-Every commit writes to the write-ahead log, so a change of that file is a *hint*. Whether something
-was committed says `Database.version`, in a few microseconds and without I/O. A hint comes a moment
-before its commit can be seen (as much as a sync of the disk, with ``synchronous=full``), so that
-after a hint, and when a wait begins, we look several times at growing intervals; at rest once a
-second, in case the file system does not notify. Where nothing can notify, the longest interval is
-50 ms.
+Every commit writes to the write-ahead log, so a change to that file is a *hint*. `Database.version`
+confirms a commit, in a few microseconds and without I/O. A hint arrives shortly before its commit
+is visible (up to one disk sync, with ``synchronous=full``). So after a hint, and at the start of a
+wait, the version is checked several times at growing intervals. When idle it is checked once a
+second, in case the file system sends no events, or every 50 ms if the file cannot be watched.
 """
 
 from __future__ import annotations
@@ -33,9 +32,9 @@ Version = tuple[int, int]
 
 
 class Hub:
-    """What the listeners of one process on one database share: one watch on its log.
+    """One watch on a database's log, shared by all listeners of a process.
 
-    (Linux gives a user 128 inotify instances by default. Listeners may be many more.)
+    Linux allows a user 128 inotify instances by default, and there may be many more listeners.
     """
 
     def __init__(self, database: Database, open_source: OpenSource = open_source) -> None:
@@ -47,18 +46,18 @@ class Hub:
         fork.watch(self)
 
     def listen(self) -> SqliteListener:
-        """A new listener, which hears of every commit from now on."""
+        """A new listener, which is notified of every commit from now on."""
         listener = SqliteListener(self)
         with self._lock:
             self._listeners.add(listener)
-        listener.clear()  # has the log opened, if it is not
+        listener.clear()  # opens the log if necessary
         self.rearm()
         return listener
 
     def leave(self, listener: SqliteListener) -> None:
         with self._lock:
             self._listeners.discard(listener)
-            listener.close_signal()  # under the lock, so that nobody here writes to it any more
+            listener.close_signal()  # under the lock, so that the hub no longer writes to it
             if not self._listeners:
                 self._disarm()
 
@@ -71,7 +70,7 @@ class Hub:
 
     @property
     def descriptor(self) -> int | None:
-        """What becomes readable with a hint."""
+        """The file descriptor that becomes readable with a hint."""
         source = self._source
         return None if source is None else source.fileno()
 
@@ -80,15 +79,17 @@ class Hub:
         return LONGEST_INTERVAL_UNNOTIFIED if self._source is None else LONGEST_INTERVAL
 
     def version(self) -> Version | None:
-        """Differs after every commit; ``None`` if the store cannot say. Whoever looks into the
-        store then is told why."""
+        """A value that changes with every commit.
+
+        ``None`` on an error, which the caller's next query will then report.
+        """
         try:
             return self._database.version()
         except TransportError:
             return None
 
     def collect(self, collector: SqliteListener) -> None:
-        """Take the hints that are there, and pass them on to the others who wait."""
+        """Drain pending hints, and pass them on to the other waiting listeners."""
         with self._lock:
             if self._source is None or not self._source.drain():
                 return
@@ -97,7 +98,7 @@ class Hub:
                     listener.nudge()
 
     def rearm(self) -> None:
-        """Watch the log that is there now: it is another file after the last user left it."""
+        """Watch the current log file. SQLite deletes it when the last connection closes."""
         with self._lock:
             if self._source is None or not self._source.is_current():
                 self._disarm()
@@ -117,7 +118,7 @@ class Hub:
         self._lock.release()
 
     def after_fork_in_child(self) -> None:
-        """The descriptors are shared with the parent, and so would be what they signal."""
+        """Replace the descriptors, whose signals would be shared with the parent."""
         self._lock = threading.Lock()
         self._disarm()
         for listener in self._listeners:
@@ -154,14 +155,14 @@ class SqliteListener:
             self.waiting = False
 
     def call_back(self, on_change: Callable[[], None]) -> bool:
-        return False  # nobody watches but who waits
+        return False  # only a waiting thread watches the log
 
     def wake(self) -> None:
         self._woken = True
         self.nudge()
 
     def nudge(self) -> None:
-        """Have the waiting thread look again."""
+        """Make the waiting thread check the version again."""
         self._wakeup.wake()
 
     def close(self) -> None:
@@ -171,7 +172,7 @@ class SqliteListener:
             self._hub.leave(self)
 
     def renew(self) -> None:
-        """In a child process: a signal of its own."""
+        """Give a forked child its own wake-up socket."""
         self.close_signal()
         self._wakeup = WakeupSocket()
 
@@ -199,7 +200,7 @@ class SqliteListener:
         return version is None or version != self._version
 
     def _poll(self, seconds: float) -> bool:
-        """Wait for a hint or a nudge; whether there was one."""
+        """Wait for a hint or a nudge. Returns whether one came."""
         poll = new_poll()
         poll.register(self._wakeup, POLLIN)
         hints = self._hub.descriptor

@@ -15,7 +15,7 @@ from .reserve import drop_expired, dropped_of, reclaim
 from .rows import DEAD, FINISHED, RUNNING, Row, json_of, json_of_numbers, load
 from .statements import CONTROL, FAIR, REGISTRY, SETTLE
 from .statements import UPKEEP as SQL
-from .terminal_states import departures_of, give_up, places_of, replace, revoke, write_back
+from .terminal_states import dead_letter, departures_of, places_of, replace, revoke, write_back
 
 __all__ = [
     "any_parked",
@@ -31,11 +31,11 @@ __all__ = [
 ]
 
 SHRINK_PAGES = 1000
-"""How much a maintenance gives back to the file system: 2 MB."""
+"""The pages that one maintenance run returns to the file system: 2 MB."""
 
 
 def is_due(connection: sqlite3.Connection, now: float) -> bool:
-    """Whether there is anything to maintain. Reads only: a store at rest is not written to."""
+    """Whether any maintenance is due. It only reads, so an idle store is never written to."""
 
     def instants(statement: str, *values: object) -> list[float]:
         rows = connection.execute(SQL[statement], values).fetchall()
@@ -63,7 +63,7 @@ def maintain(connection: sqlite3.Connection, now: float, limit: int) -> Maintena
     for queue in _queues_in(connection, RUNNING):
         reclaimed += reclaim(connection, queue, now, limit - len(reclaimed))
     expired = drop_expired(connection, _expiring_queues(connection), now, limit)
-    forsaken = _give_up_abandoned(connection, now, limit)
+    parked_too_long = _dead_letter_parked(connection, now, limit)
     purged = 0
     connection.execute(SQL["retire_rates"], (now, limit))
     connection.execute(REGISTRY["retire_leases"], (now, limit))
@@ -74,22 +74,22 @@ def maintain(connection: sqlite3.Connection, now: float, limit: int) -> Maintena
     return MaintenanceReport(
         reclaimed=len(reclaimed),
         expired=len(expired),
-        dead=len(forsaken) + sum(row.dead_reason is not None for row in reclaimed),
+        dead=len(parked_too_long) + sum(row.dead_reason is not None for row in reclaimed),
         purged=purged,
         keys_purged=connection.execute(SQL["retire_keys"], (now, limit)).rowcount,
         workers_forgotten=connection.execute(
             REGISTRY["delete_stale_workers"], (now - WORKER_MEMORY,)
         ).rowcount,
-        dropped=(*dropped_of(reclaimed), *expired, *dropped_of(forsaken)),
+        dropped=(*dropped_of(reclaimed), *expired, *dropped_of(parked_too_long)),
     )
 
 
-def _give_up_abandoned(connection: sqlite3.Connection, now: float, limit: int) -> list[Row]:
+def _dead_letter_parked(connection: sqlite3.Connection, now: float, limit: int) -> list[Row]:
     seqs = [seq for (seq,) in connection.execute(SQL["parked_too_long"], (now, limit)).fetchall()]
     rows = list(load(connection, seqs).values())
     departures = departures_of(rows)
     for row in rows:
-        give_up(row, row.parked_reason or "parked", now)
+        dead_letter(row, row.parked_reason or "parked", now)
     write_back(connection, rows, now)
     if departures:
         refill(connection, departures, now)
@@ -97,7 +97,7 @@ def _give_up_abandoned(connection: sqlite3.Connection, now: float, limit: int) -
 
 
 def is_mostly_unused(connection: sqlite3.Connection) -> bool:
-    """Whether the file is so much larger than what is in it that it is worth moving pages."""
+    """Whether enough of the file is unused to make shrinking it worthwhile."""
     (pages,) = connection.execute("PRAGMA page_count").fetchone()
     (unused,) = connection.execute("PRAGMA freelist_count").fetchone()
     return bool(unused > SHRINK_PAGES and unused > pages // 2)
@@ -106,7 +106,7 @@ def is_mostly_unused(connection: sqlite3.Connection) -> bool:
 def shrink(connection: sqlite3.Connection) -> None:
     """Give some unused space back to the file system."""
     for _ in range(SHRINK_PAGES):
-        # A page each time: the statement gives no rows, so that sqlite3 takes one step of it only.
+        # One page per call: the statement returns no rows, so sqlite3 steps it only once.
         connection.execute("PRAGMA incremental_vacuum(1)")
 
 
@@ -119,11 +119,11 @@ def _expiring_queues(connection: sqlite3.Connection) -> list[str]:
     return [name for (name,) in connection.execute(SQL["expiring_queues"]).fetchall()]
 
 
-# -- at somebody's request -----------------------------------------------------------------------
+# -- administrative operations -------------------------------------------------------------------
 
 
 def delete(connection: sqlite3.Connection, job_ids: Sequence[str], phase: int) -> int:
-    """Delete those of these jobs that are in a phase; how many there were."""
+    """Delete the given jobs that are in this phase. Returns their number."""
     places = places_of(connection, job_ids)
     seqs = [place.seq for place in places.values() if place.phase == phase]
     if seqs:
@@ -134,11 +134,11 @@ def delete(connection: sqlite3.Connection, job_ids: Sequence[str], phase: int) -
 def purge(connection: sqlite3.Connection, queue: str, now: float) -> int:
     """See `taskmq.transport.JobStore.purge`."""
     if dependencies.any_edges(connection):
-        # Which they are before others, which run although these are lost, join them.
+        # Select the jobs first: dependents with ``run_if`` may join the queue during the purge.
         seqs = json_of_numbers(seq for (seq,) in connection.execute(SQL["queued"], (queue,)))
         parents = connection.execute(SQL["depended_on"], (queue,)).fetchall()
         connection.execute(SQL["free_keys"], {"queue": queue})
-        dependencies.spread(connection, [job_id for (job_id,) in parents], now)
+        dependencies.propagate_failure(connection, [job_id for (job_id,) in parents], now)
         return connection.execute(SETTLE["delete"], (seqs,)).rowcount
     connection.execute(SQL["free_keys"], {"queue": queue})
     ready = connection.execute(SQL["purge_ready"], (queue,)).rowcount
@@ -159,7 +159,7 @@ def replay(
     for job_id, row in dead.items():
         if job_id in envelopes:
             replace(connection, row, envelopes[job_id])
-        row.note(Event.REPLAY, now)
+        row.add_history(Event.REPLAY, now)
         row.attempt, row.deliveries, row.reclaims, row.yields = 1, 0, 0, 0
         row.started_at = row.finished_at = row.worker = row.failure = row.dead_reason = None
         row.cancel_requested, row.visible_at = 0, now
@@ -167,7 +167,7 @@ def replay(
     write_back(connection, dead.values(), now)
     connection.execute(SETTLE["clear_revocation"], (json_of_numbers(rows),))
     dependencies.restore(connection, dead)
-    replayed = [dead.pop(job_id, None) for job_id in job_ids]  # named twice: replayed once
+    replayed = [dead.pop(job_id, None) for job_id in job_ids]  # a repeated id counts once
     return [row is not None for row in replayed]
 
 

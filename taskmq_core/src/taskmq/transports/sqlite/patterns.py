@@ -1,8 +1,8 @@
-"""What the envelopes of a batch have in common is stored once, apart from its jobs. Their rows are
-shorter so, and each change of a job writes its row anew.
+"""Store the parts that a batch's envelopes share only once, outside the job rows.
 
-Such an envelope is ``head``, the job's id, ``middle``, what is its own, and ``tail``. They are
-found and compared byte by byte: what comes back is what was given, whoever has made it.
+Every change rewrites a job's whole row, so shorter rows are faster. An envelope is ``head``, the
+job's id, ``middle``, the job's own part, and ``tail``. The parts are compared byte by byte, so any
+envelope is returned exactly as it was given.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ from .rows import json_of_numbers
 from .statements import ENQUEUE
 from .statements import RESERVE as SQL
 
-__all__ = ["FEWEST", "Pattern", "split", "store", "whole"]
+__all__ = ["MIN_JOBS", "Pattern", "split", "store", "whole"]
 
-FEWEST = 16
-"""From so many jobs on it is worth it: a pattern is a page more for the commit."""
+MIN_JOBS = 16
+"""The smallest batch for which a pattern pays off: it adds a page to the commit."""
 LOST = b"", b"", b""
 _first = itemgetter(0)
 ARGS, KWARGS = b'"args":', b',"kwargs":'
 
 
 class Pattern(NamedTuple):
-    """What is before the id, between it and what is a job's own (its arguments), and behind."""
+    """The bytes before the id, between the id and the job's arguments, and after those."""
 
     head: bytes
     middle: bytes
@@ -39,8 +39,10 @@ class Pattern(NamedTuple):
 def split(
     first: Envelope, ids: Sequence[str], envelopes: Sequence[bytes]
 ) -> tuple[Pattern, list[bytes]] | None:
-    """The pattern of some envelopes, and what each has of its own. ``None`` if they have none;
-    ``first`` is the one that it is looked for in."""
+    """The pattern of some envelopes and each one's own part; ``None`` if they share no pattern.
+
+    The pattern is derived from ``first``.
+    """
     names = [job_id.encode() for job_id in ids]
     pattern = _pattern_of(first, names[0], envelopes[0])
     if pattern is None:
@@ -48,7 +50,8 @@ def split(
     head, middle, tail = pattern
     start, behind = len(head) + len(names[0]) + len(middle), len(tail)
     own = [data[start : len(data) - behind] for data in envelopes]
-    # All at once. Put together again, none is shorter than it was: if all are equal, each is.
+    # Verify all at once. No rebuilt envelope is shorter than its original, so if the concatenations
+    # are equal, each pair is.
     again = [head, b"", middle, b"", tail] * len(own)
     again[1::5], again[3::5] = names, own
     return (pattern, own) if b"".join(again) == b"".join(envelopes) else None
@@ -69,15 +72,17 @@ def _pattern_of(first: Envelope, name: bytes, data: bytes) -> Pattern | None:
 
 
 def store(connection: sqlite3.Connection, seq: int, count: int, pattern: Pattern) -> None:
-    """Keep the pattern of so many jobs, the first of which is at that place."""
+    """Store the pattern of ``count`` jobs, starting at ``seq``."""
     connection.execute(ENQUEUE["insert_pattern"], (seq, seq + count - 1, *pattern))
 
 
 def whole(
     connection: sqlite3.Connection, parts: Sequence[tuple[int | None, str, bytes]]
 ) -> list[bytes]:
-    """The envelopes of jobs. Of each is given where its pattern is, if it has one, its id, and what
-    is in its row. One whose pattern is lost is no envelope, as its worker will find."""
+    """Rebuild envelopes from each job's pattern id (or ``None``), job id and stored part.
+
+    If a pattern is lost, the result is invalid, and the worker reports it.
+    """
     seqs = {seq for seq, _, _ in parts if seq is not None}
     if not seqs:
         return [own for _, _, own in parts]

@@ -104,7 +104,7 @@ def _record(row: tuple[Any, ...]) -> JobRecord:
 
 
 def _held(limits: str | None, gate: str, running: int) -> Held | None:
-    """``None`` for a job that its workflow's pause holds."""
+    """``None`` for a job that is held because its workflow is paused."""
     own = () if limits is None else limits_of(limits)
     return next((Held(limit=each, running=running) for each in own if each.gate == gate), None)
 
@@ -112,7 +112,7 @@ def _held(limits: str | None, gate: str, running: int) -> Held | None:
 def stats(
     connection: sqlite3.Connection, queues: Sequence[str] | None, now: float
 ) -> list[QueueStats]:
-    """See `taskmq.transport.JobStore.stats`: all of it at one moment."""
+    """See `taskmq.transport.JobStore.stats`. All counts come from one snapshot."""
     connection.execute("BEGIN")
     names = queues
     if names is None:

@@ -43,7 +43,7 @@ def workers(connection: Connection) -> list[WorkerRecord]:
 
 
 def holder(connection: Connection, name: str, now: float) -> str | None:
-    """Who has a named lease."""
+    """The owner of a named lease."""
     row = connection.execute(SQL["holder"], (name, now)).fetchone()
     return None if row is None else str(row[0])
 

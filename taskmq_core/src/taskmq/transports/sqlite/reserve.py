@@ -13,13 +13,13 @@ from taskmq.states import TERMINAL, Event
 from taskmq.transport import Exchange, Reservation
 
 from . import fair
-from .claim import Claim, highest, without_used_up
+from .claim import Claim, highest, without_exhausted
 from .control import respect_pauses
 from .gates import Departure, refill
 from .rows import WAITING, Row, json_of, json_of_numbers, load
 from .statements import RESERVE as SQL
 from .statements import SETTLE
-from .terminal_states import departures_of, lose, lose_all, write_back
+from .terminal_states import departures_of, handle_lost_jobs, lose_delivery, write_back
 
 __all__ = [
     "Survey",
@@ -32,13 +32,13 @@ __all__ = [
     "survey",
 ]
 
-TIDY_LIMIT = 5_000
-"""How many jobs of each kind and queue one exchange looks after: what a transaction, for which
-others have to wait, can do in some 50 ms. What is left makes `Exchange.next_due_at` the present."""
+SWEEP_LIMIT = 5_000
+"""The most jobs of each kind and queue that one exchange sweeps: about 50 ms under the write lock.
+If more are left, `Exchange.next_due_at` is the current time."""
 
 
 class Survey(msgspec.Struct):
-    """What there is to do for some queues. Each instant is the earliest of its kind."""
+    """The top priorities and earliest deadlines of some queues."""
 
     tops: dict[str, int | None]
     """The highest ready priority of each queue."""
@@ -48,9 +48,9 @@ class Survey(msgspec.Struct):
 
     def is_idle(self, now: float) -> bool:
         """Whether no job is ready, and nothing has become due."""
-        return self.top is None and not self.is_untidy(now)
+        return self.top is None and not self.needs_sweep(now)
 
-    def is_untidy(self, now: float) -> bool:
+    def needs_sweep(self, now: float) -> bool:
         """Whether something has become due."""
         dues = (self.visible_at, self.lease_until, self.expires_at)
         return any(due is not None and due <= now for due in dues)
@@ -65,7 +65,7 @@ class Survey(msgspec.Struct):
 
 
 def survey(connection: sqlite3.Connection, queues: Iterable[str]) -> Survey:
-    """Look what there is to do, without doing it."""
+    """Read the queues' top priorities and deadlines, without changing anything."""
     rows = connection.execute(SQL["survey"], (json_of(queues),)).fetchall()
     tops = {queue: top for queue, top, _, _, _ in rows}
     _, _, visible, leases, expiries = zip(*rows, strict=True) if rows else ((), (), (), (), ())
@@ -73,22 +73,21 @@ def survey(connection: sqlite3.Connection, queues: Iterable[str]) -> Survey:
 
 
 def look(connection: sqlite3.Connection, wanted: Reservation) -> tuple[Survey, int | None]:
-    """The same for a reservation, with the highest ready priority that it may have."""
+    """The `survey` for a reservation, and the highest ready priority that it may take."""
     wanted = respect_pauses(connection, wanted)
     found = survey(connection, wanted.queues)
-    return found, highest(without_used_up(found.tops, wanted.quotas))
+    return found, highest(without_exhausted(found.tops, wanted.quotas))
 
 
 def reserve(
     connection: sqlite3.Connection, turns: Turns, wanted: Reservation, now: float
 ) -> Exchange:
-    """Bring the queues up to date and lease the most urgent jobs, see
-    `taskmq.transport.Reserver.exchange`."""
+    """Sweep the queues and lease the most urgent jobs. See `taskmq.transport.Reserver.exchange`."""
     dropped: list[Dropped] = []
     wanted = respect_pauses(connection, wanted)
     found = survey(connection, wanted.queues)
-    if found.is_untidy(now):
-        dropped = _tidy(connection, wanted.queues, now)
+    if found.needs_sweep(now):
+        dropped = _sweep(connection, wanted.queues, now)
         found = survey(connection, wanted.queues)
     claim = Claim(connection, turns, wanted, now)
     tops = claim.run(found.tops)
@@ -100,7 +99,7 @@ def reserve(
     return Exchange(
         deliveries=claim.deliveries,
         dropped=dropped,
-        next_due_at=now if found.is_untidy(now) or claim.is_unfinished else next_due_at,
+        next_due_at=now if found.needs_sweep(now) or claim.is_unfinished else next_due_at,
         waiting_priority=highest(tops),
     )
 
@@ -108,30 +107,30 @@ def reserve(
 # -- housekeeping --------------------------------------------------------------------------------
 
 
-def _tidy(connection: sqlite3.Connection, queues: Iterable[str], now: float) -> list[Dropped]:
-    """Take back, drop and promote what is due; the jobs that left their queue so."""
+def _sweep(connection: sqlite3.Connection, queues: Iterable[str], now: float) -> list[Dropped]:
+    """Reclaim, expire and promote due jobs. Returns the jobs that this ended."""
     dropped: list[Dropped] = []
     for queue in queues:
-        dropped += dropped_of(reclaim(connection, queue, now, TIDY_LIMIT))
-    dropped += drop_expired(connection, queues, now, TIDY_LIMIT)
+        dropped += dropped_of(reclaim(connection, queue, now, SWEEP_LIMIT))
+    dropped += drop_expired(connection, queues, now, SWEEP_LIMIT)
     for queue in queues:
-        connection.execute(SQL["promote"], (queue, now, TIDY_LIMIT))
+        connection.execute(SQL["promote"], (queue, now, SWEEP_LIMIT))
     return dropped
 
 
 def reclaim(connection: sqlite3.Connection, queue: str, now: float, limit: int) -> list[Row]:
-    """Take back jobs whose lease has ended."""
+    """Reclaim jobs whose lease has ended."""
     seqs = connection.execute(SQL["overdue"], (queue, now, limit)).fetchall()
-    return _take_back(connection, seqs, now, "its lease ended")
+    return _reclaim_jobs(connection, seqs, now, "its lease ended")
 
 
 def reclaim_from(connection: sqlite3.Connection, worker_id: str, now: float) -> list[Row]:
-    """Take back whatever a worker holds."""
+    """Reclaim all jobs of a worker."""
     seqs = connection.execute(SQL["held_by"], (worker_id,)).fetchall()
-    return _take_back(connection, seqs, now, "its worker is gone")
+    return _reclaim_jobs(connection, seqs, now, "its worker is gone")
 
 
-def _take_back(
+def _reclaim_jobs(
     connection: sqlite3.Connection, seqs: list[tuple[int]], now: float, why: str
 ) -> list[Row]:
     if not seqs:
@@ -140,7 +139,7 @@ def _take_back(
     for row in rows:
         row.unpark()
         visible_at = now if row.due_at is None else min(now, row.due_at)
-        lose(row, Event.RECLAIM, now, visible_at=visible_at, why=why)
+        lose_delivery(row, Event.RECLAIM, now, visible_at=visible_at, why=why)
     write_back(connection, rows, now)
     departures = departures_of(rows)
     if departures:
@@ -149,7 +148,7 @@ def _take_back(
 
 
 def dropped_of(rows: Iterable[Row]) -> list[Dropped]:
-    """Those of these jobs that have ended, as dead letters or because they were to stop."""
+    """The jobs among these that were dead-lettered or revoked."""
     ended = (row for row in rows if row.state in TERMINAL)
     return [Dropped(row.id, row.task, row.queue, row.dead_reason or "revoked") for row in ended]
 
@@ -157,7 +156,7 @@ def dropped_of(rows: Iterable[Row]) -> list[Dropped]:
 def drop_expired(
     connection: sqlite3.Connection, queues: Iterable[str], now: float, limit: int
 ) -> list[Dropped]:
-    """End jobs that nobody started in time, at most ``limit``."""
+    """Expire up to ``limit`` jobs that did not start in time."""
     dropped: list[Dropped] = []
     departures: list[Departure] = []
     for queue in queues:
@@ -174,8 +173,8 @@ def drop_expired(
                 if limits and phase != WAITING
             ]
     if dropped:
-        # Only now: one that waits for another of them, in whatever queue, ends as it does.
-        lose_all(connection, [each.job_id for each in dropped], now)
+        # Update dependents last, so that an expired job that depends on another is not skipped.
+        handle_lost_jobs(connection, [each.job_id for each in dropped], now)
     if departures:
         refill(connection, departures, now)
     return dropped

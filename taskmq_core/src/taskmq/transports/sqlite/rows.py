@@ -22,7 +22,7 @@ __all__ = [
     "DELAYED",
     "FINISHED",
     "HELD",
-    "MOST_IN_ROW",
+    "MAX_INLINE_BYTES",
     "READY",
     "RUNNING",
     "SHORTEST_RUN",
@@ -41,18 +41,18 @@ __all__ = [
 ]
 
 
-MOST_IN_ROW = 1_000
-"""Bytes of an envelope that is kept in its job's row. That saves a page of the commit, but each
-change of the row writes it anew."""
+MAX_INLINE_BYTES = 1_000
+"""The largest envelope that is stored in its job's row. That saves a page per commit, but each
+change of the row rewrites it."""
 MAX_HISTORY = 20
 MAX_DETAIL = 500
 ROWS_AT_ONCE = 50
-ALIKE_AT_ONCE = (250, 50, 10, 1)
-"""Each is a statement that SQLite keeps, so there are few."""
+SIMILAR_AT_ONCE = (250, 50, 10, 1)
+"""Rows per statement. SQLite caches a statement for each size, so there are few."""
 
 AMONG = "WHERE seq IN (SELECT value FROM json_each(?))"
 SHORTEST_RUN = 8
-"""A statement for each range is worth it from so many jobs in each, on average."""
+"""The average length from which one statement per range is faster than a list of ``seq``."""
 VALUES = re.compile(r"VALUES (\([?, ]+\))")
 
 _encode = msgspec.json.Encoder().encode
@@ -60,7 +60,7 @@ _decode_history = msgspec.json.Decoder(list[HistoryEntry]).decode
 
 
 class Row(msgspec.Struct, kw_only=False):
-    """What the end of a delivery may change; the columns of statement ``load``, in order."""
+    """The columns that a settlement may change, in the order of statement ``load``."""
 
     seq: int
     id: str
@@ -95,7 +95,7 @@ class Row(msgspec.Struct, kw_only=False):
     gate: str | None
 
     def move(self, event: Event, now: float) -> None:
-        """Let ``event`` happen. What else it changes (``visible_at``, counters) is set before."""
+        """Apply ``event``. Set other fields that it changes (``visible_at``, counters) first."""
         state = next_state(JobState(self.state), event)
         if state is None:
             raise AssertionError(f"no transition from {self.state} by {event.value}")
@@ -114,15 +114,15 @@ class Row(msgspec.Struct, kw_only=False):
             self.due_at = None if self.phase == READY else self.visible_at
 
     def unpark(self) -> None:
-        """Parked no longer."""
+        """Clear the parking columns."""
         self.parked_reason = self.parked_at = self.park_until = None
 
-    def blame(self, failure: Failure) -> None:
+    def set_failure(self, failure: Failure) -> None:
         """Remember why the attempt failed."""
         self.failure = _encode(failure).decode()
 
-    def note(self, event: Event, now: float, detail: str = "") -> None:
-        """Enter into the history how the attempt ended."""
+    def add_history(self, event: Event, now: float, detail: str = "") -> None:
+        """Append the end of the current attempt to the history."""
         entry = HistoryEntry(
             at=now,
             event=event.value,
@@ -135,7 +135,7 @@ class Row(msgspec.Struct, kw_only=False):
 
 
 def load(connection: sqlite3.Connection, seqs: Iterable[int]) -> dict[int, Row]:
-    """Rows by place in the store."""
+    """Load rows by ``seq``."""
     rows = connection.execute(SQL["load"], (json_of_numbers(seqs),)).fetchall()
     return {values[0]: Row(*values) for values in rows}
 
@@ -146,12 +146,12 @@ def save(connection: sqlite3.Connection, rows: Iterable[Row]) -> None:
 
 
 def in_row(envelope: bytes) -> bytes | None:
-    """What of an envelope is kept in its job's row: all, or ``None`` if it is stored apart."""
-    return envelope if len(envelope) <= MOST_IN_ROW else None
+    """The envelope if it fits in its job's row, or ``None`` if it is stored separately."""
+    return envelope if len(envelope) <= MAX_INLINE_BYTES else None
 
 
 def replace_envelope(connection: sqlite3.Connection, seq: int, envelope: bytes) -> None:
-    """Another envelope for a job, by its place in the store."""
+    """Replace a job's envelope."""
     connection.execute(SQL["replace_envelope"], (in_row(envelope), seq))
     connection.execute(SQL["drop_envelopes"], (json_of_numbers([seq]),))
     if in_row(envelope) is None:
@@ -159,7 +159,7 @@ def replace_envelope(connection: sqlite3.Connection, seq: int, envelope: bytes) 
 
 
 def insert_many(connection: sqlite3.Connection, sql: str, rows: Sequence[tuple[Any, ...]]) -> int:
-    """Insert rows, in order; how many were. ``sql`` has the values of one.
+    """Insert rows in order, and return how many were new. ``sql`` has the values of one row.
 
     Fifty rows in a statement take two thirds of the time that ``executemany`` needs for them.
     """
@@ -181,17 +181,16 @@ def insert_similar(
     own: Sequence[Sequence[Any]],
     shared: tuple[Any, ...],
 ) -> int:
-    """Insert rows that share most of their values, in order; how many were.
+    """Insert rows that share most of their values, in order, and return how many were new.
 
-    ``own`` are columns of values of which each row has its own. ``sql`` binds what is ``shared``,
-    and then those of one row.
+    ``own`` has the columns that differ. ``sql`` binds the ``shared`` values, then those of one row.
     """
     width = len(own)
     values: list[Any] = [None] * (width * len(own[0]))
     for place, column in enumerate(own):
         values[place::width] = column
     inserted = start = 0
-    for size in ALIKE_AT_ONCE:
+    for size in SIMILAR_AT_ONCE:
         several = _for_several(sql, size)
         while len(values) - start >= width * size:
             chunk = values[start : start + width * size]
@@ -203,12 +202,11 @@ def insert_similar(
 def update_many(
     connection: sqlite3.Connection, sql: str, values: tuple[Any, ...], seqs: Sequence[int]
 ) -> None:
-    """Change jobs, by their places in the store. ``sql`` ends with the condition `AMONG`, whose
-    parameter comes behind ``values``.
+    """Update jobs by ``seq``. ``sql`` ends with the condition `AMONG`, bound after ``values``.
 
-    A worker's jobs mostly follow each other. By ranges they take a tenth less time than one by one.
-    Another tenth is saved by OR ROLLBACK in a statement, since SQLite need not be able to take it
-    back alone; the transaction ends with an error anyway.
+    A worker's jobs are usually consecutive, and updating by range is a tenth faster. OR ROLLBACK
+    saves another tenth, since SQLite then keeps no statement journal; an error ends the transaction
+    anyway.
     """
     runs = runs_of(seqs)
     if len(runs) * SHORTEST_RUN <= len(seqs):
@@ -220,7 +218,7 @@ def update_many(
 
 
 def runs_of(numbers: Sequence[int]) -> list[tuple[int, int]]:
-    """The first and the last of those that follow each other without a gap; no number comes twice.
+    """The first and last number of each consecutive run. The numbers must be distinct.
 
     >>> runs_of([4, 1, 2, 3, 7])
     [(1, 4), (7, 7)]

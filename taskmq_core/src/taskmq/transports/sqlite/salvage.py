@@ -2,12 +2,11 @@
 
     python -m taskmq.transports.sqlite.salvage DAMAGED.db NEW.db
 
-The damaged file is only read. Every row that can be read goes into a new store. A job whose
-envelope or dependencies are lost, and an envelope whose job is lost, become dead letters with
-reason ``salvaged``, for a person to decide: nothing runs that may not be meant to, and nothing
-goes unsaid.
+The damaged file is only read. Every readable row is copied to a new store. A job whose envelope or
+dependencies are lost, and an envelope whose job is lost, become dead letters with the reason
+``salvaged``, for a person to review. So nothing runs by mistake or disappears silently.
 
-(``sqlite3 FILE .recover`` does the like, where that program was built with it; Debian's is not.)
+(``sqlite3 FILE .recover`` does much the same, but Debian's build lacks it.)
 """
 
 from __future__ import annotations
@@ -42,10 +41,10 @@ BEYOND_EVERY_SEQ = 1 << 48
 
 
 def salvage(damaged: Path, new: Path, *, clock: Clock) -> dict[str, int]:
-    """Make a new store of what is readable in a damaged one; how many rows of each table were.
+    """Copy the readable rows of a damaged store to a new one. Returns the counts by table.
 
-    Raises `ConfigError` if there is nothing to read or ``new`` exists, `StoreCorrupt` if not even
-    the file's beginning is readable.
+    Raises `ConfigError` if ``damaged`` is missing or ``new`` exists, and `StoreCorrupt` if the
+    header or schema is unreadable.
     """
     if not damaged.is_file():
         raise ConfigError(f"{damaged}: there is no such file")
@@ -64,7 +63,7 @@ def salvage(damaged: Path, new: Path, *, clock: Clock) -> dict[str, int]:
 
 
 def _copy(damaged: Path, folder: Path) -> Path:
-    """A copy to work on, with its log, and as long as its header says: SQLite reads no other."""
+    """A working copy with its log, padded to the size in its header, as SQLite requires."""
     copy = folder / "damaged.db"
     shutil.copyfile(damaged, copy)
     log = damaged.with_name(f"{damaged.name}-wal")
@@ -126,7 +125,7 @@ def _adopt_orphans(connection: sqlite3.Connection, now: float) -> None:
 
 
 def _numbered(source: sqlite3.Connection, table: str, names: str) -> Iterator[tuple[Any, ...]]:
-    """The rows of a table by number. Where one cannot be read, we jump ahead, further each time."""
+    """The rows of a table by ``seq``. After a read error, skip ahead by doubling steps."""
     sql = f"SELECT {names} FROM {table} NOT INDEXED WHERE seq > ? ORDER BY seq"  # noqa: S608  # our own names
     position, jump = 0, 1
     while position < BEYOND_EVERY_SEQ:
@@ -140,7 +139,7 @@ def _numbered(source: sqlite3.Connection, table: str, names: str) -> Iterator[tu
 
 
 def _other(source: sqlite3.Connection, table: str, names: str) -> Iterator[tuple[Any, ...]]:
-    """The rows of a table without numbers, from both ends. Some may come twice."""
+    """The rows of a table without ``seq``, read from both ends. Some may be repeated."""
     for direction in ("ASC", "DESC"):
         try:
             yield from source.execute(f"SELECT {names} FROM {table} ORDER BY 1 {direction}")  # noqa: S608  # our own names
@@ -150,7 +149,7 @@ def _other(source: sqlite3.Connection, table: str, names: str) -> Iterator[tuple
 
 
 def main(arguments: list[str]) -> int:
-    """The command. Exit status 0: saved what could be; 1: could not; 2: wrong call."""
+    """Run the command. Exit status 0: saved what was readable; 1: failed; 2: usage error."""
     if len(arguments) != 2:
         sys.stderr.write("usage: python -m taskmq.transports.sqlite.salvage DAMAGED.db NEW.db\n")
         return 2

@@ -26,16 +26,16 @@ __all__ = [
 ]
 
 APPLICATION_ID = int.from_bytes(b"tskq", "big")
-"""In the file's header, so that a file is known as ours without opening it as a database."""
+"""Written to the file header, so that a store is recognized without opening it as a database."""
 
 PACKAGE = __package__
 MIGRATIONS = {1: "0001_initial.sql"}
-"""By the version that they make."""
+"""The files, by the schema version that they produce."""
 VERSION = max(MIGRATIONS)
 
 PAGE_SIZE = 2048
-"""Bytes, half of SQLite's default: the commit of a single job writes three pages and costs less so.
-That of many jobs costs the same."""
+"""In bytes, half of SQLite's default. Committing one job writes three pages, so smaller pages make
+it cheaper. Large batches cost the same."""
 MAGIC = b"SQLite format 3\0"
 HEADER_BYTES = 100
 
@@ -45,9 +45,9 @@ _inspecting = threading.Lock()
 
 
 def check_file(path: Path) -> bool:
-    """Look at a file from outside, and refuse what is no database before anything touches it.
+    """Check the file's header, and refuse a non-database before SQLite touches it.
 
-    True if something looks wrong and is worth a closer check. Raises `ConfigError`,
+    Returns true if the file looks damaged and needs a closer check. Raises `ConfigError`,
     `TransportUnavailable` or `StoreCorrupt`. https://www.sqlite.org/fileformat.html
     """
     try:
@@ -69,12 +69,12 @@ def check_file(path: Path) -> bool:
     if len(header) < HEADER_BYTES:
         raise StoreCorrupt(f"{path} is cut off after {size} bytes; {salvage(path)}")
     if int.from_bytes(header[68:72], "big") != APPLICATION_ID:
-        return False  # an application's database, which is its own to check
+        return False  # an application's database: checking it is not our job
     return size < _size_by_header(header) or size % 512 != 0
 
 
 def file_size_by_header(path: Path) -> int:
-    """How many bytes a database file should have at least; 0 if it is none."""
+    """The minimum size of a database file according to its header; 0 if it is not a database."""
     with path.open("rb") as file:
         header = file.read(HEADER_BYTES)
     return _size_by_header(header) if header.startswith(MAGIC) else 0
@@ -86,12 +86,12 @@ def _size_by_header(header: bytes) -> int:
 
 
 def _read_header(path: Path) -> bytes:
-    """The first bytes of a file, which then stays open.
+    """Read the file's header, and keep the file open.
 
-    SQLite's locks belong to the process and the file: closing any descriptor of it drops those of
-    every connection (https://www.sqlite.org/howtocorrupt.html, 2.2). Another process would take
-    itself for the last user and delete the log under us. So one descriptor a file is kept until
-    the file itself is gone.
+    SQLite's locks are per process and file: closing any descriptor drops the locks of every
+    connection (https://www.sqlite.org/howtocorrupt.html, 2.2). Another process would then think it
+    is the last user and delete the log. So one descriptor per file stays open until the file is
+    deleted.
     """
     with _inspecting:
         for known, kept in list(_kept_open.items()):
@@ -122,7 +122,7 @@ def _check_access(path: Path) -> None:
 
 
 def _refuse_emptied(path: Path) -> None:
-    # SQLite would take it for a new database and throw the log away, with all that is in it.
+    # SQLite would treat it as a new database and discard the log with its contents.
     log = path.with_name(path.name + "-wal")
     if log.exists() and log.stat().st_size > 0:
         raise StoreCorrupt(
@@ -153,18 +153,18 @@ def _is_known(found: int, path: Path) -> bool:
 
 
 def prepare(connection: sqlite3.Connection, path: Path, *, busy_timeout: float) -> None:
-    """Create the schema, or bring it up to date. Several processes may do so at once.
+    """Create or update the schema. Concurrent calls from several processes are safe.
 
-    A new file is made in SQLite's rollback mode and only then switched to its write-ahead log: so
-    the file proper says from its first moment whose it is.
+    A new file is created in rollback mode and only then switched to WAL, so that the main file has
+    our application id from the start.
     """
     if not _is_current(connection, path):
         connection.execute(f"PRAGMA page_size = {PAGE_SIZE}")  # of a new file
         connection.execute("BEGIN")
         try:
-            # The first statement of the transaction, since it locks out other writers, creates the
-            # first page of a new file, and must not do that in a transaction of its own: others
-            # would find a file that does not say whose it is. Without effect on an old file.
+            # This must be the transaction's first statement: it takes the write lock and creates a
+            # new file's first page. In a transaction of its own, other processes could see a file
+            # without our application id. It has no effect on an existing file.
             connection.execute("PRAGMA auto_vacuum = INCREMENTAL")
             _migrate(connection, path)
         except BaseException:
@@ -191,8 +191,11 @@ def _run_migrations(connection: sqlite3.Connection, found: int) -> None:
 
 
 def is_shared(connection: sqlite3.Connection, path: Path) -> bool:
-    """Whether the file is an application's database. Raises `StoreCorrupt` for a store of ours
-    that has lost its mark: beside its jobs, a new and empty store would hide them."""
+    """Whether the file is an application's database.
+
+    Raises `StoreCorrupt` for a store that lost its application id, since creating a new, empty
+    store in the same file would hide its jobs.
+    """
     mark, objects, ours = connection.execute(
         "SELECT (SELECT application_id FROM pragma_application_id), count(*), "
         "count(*) FILTER (WHERE name IN ('jobs_resting', 'jobs_pattern')) FROM sqlite_master"
@@ -235,7 +238,7 @@ def statements(script: str) -> list[str]:
 
 
 def _use_log(connection: sqlite3.Connection, path: Path, busy_timeout: float) -> None:
-    # The switch needs the file for itself and, unlike transactions, does not wait for it.
+    # The switch needs exclusive access and, unlike a transaction, does not wait for it.
     deadline = time.monotonic() + busy_timeout
     while True:
         try:

@@ -1,4 +1,4 @@
-"""What each settlement does to its job."""
+"""Apply settlements to their jobs, and extend or check leases."""
 
 from __future__ import annotations
 
@@ -43,7 +43,15 @@ from .rows import (
 )
 from .statements import ENQUEUE, GATES
 from .statements import SETTLE as SQL
-from .terminal_states import ASKED, back, departures_of, give_up, lose, replace, write_back
+from .terminal_states import (
+    LEASE_STATUSES,
+    dead_letter,
+    departures_of,
+    lose_delivery,
+    replace,
+    requeue,
+    write_back,
+)
 
 __all__ = ["check", "extend", "settle"]
 
@@ -66,11 +74,11 @@ Acked = tuple[Ack, int, bool, float, int]  # seq, keep_result, result_ttl, depen
 def settle(
     connection: sqlite3.Connection, settlements: Sequence[Settlement], now: float
 ) -> tuple[list[Settled], list[Readied]]:
-    """Apply the settlements whose delivery is current. Their outcomes, and what is ready now."""
+    """Apply the settlements of current deliveries. Returns the outcomes and the readied jobs."""
     fails = any(isinstance(settlement, (DeadLetter, Expire)) for settlement in settlements)
     if not fails or len(settlements) == 1 or not dependencies.any_nodes(connection):
         return _settle_together(connection, settlements, now)
-    # What fails may revoke others of its workflow, which are settled before it or behind it.
+    # A failure may revoke other jobs of its workflow, so the order of settlements matters.
     outcomes: list[Settled] = []
     readied: list[Readied] = []
     for settlement in settlements:
@@ -83,16 +91,16 @@ def settle(
 def _settle_together(
     connection: sqlite3.Connection, settlements: Sequence[Settlement], now: float
 ) -> tuple[list[Settled], list[Readied]]:
-    if _succeed_plainly(connection, settlements, now):
+    if _ack_in_bulk(connection, settlements, now):
         return [Settled.DONE] * len(settlements), []
     readied: list[Readied] = []
     found = _examine(connection, [settlement.delivery.job_id for settlement in settlements])
     outcomes: list[Settled] = []
     acked: list[Acked] = []
-    apart: list[int] = []  # of those, whose envelope is not in its row
-    limited: list[tuple[int, Departure]] = []  # likewise
+    apart: list[int] = []  # acked jobs whose envelope is outside the row
+    limited: list[tuple[int, Departure]] = []  # acked jobs with limits
     others: list[tuple[int, Settlement]] = []
-    earlier: dict[str, str] = {}  # how jobs of this batch were settled a moment ago
+    earlier: dict[str, str] = {}  # the kinds of this batch's earlier settlements, by job id
     for settlement in settlements:
         job_id, kind = settlement.delivery.job_id, KINDS[type(settlement)]
         row = found.get(job_id)
@@ -132,13 +140,13 @@ def _settle_together(
     return outcomes, readied
 
 
-def _succeed_plainly(
+def _ack_in_bulk(
     connection: sqlite3.Connection, settlements: Sequence[Settlement], now: float
 ) -> bool:
-    """What there is to do for many successes of jobs that were stored together, of which each runs
-    and nothing else follows. Whether that was so; if not, nothing is changed.
+    """Fast path for many acks of jobs that were enqueued together and affect no other job.
 
-    They are looked at by one row for all, instead of one each. Jobs of a batch have one token.
+    Returns false, having changed nothing, if it does not apply. Jobs of one batch share a token, so
+    one aggregate row validates them all.
     """
     if len(settlements) < SHORTEST_RUN:
         return False
@@ -182,7 +190,7 @@ def _examine(connection: sqlite3.Connection, ids: Sequence[str]) -> dict[str, tu
     """The columns of statement ``examine``, by job id."""
     found: dict[str, tuple[Any, ...]] = {}
     if len(ids) >= SHORTEST_RUN:
-        # Ids and places both ascend, mostly: then those between two jobs are quicker to find.
+        # Ids usually ascend with ``seq``, and a range scan is faster than one lookup per id.
         low, high = connection.execute(SQL["span"], (min(ids), max(ids))).fetchone()
         if low is not None and high - low < 2 * len(ids):
             rows = connection.execute(SQL["examine_between"], (low, high)).fetchall()
@@ -212,13 +220,13 @@ def _succeed(connection: sqlite3.Connection, acked: Sequence[Acked], now: float)
             readied += workflows.spawn(connection, ack.delivery.job_id, ack.spawn, now)
     if dependencies.any_edges(connection):
         results = {ack.delivery.job_id: ack.result for ack, _, _, _, _ in acked}
-        unkept = {
+        unstored = {
             a.delivery.job_id for a, _, keep, result_ttl, _ in acked if not keep or result_ttl <= 0
         }
-        readied += dependencies.feed(connection, results, unkept, now)
-    forgotten = [seq for _, seq, _, result_ttl, _ in acked if result_ttl <= 0]
-    if forgotten:
-        connection.execute(SQL["delete"], (json_of_numbers(forgotten),))
+        readied += dependencies.propagate_success(connection, results, unstored, now)
+    without_ttl = [seq for _, seq, _, result_ttl, _ in acked if result_ttl <= 0]
+    if without_ttl:
+        connection.execute(SQL["delete"], (json_of_numbers(without_ttl),))
     return readied
 
 
@@ -260,18 +268,18 @@ def _delegate(row: Row, settlement: Delegate, now: float) -> None:
 
 def _retry(row: Row, settlement: RetryLater, now: float) -> None:
     failure = settlement.failure
-    row.note(Event.RETRY, now, f"{failure.type}: {failure.message}")
-    row.blame(failure)
+    row.add_history(Event.RETRY, now, f"{failure.type}: {failure.message}")
+    row.set_failure(failure)
     row.attempt += 1
-    back(row, Event.RETRY, now, now + settlement.delay)
+    requeue(row, Event.RETRY, now, now + settlement.delay)
 
 
 def _nack(row: Row, settlement: Nack, now: float) -> None:
-    lose(row, Event.NACK, now, visible_at=now + settlement.delay, why=settlement.detail)
+    lose_delivery(row, Event.NACK, now, visible_at=now + settlement.delay, why=settlement.detail)
 
 
 def _dead_letter(row: Row, settlement: DeadLetter, now: float) -> None:
-    give_up(row, settlement.reason, now, settlement.failure)
+    dead_letter(row, settlement.reason, now, settlement.failure)
 
 
 def _defer(row: Row, settlement: Defer, now: float) -> None:
@@ -280,13 +288,13 @@ def _defer(row: Row, settlement: Defer, now: float) -> None:
         row.parked_reason = settlement.park
         row.parked_at = now if row.parked_at is None else row.parked_at
         row.park_until = row.parked_at + (settlement.park_ttl or 0.0)
-    back(row, Event.DEFER, now, now + settlement.delay)
+    requeue(row, Event.DEFER, now, now + settlement.delay)
 
 
 def _release(row: Row, settlement: Release, now: float) -> None:
     row.deliveries -= 1
     row.yields += 1
-    back(row, Event.RELEASE, now, row.visible_at)
+    requeue(row, Event.RELEASE, now, row.visible_at)
 
 
 def _expire(row: Row, settlement: Expire, now: float) -> None:
@@ -328,13 +336,13 @@ def check(connection: sqlite3.Connection, deliveries: Sequence[Delivery]) -> lis
 def _holders(
     connection: sqlite3.Connection, deliveries: Sequence[Delivery]
 ) -> list[tuple[int, LeaseStatus]]:
-    """For each delivery its place in the store, and what is left of it."""
+    """Each delivery's ``seq`` and lease status."""
     ids = json_of([delivery.job_id for delivery in deliveries])
     rows = {row[1]: row for row in connection.execute(SQL["holders"], (ids,)).fetchall()}
     found: list[tuple[int, LeaseStatus]] = []
     for delivery in deliveries:
         seq, _, phase, token, asked_to_stop = rows.get(delivery.job_id, (0, "", -1, -1, 0))
-        status = ASKED[asked_to_stop]
+        status = LEASE_STATUSES[asked_to_stop]
         current = phase == RUNNING and token == delivery.token
         found.append((seq, status if current else LeaseStatus.LOST))
     return found

@@ -1,6 +1,6 @@
 """A store inside an application's own database: its tables have the prefix ``taskmq_``.
 
-The statements are written for a file of our own, and are renamed on their way to SQLite.
+The statements are written for a dedicated file, and the table names are rewritten before they run.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The statements in ``sql/*.sql``, by what they are for."""
+"""The statements in ``sql/*.sql``, by file."""
 
 from __future__ import annotations
 

@@ -27,15 +27,15 @@ from .rows import (
 from .statements import DEPENDENCIES, SETTLE, UPKEEP
 
 __all__ = [
-    "ASKED",
+    "LEASE_STATUSES",
     "Place",
-    "back",
+    "dead_letter",
     "departures_of",
-    "give_up",
-    "lose",
-    "lose_all",
+    "handle_lost_jobs",
+    "lose_delivery",
     "places_of",
     "replace",
+    "requeue",
     "revoke",
     "write_back",
 ]
@@ -43,12 +43,12 @@ __all__ = [
 WORKER_LOST = "worker_lost"
 BY_WORKFLOW = "workflow"
 
-ASKED = (LeaseStatus.HELD, LeaseStatus.CANCEL_REQUESTED, LeaseStatus.TERMINATE_REQUESTED)
-"""Column ``cancel_requested`` is a position in this."""
+LEASE_STATUSES = (LeaseStatus.HELD, LeaseStatus.CANCEL_REQUESTED, LeaseStatus.TERMINATE_REQUESTED)
+"""The column ``cancel_requested`` is an index into this."""
 
 
 class Place(NamedTuple):
-    """Where a job is."""
+    """A job's position, phase and lane."""
 
     seq: int
     phase: int
@@ -57,30 +57,30 @@ class Place(NamedTuple):
     priority: int
 
 
-def lose(row: Row, event: Event, now: float, *, visible_at: float, why: str) -> None:
-    """A delivery came to nothing: run the job again, or make it a dead letter."""
+def lose_delivery(row: Row, event: Event, now: float, *, visible_at: float, why: str) -> None:
+    """Handle a lost delivery: requeue the job, or dead-letter it."""
     row.reclaims += 1
     if row.cancel_requested:
         row.move(Event.REVOKE, now)
     elif row.on_receipt or row.reclaims >= row.max_deliveries:
-        give_up(row, WORKER_LOST, now)
+        dead_letter(row, WORKER_LOST, now)
     else:
-        row.note(event, now, why)
-        back(row, event, now, visible_at)
+        row.add_history(event, now, why)
+        requeue(row, event, now, visible_at)
 
 
-def give_up(row: Row, reason: str, now: float, failure: Failure | None = None) -> None:
-    """Into the dead letters."""
+def dead_letter(row: Row, reason: str, now: float, failure: Failure | None = None) -> None:
+    """Dead-letter a job."""
     text = f"{reason}: {failure.type}: {failure.message}" if failure else reason
-    row.note(Event.DEAD, now, text)
+    row.add_history(Event.DEAD, now, text)
     row.dead_reason = reason
     if failure is not None:
-        row.blame(failure)
+        row.set_failure(failure)
     row.move(Event.DEAD, now)
 
 
-def back(row: Row, event: Event, now: float, visible_at: float) -> None:
-    """Into the queue again, unless somebody asked it to stop."""
+def requeue(row: Row, event: Event, now: float, visible_at: float) -> None:
+    """Return a job to its queue, or revoke it if cancellation was requested."""
     if row.cancel_requested:
         row.move(Event.REVOKE, now)
     else:
@@ -89,7 +89,7 @@ def back(row: Row, event: Event, now: float, visible_at: float) -> None:
 
 
 def replace(connection: sqlite3.Connection, row: Row, sealed: Sealed) -> None:
-    """Give a job another envelope, with all that comes from it and may change."""
+    """Replace a job's envelope and the columns derived from it."""
     envelope = sealed.envelope
     if (row.queue, row.priority) != (envelope.queue, envelope.priority):
         fair.leave(connection, row.seq)
@@ -103,28 +103,31 @@ def replace(connection: sqlite3.Connection, row: Row, sealed: Sealed) -> None:
 
 
 def departures_of(rows: Iterable[Row]) -> list[Departure]:
-    """What follows for the gates if these jobs run no longer, or will not run."""
+    """The gate departures of these jobs, which stop running or will not run."""
     return [Departure(row.limits, row.queue, row.priority) for row in rows if row.limits]
 
 
 def write_back(connection: sqlite3.Connection, rows: Collection[Row], now: float) -> list[Readied]:
-    """Write rows that were moved, and let those hear that wait for what is lost now. What is ready
-    because of that."""
+    """Save changed rows, and update the dependents of ended jobs. Returns the readied jobs."""
     save(connection, rows)
-    return lose_all(connection, [row.id for row in rows if row.state in TERMINAL], now)
+    return handle_lost_jobs(connection, [row.id for row in rows if row.state in TERMINAL], now)
 
 
-def lose_all(connection: sqlite3.Connection, lost: Sequence[str], now: float) -> list[Readied]:
-    """Jobs are lost: others hear of it, and workflows end that are to fail fast. What is ready
-    because of that."""
-    readied = dependencies.spread(connection, lost, now)
+def handle_lost_jobs(
+    connection: sqlite3.Connection, lost: Sequence[str], now: float
+) -> list[Readied]:
+    """Update the dependents of unsuccessful jobs, and revoke the rest of fail-fast workflows.
+
+    Returns the jobs that became ready.
+    """
+    readied = dependencies.propagate_failure(connection, lost, now)
     if not lost or not dependencies.any_nodes(connection):
         return readied
     ending = connection.execute(DEPENDENCIES["fail_fast"], (json_of(lost),)).fetchall()
     for workflow in dict.fromkeys(name for (name,) in ending):
         members = connection.execute(DEPENDENCIES["members"], (workflow,)).fetchall()
         places = _open_places(connection, [job_id for (job_id,) in members])
-        readied += _take_out(connection, places, now, False, BY_WORKFLOW)
+        readied += _revoke_jobs(connection, places, now, False, BY_WORKFLOW)
     return readied
 
 
@@ -133,7 +136,7 @@ def revoke(
 ) -> list[bool]:
     """See `taskmq.transport.JobStore.revoke`."""
     places = _open_places(connection, job_ids)
-    _take_out(connection, places, now, terminate, by)
+    _revoke_jobs(connection, places, now, terminate, by)
     return [job_id in places for job_id in job_ids]
 
 
@@ -142,7 +145,7 @@ def _open_places(connection: sqlite3.Connection, job_ids: Sequence[str]) -> dict
     return {id: place for id, place in places.items() if place.phase not in (DEAD, FINISHED)}
 
 
-def _take_out(
+def _revoke_jobs(
     connection: sqlite3.Connection,
     open_jobs: Mapping[str, Place],
     now: float,
@@ -154,13 +157,18 @@ def _take_out(
     unstarted = {id: place.seq for id, place in open_jobs.items() if place.phase != RUNNING}
     if running:
         asked = LeaseStatus.TERMINATE_REQUESTED if terminate else LeaseStatus.CANCEL_REQUESTED
-        asking = {"how": ASKED.index(asked), "by": by, "now": now, "seqs": json_of_numbers(running)}
+        asking = {
+            "how": LEASE_STATUSES.index(asked),
+            "by": by,
+            "now": now,
+            "seqs": json_of_numbers(running),
+        }
         connection.execute(SETTLE["ask_to_stop"], asking)
     if unstarted:
         seqs = json_of_numbers(unstarted.values())
         connection.execute(SETTLE["revoke"], {"now": now, "by": by, "seqs": seqs})
         fair.refund_turns(connection, seqs)
-        readied = dependencies.spread(connection, list(unstarted), now)
+        readied = dependencies.propagate_failure(connection, list(unstarted), now)
         departures = [
             Departure(place.limits, place.queue, place.priority)
             for place in open_jobs.values()
@@ -172,6 +180,6 @@ def _take_out(
 
 
 def places_of(connection: sqlite3.Connection, job_ids: Sequence[str]) -> dict[str, Place]:
-    """Where each of these jobs is, if it is stored."""
+    """The `Place` of each given job that is stored."""
     rows = connection.execute(UPKEEP["positions"], (json_of(job_ids),)).fetchall()
     return {job_id: Place(*place) for job_id, *place in rows}

@@ -40,7 +40,7 @@ from taskmq.transport import (
 
 from . import control, documents, maintenance, query, registry
 from .database import Database
-from .enqueue import enqueue, lone_row
+from .enqueue import enqueue, single_row
 from .listener import Hub
 from .options import Options, parse
 from .reserve import look, reserve
@@ -107,7 +107,7 @@ class SqliteTransport:
             return []
         now = self._clock.now()
         if len(sealed) == 1:
-            row = lone_row(sealed[0], now)
+            row = single_row(sealed[0], now)
             if row is not None and self._database.change(SQL["insert_one"], row) == 1:
                 return [Enqueued(sealed[0].envelope.id, True)]
         return self._database.write(enqueue, sealed, now)
@@ -136,9 +136,9 @@ class SqliteTransport:
         if not settlements:
             if reservation is None:
                 return Exchange()
-            # Look first: a worker that finds nothing does not write, nor wait for one who does.
+            # Check first, so that an idle worker neither writes nor waits for the lock.
             found, top = self._database.read(look, reservation)
-            if not found.is_untidy(now) and (top is None or reservation.limit < 1):
+            if not found.needs_sweep(now) and (top is None or reservation.limit < 1):
                 return Exchange(next_due_at=found.next_due_at, waiting_priority=top)
         return self._database.write(_exchange, self._turns, settlements, reservation, now)
 
@@ -159,7 +159,7 @@ class SqliteTransport:
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
     ) -> Listener:
-        """Wakes with every commit, whatever it is about: looking is cheap here."""
+        """Wakes on every commit, whatever it changed, since checking the store is cheap."""
         return self._hub.listen()
 
     # -- jobs --------------------------------------------------------------------------------
@@ -222,13 +222,13 @@ class SqliteTransport:
         now = self._clock.now()
         holder = self._database.read(registry.holder, name, now)
         if holder is not None and holder != owner:
-            return False  # without writing: those who wait for leadership ask often
+            return False  # skip the write: standby candidates poll often
         return self._database.write(registry.acquire, name, owner, now, ttl)
 
     def surrender(self, name: str, owner: str) -> bool:
         return self._database.write(registry.surrender, name, owner, self._clock.now())
 
-    # -- what people decide ------------------------------------------------------------------
+    # -- pauses ------------------------------------------------------------------------------
 
     def pause(self, queue: str, *, by: str, reason: str = "") -> bool:
         wanted = PausedQueue(queue=queue, by=by, paused_at=self._clock.now(), reason=reason)

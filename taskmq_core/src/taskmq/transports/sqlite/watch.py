@@ -25,10 +25,10 @@ class Source(Protocol):
     def fileno(self) -> int: ...
 
     def drain(self) -> bool:
-        """Forget the changes so far; whether there were any."""
+        """Discard pending changes. Returns whether there were any."""
 
     def is_current(self) -> bool:
-        """Whether the file that is watched is still the one of that name."""
+        """Whether the path still refers to the watched file."""
 
     def close(self) -> None: ...
 

@@ -1,4 +1,4 @@
-"""What settlements do to workflows: jobs that are added to them, and jobs that delegate."""
+"""Settlements that spawn jobs or delegate."""
 
 from __future__ import annotations
 
@@ -10,9 +10,11 @@ from taskmq.envelope import Sealed
 from taskmq.records import Readied
 
 from . import dependencies
+from .dependency_links import UNMET
 from .enqueue import enqueue
 from .rows import json_of
 from .statements import DEPENDENCIES as SQL
+from .statements import ENQUEUE
 
 __all__ = ["delegate", "spawn"]
 
@@ -20,8 +22,11 @@ __all__ = ["delegate", "spawn"]
 def spawn(
     connection: sqlite3.Connection, job_id: str, batch: Sequence[Sealed], now: float
 ) -> list[Readied]:
-    """Store jobs; whoever waits for the one that spawned them waits for them, too, and so do those
-    that wait for one that has delegated to it. What need not wait."""
+    """Store spawned jobs, and make the spawner's dependents wait for them too.
+
+    If a dependent has delegated to the spawner, that dependent's own dependents wait instead.
+    Returns the jobs that became ready.
+    """
     enqueue(connection, batch, now)
     spawned = [sealed.envelope.id for sealed in batch]
     waiting: Counter[int] = Counter()
@@ -40,11 +45,10 @@ def spawn(
 def delegate(
     connection: sqlite3.Connection, seq: int, batch: Sequence[Sealed], to: str, now: float
 ) -> list[Readied]:
-    """Store jobs, and let a job, which is WAITING already, wait for one of them. What need not
-    wait."""
+    """Store jobs, and make a WAITING job depend on one of them. Returns the readied jobs."""
     enqueue(connection, batch, now)
     dependencies.delete_inputs(connection, [seq])
     connection.execute(SQL["delegate"], (seq,))
     connection.execute(SQL["insert_delegate"], {"seq": seq, "to": to})
-    connection.execute("INSERT INTO edges (parent, child, met) VALUES (?, ?, 0)", (to, seq))
+    connection.execute(ENQUEUE["insert_edge"], (to, seq, UNMET))
     return dependencies.update_dependents(connection, [to], now)

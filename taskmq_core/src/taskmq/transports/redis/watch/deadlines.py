@@ -8,7 +8,7 @@ from typing import Any
 from taskmq.records import WORKER_MEMORY, Dropped, MaintenanceReport
 from taskmq.states import Event
 from taskmq.transports.memory import terminal_states
-from taskmq.transports.memory.reserve import PROMOTED_AT_ONCE, dropped_of, take_back
+from taskmq.transports.memory.reserve import PROMOTED_AT_ONCE, dropped_of, reclaim_job
 
 from . import registry
 from .keys import Keys
@@ -60,7 +60,7 @@ class Deadlines:
         jobs = self.due(indexes, limit)[:limit] if indexes else []
         self._store.load_dependents(jobs)
         for job in jobs:
-            take_back(self._store, job, self._now, "its lease ended")
+            reclaim_job(self._store, job, self._now, "its lease ended")
         return jobs
 
     def expire(self, queues: Iterable[str], limit: int = STEP) -> list[StoredJob]:
@@ -73,8 +73,8 @@ class Deadlines:
         terminal_states.end_all(self._store, jobs, Event.EXPIRE, self._now)
         return jobs
 
-    def tidy(self, queues: Sequence[str]) -> list[Dropped]:
-        """Bring queues up to date before a reservation; the jobs that this has ended."""
+    def sweep(self, queues: Sequence[str]) -> list[Dropped]:
+        """Sweep the queues before a reservation. Returns the jobs that this ended."""
         dropped = dropped_of(self.reclaim(queues))
         dropped += dropped_of(self.expire(queues))
         indexes = [n for n in indexes_of(queues, "delayed") if self._is_due(n)]
@@ -102,7 +102,7 @@ def maintain(database: Database, limit: int) -> MaintenanceReport:
         parked = deadlines.due(["park_ends"], limit)
         for job in parked:
             job.dead_reason = job.parked_reason or "parked"
-        terminal_states.give_up_all(store, parked, now)
+        terminal_states.dead_letter_all(store, parked, now)
         dropped += dropped_of([*expired, *parked])
         finished = deadlines.due(["finished"], limit)
         store.load_dependents(finished)

@@ -8,7 +8,7 @@ from functools import partial
 from taskmq.envelope import Sealed
 from taskmq.errors import UnsupportedJob
 from taskmq.transport import Enqueued
-from taskmq.transports._shared_fields import is_free
+from taskmq.transports._shared_fields import is_unconstrained
 from taskmq.transports.memory import enqueue as rules
 from taskmq.transports.redis.batch_limit import check_batch_size
 from taskmq.transports.redis.receipts import RECEIPT_TTL, Receipt, with_receipt
@@ -74,7 +74,7 @@ def check_supported(batch: Iterable[Sealed]) -> None:
     """Refuse a job that needs a missing capability. A client that has not yet
     detected the mode cannot check this itself."""
     for sealed in batch:
-        if is_free(sealed):
+        if is_unconstrained(sealed):
             continue
         envelope = sealed.envelope
         if envelope.limits:

@@ -70,7 +70,7 @@ def exchange(
         if paused:
             allowed = replace(wanted, quotas={**wanted.quotas, **{q.decode(): 0 for q in paused}})
         deadlines = Deadlines(store, timed, replies[: len(timed)])
-        dropped = deadlines.tidy(queues)
+        dropped = deadlines.sweep(queues)
         heads = dict(zip(queues, replies[len(timed) :], strict=True))
         deliveries = _reserve(store, allowed, heads, turns, large) if limit > 0 else []
         store.save()

@@ -8,7 +8,7 @@ import msgspec
 
 from taskmq.model.documents import DocumentChange
 from taskmq.records import Reclaimed, WorkerRecord
-from taskmq.transports.memory.reserve import dropped_of, take_back
+from taskmq.transports.memory.reserve import dropped_of, reclaim_job
 from taskmq.transports.redis.documents import document_of
 from taskmq.transports.redis.wire import encode_record
 
@@ -60,7 +60,7 @@ def reclaim(database: Database, worker: WorkerRecord) -> Reclaimed:
         leased = store.load_members(sorted(member for reply in replies for member in reply))
         held = [job for job in leased if job.worker == worker.id]
         for job in held:
-            take_back(store, job, transaction.now, "its worker is gone")
+            reclaim_job(store, job, transaction.now, "its worker is gone")
         store.save()
         transaction.writes.append(("HDEL", keys.workers, worker.id))
         return Reclaimed(len(held), tuple(dropped_of(held)))
@@ -69,7 +69,7 @@ def reclaim(database: Database, worker: WorkerRecord) -> Reclaimed:
 
 
 def forget_silent(transaction: Transaction, since: float) -> int:
-    """Delete the workers without a heartbeat after ``since``; how many there were."""
+    """Delete the workers without a heartbeat after ``since``. Returns their number."""
     key = transaction.keys.workers
     (entries,) = transaction.read([("HVALS", key)])
     silent = [each.id for each in map(_decode_worker, entries) if each.heartbeat_at <= since]

@@ -85,7 +85,7 @@ class WatchTransport:
         return self._database.transact(step, size=len(ids))
 
     def _command(self, command: Command, *then: Command) -> bool:
-        """Run a command in its turn among the transactions; whether it changed anything."""
+        """Run a command in order with the transactions. Returns whether it changed anything."""
         return bool(self._database.transact(lambda each: each.commit([command, *then]))[0])
 
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
@@ -156,7 +156,7 @@ class WatchTransport:
         return self._change(job_ids, change)
 
     def purge(self, queue: str) -> int:
-        """In steps, and no more jobs than waited at the start."""
+        """Deletes in batches, and no more jobs than were queued at the start."""
         indexes = [self._keys.index(f"{kind}:{queue}") for kind in ("ready", "delayed")]
 
         def change(store: WorkingSet, now: float) -> int:

@@ -124,7 +124,7 @@ class WorkingSet(Store):
         """New jobs, and those that move to the end, get the ``count`` numbers up to ``last``."""
         self._sequence = last - count
 
-    # -- what the rules call -------------------------------------------------------------------
+    # -- called by the memory store's rules ----------------------------------------------------
 
     def next_token(self) -> int:
         """The server's time, which does not go back when a failover loses writes."""
@@ -134,7 +134,7 @@ class WorkingSet(Store):
         self._sequence += 1
         job = StoredJob.new(sealed, self._sequence, now)
         self.loaded[job.id] = job
-        self._place(job, now)
+        self._index_job(job, now)
         return job
 
     def move_to_end(self, job: Job) -> None:
@@ -147,12 +147,12 @@ class WorkingSet(Store):
     def delete(self, job: Job) -> None:
         del self.loaded[job.id]
 
-    def _place(self, job: Job, now: float) -> None:
+    def _index_job(self, job: Job, now: float) -> None:
         stored = cast("StoredJob", job)
         stored.is_delayed = job.visible_at > now and job.state in READY_STATES
         stored.failure_ttl = self._failure_ttl if job.dead_reason == "error" else None
 
-    def _displace(self, job: Job) -> None:
+    def _unindex(self, job: Job) -> None:
         """`save` finds the index entries to remove."""
 
     # -- writing -----------------------------------------------------------------------------
