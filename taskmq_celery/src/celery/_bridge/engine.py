@@ -13,7 +13,7 @@ import os
 import signal
 from collections.abc import Sequence
 from functools import cached_property
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 from weakref import WeakSet, WeakValueDictionary
 
 from billiard.exceptions import SoftTimeLimitExceeded, WorkerLostError
@@ -38,6 +38,9 @@ from taskmq_celery.wire.mode import BrokerKind, is_redis, wire_of
 from taskmq_celery.wire.opening import connection_settings, open_transport
 from taskmq_celery.wire.policy import WorkerPolicy
 from taskmq_celery.wire.scripting import detect, known
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = [
     "ERRBACKS_TASK",
@@ -64,7 +67,7 @@ class CeleryJob(taskmq.Task[..., Any]):
     rate_scope = "worker"
     shares_context = True
 
-    def __init__(self, app: Any, name: str) -> None:
+    def __init__(self, app: Celery, name: str) -> None:
         self.name = name
         self.rate_limit = rate_of_task(app, name)  # type: ignore[misc]  # of one task
         super().__init__()
@@ -164,7 +167,7 @@ OWN_TASKS = frozenset({ERRBACKS_TASK, MEMBER_TASK, COLLECT, MAP})
 class ErrbacksJob(taskmq.Task[..., None]):
     """Calls the error callbacks of a task that does not run, because of the group before it."""
 
-    def __init__(self, app: Any) -> None:
+    def __init__(self, app: Celery) -> None:
         self.name = ERRBACKS_TASK
         super().__init__()
         self._celery_app = app
@@ -184,7 +187,7 @@ class ErrbacksJob(taskmq.Task[..., None]):
 class MemberJob(taskmq.Task[..., Any]):
     """Stands for a canvas that a task has added to its group."""
 
-    def __init__(self, app: Any) -> None:
+    def __init__(self, app: Celery) -> None:
         self.name = MEMBER_TASK
         super().__init__()
         self._celery_app = app
@@ -234,7 +237,7 @@ class CeleryEngine(taskmq.App):
 
     def __init__(
         self,
-        app: Any,
+        app: Celery,
         config: taskmq.Config,
         transport: taskmq.Transport | None,
         result_writer: Any = None,
@@ -308,7 +311,7 @@ class _Built(NamedTuple):
     """Made before Redis had said whether it runs Lua."""
 
 
-def engine_for(app: Any, **changes: Any) -> CeleryEngine:
+def engine_for(app: Celery, **changes: Any) -> CeleryEngine:
     """The engine of a Celery app.
 
     ``changes`` are fields of `taskmq.Config`: then it is a new App, for a worker, on the same
@@ -336,14 +339,14 @@ def engine_for(app: Any, **changes: Any) -> CeleryEngine:
     return engine
 
 
-def close_engine(app: Any) -> None:
+def close_engine(app: Celery) -> None:
     """Close the store of an app; the next use opens it again."""
     built, app._engine = app._engine, None
     if built is not None and built.pid == os.getpid():
         built.engine.close()
 
 
-def register_task(app: Any, name: str) -> None:
+def register_task(app: Celery, name: str) -> None:
     """Make a task that was registered after the engine was made known to it."""
     if app._engine is None:
         return
@@ -351,14 +354,14 @@ def register_task(app: Any, name: str) -> None:
         engine.add_job(name)
 
 
-def purge(app: Any, queues: Sequence[str]) -> int:
+def purge(app: Celery, queues: Sequence[str]) -> int:
     """Delete what waits in these queues; how many jobs there were."""
     with translated():
         transport = engine_for(app).transport
         return sum(transport.purge(queue) for queue in queues)
 
 
-def job_named(app: Any, engine: taskmq.App, name: str) -> taskmq.Task[..., Any]:
+def job_named(app: Celery, engine: taskmq.App, name: str) -> taskmq.Task[..., Any]:
     """The engine's task of that name, known here or not."""
     found = engine.tasks.find(name)
     if found is None and name in app._tasks and isinstance(engine, CeleryEngine):
@@ -386,7 +389,7 @@ _memories: WeakValueDictionary[tuple[int, str], taskmq.Transport] = WeakValueDic
 URL have the same queues. A store is there for as long as an app uses it."""
 
 
-def _build(app: Any, before: _Built | None) -> _Built:
+def _build(app: Celery, before: _Built | None) -> _Built:
     conf = app.conf
     conf.load()  # may change the revision
     check_settings(conf)

@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from celery._bridge.control.inspection import Inspection
 from celery._bridge.execution.custom_strategies import TakenJob, TakenJobs
@@ -28,6 +28,9 @@ from taskmq_celery.wire.polling import check_interval, idle_interval, lease_sett
 
 from .engine import OWN_TASKS, close_engine, engine_for
 from .execution import run_job  # noqa: F401  # loaded before any fork, so that children share it
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = [
     "MOST_HELD",
@@ -63,7 +66,7 @@ GREEN_LEASE = {"lease": 900.0}
 """A greenlet renews the leases, so a task that never yields delays the renewal."""
 
 
-def spec_of(app: Any, skip: Collection[str] = ()) -> str:
+def spec_of(app: Celery, skip: Collection[str] = ()) -> str:
     """How a spawned child finds an app; see `taskmq.pools.processes.child_settings.spec_of`."""
     from taskmq.pools.processes import child_settings  # that package needs Unix
 
@@ -174,7 +177,7 @@ class EngineWorker:
     Raises what `engine_for` raises: `taskmq.ConfigError`, `taskmq.TransportError`.
     """
 
-    def __init__(self, celery_app: Any, plan: WorkerPlan, observer: WorkerObserver) -> None:
+    def __init__(self, celery_app: Celery, plan: WorkerPlan, observer: WorkerObserver) -> None:
         pool = POOLS.get(plan.pool, "threads")
         if pool == PROCESSES and not engine_for(celery_app).transport.capabilities.shared:
             pool = "threads"  # a child would publish into a store of its own
@@ -284,7 +287,7 @@ class EngineWorker:
         self._worker.stop_now()
 
 
-def child_engine(celery_app: Any, observer: Any) -> App:
+def child_engine(celery_app: Celery, observer: Any) -> App:
     """The engine app of a spawned child. ``observer`` has `WorkerObserver`'s child methods."""
     engine = engine_for(celery_app, pool=PROCESSES)
     engine.add_hook(_ChildHook(observer))
@@ -308,7 +311,7 @@ class _ChildHook(WorkerHook):
 class _Hook(_ChildHook):
     def __init__(
         self,
-        celery_app: Any,
+        celery_app: Celery,
         engine: App,
         observer: WorkerObserver,
         taken: TakenJobs,

@@ -67,7 +67,7 @@ def flatten_reply(reply: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
 class Mailbox(pidbox.Mailbox):
     """kombu's, publishing through the app's pool: that of a forked child is another one."""
 
-    def __init__(self, app: Any) -> None:
+    def __init__(self, app: Celery) -> None:
         conf = app.conf
         _check_queues(conf)
         super().__init__(  # type: ignore[no-untyped-call]  # kombu's have no types

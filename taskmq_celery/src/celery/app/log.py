@@ -10,7 +10,7 @@ import logging
 import os
 import sys
 from logging.handlers import WatchedFileHandler
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from celery import signals
 from celery._state import get_current_task
@@ -25,6 +25,9 @@ from celery.utils.log import (
 )
 from celery.utils.nodenames import node_format
 from celery.utils.term import colored
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("Logging", "TaskFormatter")
 
@@ -50,7 +53,7 @@ class Logging:
     _setup: ClassVar[bool] = False
     """Logging belongs to the process: it is configured once, whichever app does it."""
 
-    def __init__(self, app: Any) -> None:
+    def __init__(self, app: Celery) -> None:
         conf = app.conf
         self.app = app
         self.loglevel: int = logging.WARNING

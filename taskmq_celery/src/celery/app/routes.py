@@ -19,6 +19,8 @@ from celery.local import maybe_evaluate
 from celery.utils.imports import symbol_by_name
 
 if TYPE_CHECKING:
+    from celery.app.base import Celery
+
     from .amqp import Queues
 
 PLACES = ("exchange", "routing_key")
@@ -59,7 +61,7 @@ class Router:
         routes: Any = None,
         queues: Queues | None = None,
         create_missing: bool = False,
-        app: Any = None,
+        app: Celery | None = None,
     ) -> None:
         self.routes = prepare(routes)
         self.queues: Any = {} if queues is None else queues

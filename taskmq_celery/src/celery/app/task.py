@@ -585,7 +585,7 @@ class Task(Subscriptable):
         flags = ["v2 compatible"] if self.__v2_compat__ else None
         return _reprtask(self, SHOWN_BOUND if self.__bound__ else SHOWN_UNBOUND, flags)
 
-    def start_strategy(self, app: Any, consumer: Any, **kwargs: Any) -> Any:
+    def start_strategy(self, app: Celery, consumer: Any, **kwargs: Any) -> Any:
         """What ``Strategy`` gives: the function for the messages of this task."""
         return instantiate(self.Strategy, self, app, consumer, **kwargs)
 

@@ -27,7 +27,7 @@ import traceback
 from collections import namedtuple
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import CoroutineType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from warnings import warn
 
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
@@ -83,6 +83,9 @@ from celery.utils.nodenames import gethostname
 from celery.utils.objects import mro_lookup
 from celery.utils.saferepr import saferepr
 from taskmq_celery.execution.request_state import RESULT_SLOT
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = (
     "TraceInfo",
@@ -252,7 +255,7 @@ def build_tracer(
     Info: type[TraceInfo] = TraceInfo,  # noqa: N803  # Celery's parameter
     eager: bool = False,
     propagate: bool = False,
-    app: Any = None,
+    app: Celery | None = None,
     monotonic: Callable[[], float] = time.monotonic,
     trace_ok_t: Any = trace_ok_t,
     IGNORE_STATES: frozenset[str] = IGNORE_STATES,  # noqa: N803  # Celery's parameter
@@ -284,7 +287,7 @@ class _Tracer:
     propagate: bool
     monotonic: Callable[[], float]
 
-    def __init__(self, name: str, task: Any, app: Any, loader: Any) -> None:
+    def __init__(self, name: str, task: Any, app: Celery, loader: Any) -> None:
         self.name = name
         self.task = task
         self.app = app
@@ -581,7 +584,7 @@ def trace_task_ret(
     content_type: str | None,
     content_encoding: str | None,
     loads: Callable[..., Any] = loads_message,
-    app: Any = None,
+    app: Celery | None = None,
     **extra_request: Any,
 ) -> tuple[int, Any, float | None]:
     """Run the task of one message, whose body is ``(args, kwargs, embed)``; encoded, unless its
@@ -649,7 +652,7 @@ def _signal_internal_error(
         del trace
 
 
-def setup_worker_optimizations(app: Any, hostname: str | None = None) -> None:
+def setup_worker_optimizations(app: Celery, hostname: str | None = None) -> None:
     """Make ``app`` the one of the whole process. A worker calls it when it starts."""
     app.set_current()
     app.set_default()
@@ -658,6 +661,6 @@ def setup_worker_optimizations(app: Any, hostname: str | None = None) -> None:
     _localized[:] = [app._tasks, accept, hostname or gethostname()]
 
 
-def reset_worker_optimizations(app: Any = None) -> None:
+def reset_worker_optimizations(app: Celery | None = None) -> None:
     """Undo what `setup_worker_optimizations` left behind, apart from the current app."""
     _localized.clear()

@@ -13,12 +13,15 @@ import logging
 import os
 import types
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery._bridge.app.redact import MASK, sanitize_url
 from taskmq_celery.configuration.catalog import NEW_NAMES, SETTINGS, WITHOUT_DEFAULT
 
 from .defaults import find, searchresult
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = (
     "Settings",
@@ -472,7 +475,7 @@ def _new_key_to_old(key: str) -> str | None:
     return None if setting is None else setting.old_name
 
 
-def bugreport(app: Any) -> str:
+def bugreport(app: Celery) -> str:
     """Versions and settings, for a report of a bug."""
     from celery._bridge.app.report import bugreport
 
@@ -487,6 +490,6 @@ def find_app(app: str, *args: Any, **kwargs: Any) -> Any:
     return find_app(app, *args, **kwargs)
 
 
-def appstr(app: Any) -> str:
+def appstr(app: Celery) -> str:
     """``main at 0x7f…``, as in the ``repr`` of apps and tasks."""
     return f"{app.main or '__main__'} at {id(app):#x}"

@@ -5,10 +5,13 @@ from __future__ import annotations
 import datetime
 import platform
 import re
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery import VERSION_BANNER
 from celery.utils.imports import qualname
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ["banner", "masked"]
 
@@ -62,7 +65,7 @@ def masked(url: str | None) -> str:
     return re.sub(r"(://[^:/@]*):[^@/]*@", r"\1:**@", url or "")
 
 
-def _app(app: Any) -> str:
+def _app(app: Celery) -> str:
     text = f"{app.main or '__main__'}:{id(app):#x}"
     loader = qualname(type(app.loader))
     if loader == "celery.loaders.app.AppLoader":

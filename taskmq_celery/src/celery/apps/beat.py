@@ -6,7 +6,7 @@ import datetime
 import logging
 import socket
 import sys
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery import VERSION_BANNER, beat, platforms
 from celery._state import get_current_app
@@ -16,6 +16,9 @@ from celery.utils.log import LOG_LEVELS, get_logger
 from celery.utils.time import humanize_seconds
 
 from .banner import masked
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("Beat",)
 
@@ -42,7 +45,7 @@ class Beat:
     def __init__(
         self,
         max_interval: float | None = None,
-        app: Any = None,
+        app: Celery | None = None,
         socket_timeout: float | None = 30,
         pidfile: str | None = None,
         no_color: bool | None = None,

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from importlib import import_module
 from queue import Empty
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from weakref import WeakValueDictionary
 
 from kombu.utils.compat import detect_environment
@@ -28,6 +28,9 @@ from celery.result.bulk import read_together
 from celery.utils.log import get_logger
 
 from .waiting import EngineWaits
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("AsyncBackendMixin", "BaseResultConsumer", "Drainer", "register_drainer")
 
@@ -342,7 +345,7 @@ class BaseResultConsumer:
     """Errors after which a new connection is tried."""
 
     def __init__(
-        self, backend: Any, app: Any, accept: Any, pending_results: Any, pending_messages: Any
+        self, backend: Any, app: Celery, accept: Any, pending_results: Any, pending_messages: Any
     ) -> None:
         self.backend = backend
         self.app = app

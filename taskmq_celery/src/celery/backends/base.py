@@ -18,7 +18,7 @@ import time
 import warnings
 from collections.abc import Iterable
 from datetime import timedelta
-from typing import Any, ClassVar, NamedTuple, NoReturn
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, NoReturn
 
 from kombu.compression import get_encoder as get_compression_encoder
 from kombu.serialization import prepare_accept_content
@@ -47,6 +47,9 @@ from .encoding import COMPRESSED_PAYLOAD_MAGIC, compress_payload, decompress_pay
 from .keyvalue import KeyValueRecords
 from .records import logger as logger
 from .waiting import SyncBackendMixin
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("BaseBackend", "DisabledBackend", "KeyValueStoreBackend")
 
@@ -126,7 +129,7 @@ class Backend(Chords):
 
     def __init__(
         self,
-        app: Any,
+        app: Celery,
         serializer: str | None = None,
         max_cached_results: int | None = None,
         accept: Iterable[str] | None = None,

@@ -9,7 +9,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Iterable
 from importlib import import_module
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.utils.encoding import bytes_to_str
 from kombu.utils.functional import LRUCache
@@ -19,6 +19,9 @@ from celery.exceptions import CDeprecationWarning, ImproperlyConfigured
 from celery.utils.log import get_logger
 
 from .base import KeyValueStoreBackend
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("CacheBackend",)
 
@@ -174,7 +177,7 @@ class CacheBackend(KeyValueStoreBackend):
 
     def __init__(
         self,
-        app: Any,
+        app: Celery,
         expires: Any = None,
         backend: Any = None,
         options: Any = None,

@@ -11,13 +11,16 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary
 
 from kombu.messaging import Producer
 
 from taskmq_celery.wire.amqp_publishers import round_trip, watch_connections
 from taskmq_celery.wire.kombu_sockets import is_py_amqp
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("ReplySender", "close_reply_sender", "reply_sender")
 
@@ -31,7 +34,7 @@ _senders: WeakKeyDictionary[Any, dict[int, ReplySender | None]] = WeakKeyDiction
 """By app and process id. A child keeps its parent's, because closing it would affect the parent."""
 
 
-def reply_sender(app: Any) -> ReplySender | None:
+def reply_sender(app: Celery) -> ReplySender | None:
     """This process's sender; ``None`` on other brokers, or if the app asks for confirms."""
     by_process, pid = _senders.setdefault(app, {}), os.getpid()
     if pid not in by_process:
@@ -42,7 +45,7 @@ def reply_sender(app: Any) -> ReplySender | None:
     return by_process[pid]
 
 
-def close_reply_sender(app: Any) -> None:
+def close_reply_sender(app: Celery) -> None:
     """Close this process's connection, if it has one. The next reply opens it again."""
     if (sender := _senders.get(app, {}).get(os.getpid())) is not None:
         sender.close()

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu import entity, messaging
 
@@ -24,6 +24,9 @@ from celery.utils.log import get_logger
 from .native import NativeBackend
 from .replies import Inbox, inbox_for
 from .reply_sender import close_reply_sender, reply_sender
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("BacklogLimitExceeded", "RPCBackend")
 
@@ -54,7 +57,7 @@ class RPCBackend(NativeBackend):
 
     def __init__(
         self,
-        app: Any,
+        app: Celery,
         connection: Any = None,
         exchange: str | None = None,
         exchange_type: str | None = None,

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import multiprocessing
 from threading import Thread
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery import beat, platforms
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("EmbeddedService", "WorkerBeat")
 
@@ -14,7 +17,7 @@ __all__ = ("EmbeddedService", "WorkerBeat")
 class _Threaded(Thread):
     """In a thread."""
 
-    def __init__(self, app: Any, **kwargs: Any) -> None:
+    def __init__(self, app: Celery, **kwargs: Any) -> None:
         super().__init__(name="Beat", daemon=True)
         self.app = app
         kwargs.setdefault("remote_control", False)
@@ -40,7 +43,7 @@ class WorkerBeat(_Threaded):
 class _Process(multiprocessing.get_context("fork").Process):  # type: ignore[misc]  # one of several
     """In a process of its own."""
 
-    def __init__(self, app: Any, **kwargs: Any) -> None:
+    def __init__(self, app: Celery, **kwargs: Any) -> None:
         super().__init__(name="Beat")
         self.app = app
         kwargs.setdefault("remote_control", False)
@@ -60,7 +63,7 @@ class _Process(multiprocessing.get_context("fork").Process):  # type: ignore[mis
 
 
 def EmbeddedService(  # noqa: N802  # Celery's name
-    app: Any, max_interval: float | None = None, **kwargs: Any
+    app: Celery, max_interval: float | None = None, **kwargs: Any
 ) -> Any:
     """A beat that is not started yet, in a process, or with ``thread=True`` in a thread.
 

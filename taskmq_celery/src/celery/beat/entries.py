@@ -5,12 +5,15 @@ from __future__ import annotations
 import datetime
 from collections.abc import Callable, Iterator, Mapping
 from functools import total_ordering
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kombu.utils.functional import reprcall
 
 from celery._state import get_current_app
 from celery.schedules import maybe_schedule
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("BeatLazyFunc", "ScheduleEntry", "SchedulingError", "event_t")
 
@@ -87,7 +90,7 @@ class ScheduleEntry:
         kwargs: Mapping[str, Any] | None = None,
         options: Mapping[str, Any] | None = None,
         relative: bool = False,
-        app: Any = None,
+        app: Celery | None = None,
     ) -> None:
         self.app = app or get_current_app()
         self.name, self.task = name, task

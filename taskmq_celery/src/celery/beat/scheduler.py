@@ -8,7 +8,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery import beat
 from celery.local import maybe_evaluate
@@ -26,6 +26,9 @@ from .entries import (
     _evaluate_entry_kwargs,
     event_t,
 )
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("DEFAULT_MAX_INTERVAL", "Scheduler")
 
@@ -63,7 +66,7 @@ class Scheduler:
 
     def __init__(
         self,
-        app: Any,
+        app: Celery,
         schedule: Any = None,
         max_interval: float | None = None,
         Producer: Any = None,  # noqa: N803  # Celery's parameter

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from functools import cached_property
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.utils.imports import symbol_by_name
 
@@ -14,6 +14,9 @@ from celery.utils.imports import load_extension_class_names
 from celery.utils.time import humanize_seconds
 
 from .persistent import PersistentScheduler
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("Service",)
 
@@ -30,7 +33,7 @@ class Service:
 
     def __init__(
         self,
-        app: Any,
+        app: Celery,
         max_interval: float | None = None,
         schedule_filename: str | None = None,
         scheduler_cls: Any = None,

@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 from click import UsageError
@@ -18,6 +18,9 @@ from celery.platforms import EX_CANTCREAT, EX_FAILURE, maybe_drop_privileges
 from celery.utils.log import get_logger
 from celery.utils.nodenames import default_nodename, node_format
 
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
 __all__ = ["apply_extra_settings", "become", "daemonize", "detach", "restart_detached", "writable"]
 
 logger = get_logger("celery.bin.worker")
@@ -26,7 +29,7 @@ C_FAKEFORK = os.environ.get("C_FAKEFORK")
 """Stay in the foreground, to try out what `detach` does."""
 
 
-def apply_extra_settings(app: Any, ctx: click.Context) -> None:
+def apply_extra_settings(app: Celery, ctx: click.Context) -> None:
     """Settings behind the options: ``celery -A proj worker -- task.acks_late=1``."""
     if ctx.args:
         try:
@@ -88,7 +91,7 @@ def daemonize(options: dict[str, Any], logfile: str | None, pidfile: str | None)
 
 
 def restart_detached(
-    app: Any, options: dict[str, Any], logfile: str | None, pidfile: str | None
+    app: Celery, options: dict[str, Any], logfile: str | None, pidfile: str | None
 ) -> int:
     """Like `daemonize`, but run the same command again in a new interpreter."""
     _prepare_files(options, logfile, pidfile)
@@ -121,7 +124,7 @@ def detach(
     umask: int | str | None = None,
     workdir: str | None = None,
     fake: bool = False,
-    app: Any = None,
+    app: Celery | None = None,
     executable: str | None = None,
     hostname: str | None = None,
 ) -> int:

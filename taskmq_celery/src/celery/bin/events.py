@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 from click import UsageError
@@ -19,6 +19,9 @@ from celery.bin.base import (
 )
 from celery.bin.daemons import become, daemonize, writable
 from celery.utils.nodenames import host_format
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ["events"]
 
@@ -93,14 +96,14 @@ def _heard(run: Callable[..., None], *args: Any, **options: Any) -> None:
         handle_remote_command_error("events", error)
 
 
-def _run_evdump(app: Any) -> None:
+def _run_evdump(app: Celery) -> None:
     # Loaded when it is needed: `celery --help` needs no engine.
     from celery.events.dumper import evdump
 
     evdump(app=app, out=sys.stdout)
 
 
-def _run_evtop(app: Any) -> None:
+def _run_evtop(app: Celery) -> None:
     if not sys.stdout.isatty():
         raise UsageError("the event monitor needs a terminal: use --dump or --camera.")
     from celery.events.cursesmon import evtop

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from itertools import repeat
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 from uuid import NAMESPACE_OID, uuid5
 
 from kombu.utils.uuid import uuid
@@ -34,6 +34,9 @@ from taskmq_celery.graph.signatures import (
 
 from .walking import header_of, last_tasks
 
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
 __all__ = ("Step", "as_one_step", "derived_id", "message_steps", "queue_of")
 
 Step = dict[str, Any]
@@ -54,7 +57,7 @@ class _Parallel(NamedTuple):
 
 
 def message_steps(
-    app: Any, canvas: Any, args: Any = None, kwargs: Any = None, options: Any = None
+    app: Celery, canvas: Any, args: Any = None, kwargs: Any = None, options: Any = None
 ) -> list[Step]:
     """The steps of a call of ``canvas``, followed by those of its ``chain`` option."""
     options = dict(options or {})
@@ -89,7 +92,7 @@ def derived_id(*parts: object) -> str:
     return str(uuid5(NAMESPACE_OID, ":".join(map(str, parts))))
 
 
-def queue_of(app: Any, task: Mapping[str, Any]) -> str | None:
+def queue_of(app: Celery, task: Mapping[str, Any]) -> str | None:
     """The name of the queue that a task's signature is routed to."""
     known = app._tasks.get(task["task"])
     queue = task["options"].get("queue") or getattr(known, "queue", None)
@@ -114,7 +117,7 @@ def _pass_membership(last: Step, membership: dict[str, Any]) -> None:
 # -- from a tree to stages that run one after the other ------------------------------------------
 
 
-def _stages(app: Any, signature: Any, more: Inherited) -> list[Any]:
+def _stages(app: Celery, signature: Any, more: Inherited) -> list[Any]:
     if signature["task"] == CHAIN:
         return _chain_stages(app, signature, more.within(signature))
     if signature["task"] == CHORD:
@@ -127,7 +130,7 @@ def _stages(app: Any, signature: Any, more: Inherited) -> list[Any]:
     return [task]
 
 
-def _chain_stages(app: Any, chain: Any, more: Inherited) -> list[Any]:
+def _chain_stages(app: Celery, chain: Any, more: Inherited) -> list[Any]:
     steps = [step for each in tasks_of(chain) for step in steps_of(each)]
     stages = []
     for index, step in enumerate(steps):
@@ -143,7 +146,7 @@ def _chain_stages(app: Any, chain: Any, more: Inherited) -> list[Any]:
     return stages
 
 
-def _chord_stages(app: Any, chord: Any, more: Inherited) -> list[Any]:
+def _chord_stages(app: Celery, chord: Any, more: Inherited) -> list[Any]:
     parts = chord["kwargs"]
     header = parts["header"]
     if not isinstance(header, Mapping):
@@ -156,19 +159,19 @@ def _chord_stages(app: Any, chord: Any, more: Inherited) -> list[Any]:
     return [first._replace(polling=_pick(chord["options"], POLLING)), *body]
 
 
-def _for_header(app: Any, more: Inherited) -> Inherited:
+def _for_header(app: Celery, more: Inherited) -> Inherited:
     errbacks = more.errbacks if app.conf.task_allow_error_cb_on_chord_header else ()
     return replace(more, links=(), errbacks=errbacks)
 
 
-def _parallel(app: Any, group: Any, more: Inherited) -> _Parallel:
+def _parallel(app: Celery, group: Any, more: Inherited) -> _Parallel:
     members = _members(app, group, more.within(group), more.for_each)
     group_id = group["options"].get("task_id") or uuid()
     return _Parallel(group_id, list(members) if is_concrete(tasks_of(group)) else members, {})
 
 
 def _members(
-    app: Any, group: Any, more: Inherited, for_each: tuple[Any, ...]
+    app: Celery, group: Any, more: Inherited, for_each: tuple[Any, ...]
 ) -> Iterator[list[Any]]:
     for_first = tuple(map(immutable, more.links))  # as `group.link` does
     for member, given in members_of(group, more):
@@ -183,7 +186,7 @@ def _members(
 # -- from stages to steps ------------------------------------------------------------------------
 
 
-def _fold(app: Any, stages: list[Any], rest: Iterable[Step] = ()) -> list[Step]:
+def _fold(app: Celery, stages: list[Any], rest: Iterable[Step] = ()) -> list[Step]:
     steps = list(rest)
     for stage in reversed(stages):
         if not isinstance(stage, _Parallel):
@@ -202,11 +205,11 @@ def _fold(app: Any, stages: list[Any], rest: Iterable[Step] = ()) -> list[Step]:
     return steps
 
 
-def _group_member(app: Any, stages: list[Any]) -> Step:
+def _group_member(app: Celery, stages: list[Any]) -> Step:
     return as_one_step(_fold(app, stages))
 
 
-def _header_member(app: Any, stages: list[Any]) -> Step:
+def _header_member(app: Celery, stages: list[Any]) -> Step:
     if isinstance(stages[-1], _Parallel):
         # Two, because Celery tells the outer chord of a failure only from a step after the body.
         stages = [*stages, *(_collector(app, stages[-1], number) for number in (1, 2))]
@@ -215,7 +218,7 @@ def _header_member(app: Any, stages: list[Any]) -> Step:
     return as_one_step(_fold(app, stages))
 
 
-def _collector(app: Any, group: _Parallel, number: int) -> Step:
+def _collector(app: Celery, group: _Parallel, number: int) -> Step:
     """A task that returns the list of a group's results, in a queue that the group uses."""
     options: dict[str, Any] = {"task_id": derived_id(group.id, number), "ignore_result": False}
     neighbour: Any = group

@@ -13,7 +13,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from time import monotonic
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from billiard.einfo import ExceptionInfo
 from billiard.exceptions import WorkerLostError
@@ -22,6 +22,9 @@ from celery.exceptions import WorkerShutdown, WorkerTerminate, reraise
 from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
 from celery.utils.timer2 import Timer
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("BasePool", "apply_target")
 
@@ -143,7 +146,7 @@ class BasePool:
         putlocks: bool = True,
         forking_enable: bool = True,
         callbacks_propagate: Any = (),
-        app: Any = None,
+        app: Celery | None = None,
         **options: Any,
     ) -> None:
         self.limit = limit

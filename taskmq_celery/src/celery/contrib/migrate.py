@@ -12,7 +12,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.common import eventloop, maybe_declare
 from kombu.entity import Queue
@@ -21,6 +21,9 @@ from kombu.utils.encoding import ensure_bytes
 from celery.app import app_or_default
 from celery.utils.nodenames import worker_direct
 from celery.utils.text import str_to_list
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = (
     "State",
@@ -120,7 +123,7 @@ def migrate_tasks(
     source: Any,
     dest: Any,
     migrate: Callable[..., Any] = migrate_task,
-    app: Any = None,
+    app: Celery | None = None,
     queues: Any = None,
     **kwargs: Any,
 ) -> State:
@@ -166,7 +169,7 @@ def move(
     exchange: Any = None,
     routing_key: str | None = None,
     source: Any = None,
-    app: Any = None,
+    app: Celery | None = None,
     callback: Callable[..., Any] | None = None,
     limit: int | None = None,
     transform: Callable[[Any], Any] | None = None,
@@ -225,7 +228,7 @@ def task_id_in(ids: Iterable[str], body: Any, message: Any) -> bool:
     return body["id"] in ids
 
 
-def _maybe_queue(app: Any, q: Any) -> Any:
+def _maybe_queue(app: Celery, q: Any) -> Any:
     return app.amqp.queues[q] if isinstance(q, str) else q
 
 
@@ -234,7 +237,7 @@ class Filterer:
 
     def __init__(
         self,
-        app: Any,
+        app: Celery,
         conn: Any,
         filter: Callable[[Any, Any], Any],
         limit: int | None = None,
@@ -312,7 +315,7 @@ class Filterer:
 
 
 def start_filter(
-    app: Any,
+    app: Celery,
     conn: Any,
     filter: Callable[[Any, Any], Any],
     limit: int | None = None,

@@ -7,12 +7,15 @@ import textwrap
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.exceptions import OperationalError
 
 from celery.app import app_or_default
 from celery.utils.text import abbr, abbrtask
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("CursesMonitor", "evtop")
 
@@ -31,7 +34,7 @@ class CursesMonitor:
     win: Any = None
     selected_task: str | None = None
 
-    def __init__(self, state: Any, app: Any) -> None:
+    def __init__(self, state: Any, app: Celery) -> None:
         self.state, self.app = state, app
         self.notice = ""
         self._detail: str | None = None
@@ -122,7 +125,7 @@ class CursesMonitor:
         return answer.decode(errors="replace").strip()
 
 
-def evtop(app: Any = None) -> None:
+def evtop(app: Celery | None = None) -> None:
     """Show the screen until the user quits. Raises ``OperationalError`` without a broker."""
     app = app_or_default(app)
     with app.connection_for_read() as connection:

@@ -6,7 +6,7 @@ import os
 import threading
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from kombu.messaging import Producer
 
@@ -16,6 +16,9 @@ from celery.utils.time import utcoffset
 from taskmq_celery.configuration.broker_urls import carries_control
 
 from .event import EVENT_EXCHANGE_NAME, Event, get_exchange, group_from
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("EventDispatcher",)
 
@@ -51,7 +54,7 @@ class EventDispatcher:
         enabled: bool = True,
         channel: Any = None,
         buffer_while_offline: bool = True,
-        app: Any = None,
+        app: Celery | None = None,
         serializer: str | None = None,
         groups: Iterable[str] | None = None,
         delivery_mode: int = TRANSIENT,

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import datetime
 import sys
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.utils.functional import LRUCache
 
 from celery.app import app_or_default
 from celery.utils.time import humanize_seconds
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("Dumper", "evdump")
 
@@ -67,7 +70,7 @@ def _listed(fields: dict[str, Any]) -> str:
     return ", ".join(f"{name}={fields[name]}" for name in sorted(fields))
 
 
-def evdump(app: Any = None, out: Any = sys.stdout) -> None:
+def evdump(app: Celery | None = None, out: Any = sys.stdout) -> None:
     """Print events until it is interrupted. A broker that goes away is waited for."""
     app = app_or_default(app)
     dumper = Dumper(out=out)

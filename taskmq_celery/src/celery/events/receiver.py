@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from operator import itemgetter
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.connection import maybe_channel
 from kombu.entity import Queue
@@ -17,6 +17,9 @@ from celery.exceptions import ImproperlyConfigured
 from celery.utils.time import adjust_timestamp
 
 from .event import EVENT_EXCHANGE_NAME, get_exchange
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("EventReceiver",)
 
@@ -49,7 +52,7 @@ class EventReceiver(ConsumerMixin):
         handlers: dict[str, Handler] | None = None,
         routing_key: str = "#",
         node_id: str | None = None,
-        app: Any = None,
+        app: Celery | None = None,
         queue_prefix: str | None = None,
         accept: Any = None,
         queue_ttl: float | None = None,

@@ -8,7 +8,7 @@
 
 from __future__ import annotations
 
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from kombu.utils.limits import TokenBucket
 
@@ -19,6 +19,9 @@ from celery.utils.imports import instantiate
 from celery.utils.log import get_logger
 from celery.utils.time import rate
 from celery.utils.timer2 import Timer
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("Polaroid", "evcam")
 
@@ -47,7 +50,7 @@ class Polaroid:
         maxrate: Any = None,
         cleanup_freq: float = 3600.0,
         timer: Any = None,
-        app: Any = None,
+        app: Celery | None = None,
     ) -> None:
         self.state, self.app = state, app_or_default(app)
         self.timer = timer or self.timer or Timer()
@@ -107,7 +110,7 @@ def evcam(
     logfile: Any = None,
     pidfile: str | None = None,
     timer: Any = None,
-    app: Any = None,
+    app: Celery | None = None,
     **kwargs: Any,
 ) -> None:
     """Run a camera, a `Polaroid` or the name of one, until it is interrupted."""

@@ -5,11 +5,14 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery._bridge.results import fallback
 from celery.exceptions import TimeoutError
 from taskmq_celery.wire.mode import broker_kind
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("FIRST_PAUSE", "engine_wakeups", "pauses", "poll")
 
@@ -18,7 +21,7 @@ FIRST_PAUSE, GROWTH, DEFAULT_INTERVAL = 0.005, 1.5, 0.5
 
 @contextmanager
 def engine_wakeups(
-    app: Any, task_ids: Iterable[str], *, enabled: bool = True
+    app: Celery, task_ids: Iterable[str], *, enabled: bool = True
 ) -> Iterator[Callable[[float], None]]:
     """A ``sleep`` that returns early when a shim worker with a job store ends one of the tasks."""
     with ExitStack() as stack:
@@ -42,7 +45,7 @@ def engine_wakeups(
 
 
 def poll(
-    app: Any,
+    app: Celery,
     finished: Callable[[list[str]], dict[str, dict[str, Any]]],
     task_ids: Iterable[str],
     timeout: float | None,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Iterator
 from operator import methodcaller
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from weakref import proxy
 
 from vine import barrier, promise
@@ -19,6 +19,9 @@ from .blocking import assert_will_not_block
 from .bulk import read_together
 from .relatives import ResultBase, leaves
 
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
 __all__ = ("GroupResult", "ResultSet")
 
 
@@ -30,7 +33,11 @@ class ResultSet(ResultBase):
     """The results, in order."""
 
     def __init__(
-        self, results: Iterable[Any], app: Any = None, ready_barrier: Any = None, **kwargs: Any
+        self,
+        results: Iterable[Any],
+        app: Celery | None = None,
+        ready_barrier: Any = None,
+        **kwargs: Any,
     ) -> None:
         self._app = app
         self.results = results if isinstance(results, list) else list(results)
@@ -322,7 +329,7 @@ class ResultSet(ResultBase):
         return self._app
 
     @app.setter
-    def app(self, app: Any) -> None:
+    def app(self, app: Celery) -> None:
         self._app = app
 
     @property
@@ -384,7 +391,7 @@ class GroupResult(ResultSet):
         (backend or self.app.backend).delete_group(self.id)
 
     @classmethod
-    def restore(cls, id: str, backend: Any = None, app: Any = None) -> Any:
+    def restore(cls, id: str, backend: Any = None, app: Celery | None = None) -> Any:
         """A group that was saved; ``None`` if it was not."""
         bound: Any = cls.app  # of the class that an app makes for itself
         app = app or (current_app if isinstance(bound, property) else bound)

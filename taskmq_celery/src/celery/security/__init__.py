@@ -7,13 +7,16 @@ verified with the certificates of a folder. See the settings ``security_…``.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.serialization import disable_insecure_serializers as _disable_insecure_serializers
 from kombu.serialization import registry
 
 import celery
 from celery.exceptions import ImproperlyConfigured
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("setup_security",)
 
@@ -39,7 +42,7 @@ def setup_security(
     store: str | None = None,
     digest: str | None = None,
     serializer: str = "json",
-    app: Any = None,
+    app: Celery | None = None,
 ) -> None:
     """Sign what this process publishes, and refuse what is not signed.
 

@@ -14,9 +14,12 @@ from importlib.metadata import entry_points
 from importlib.util import find_spec
 from pathlib import Path
 from types import ModuleType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.utils.imports import symbol_by_name
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = (
     "NotAPackage",
@@ -112,7 +115,7 @@ def module_file(module: ModuleType) -> str:
     return name[:-1] if name.endswith((".pyc", ".pyo")) else name
 
 
-def gen_task_name(app: Any, name: str, module_name: str | None) -> str:
+def gen_task_name(app: Celery, name: str, module_name: str | None) -> str:
     """The name of a task from where it is defined. ``__main__`` is called after the app."""
     module_name = module_name or "__main__"
     if module_name == "__main__" and app.main:

@@ -13,7 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableSet, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.messaging import Producer
 
@@ -28,6 +28,9 @@ from taskmq_celery.wire.mode import is_redis
 
 from .heartbeat import Heart
 from .outbox import Outbox, Told
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("Groups", "WorkerDispatcher", "WorkerEvents")
 
@@ -87,7 +90,7 @@ class WorkerDispatcher(EventDispatcher):
     """The backend and key of the latest result that was left to a batch, and a deadline."""
 
     def __init__(
-        self, app: Any, hostname: str, groups: Iterable[str], folder: Path | None = None
+        self, app: Celery, hostname: str, groups: Iterable[str], folder: Path | None = None
     ) -> None:
         super().__init__(
             app.connection_for_write(),

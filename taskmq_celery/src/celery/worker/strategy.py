@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.asynchronous.timer import to_timestamp
 from kombu.message import Message as KombuMessage
@@ -26,6 +26,9 @@ from taskmq_celery.wire.messages import BrokerMessage
 from . import state
 from .request import Request, create_request_cls
 from .state import task_scheduled
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("default",)
 
@@ -169,7 +172,7 @@ def _request(consumer: Any, job: Any, task: Any) -> Any:
     return request_of(consumer.app, consumer.hostname, job, task)
 
 
-def request_of(app: Any, hostname: str, job: Any, task: Any) -> Any:
+def request_of(app: Celery, hostname: str, job: Any, task: Any) -> Any:
     """The job as the request of a task, which is ``None`` if nobody knows it."""
     kind = Request if task is None else _request_class(task)
     task = app.Task() if task is None else task
@@ -178,7 +181,7 @@ def request_of(app: Any, hostname: str, job: Any, task: Any) -> Any:
     return request
 
 
-def active_request(app: Any, hostname: str, running: Any) -> Any:
+def active_request(app: Celery, hostname: str, running: Any) -> Any:
     """The request of a running job (a `celery._bridge.control.inspection.Active`)."""
     request = request_of(app, hostname, running.job, app.tasks.get(running.job.name))
     request.time_start, request.worker_pid = running.started_at, running.pid
@@ -234,7 +237,7 @@ class Message:
 
 def default(
     task: Any,
-    app: Any,
+    app: Celery,
     consumer: Any,
     info: Callable[..., Any] = logger.info,
     error: Callable[..., Any] = logger.error,

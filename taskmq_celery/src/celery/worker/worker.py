@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from celery import bootsteps, signals
 from celery._bridge.control.inspection import Inspection
@@ -35,6 +35,9 @@ from .startup_options import StartupOptions
 from .strategies import Strategies
 from .strategy import active_request, announce_rejected, request_of
 from .task_reporting import announce_unheld
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("WorkController",)
 
@@ -75,7 +78,9 @@ class WorkController(StartupOptions):
     persistence: Any = None
     """The file `state_db`, with what it knows to be revoked."""
 
-    def __init__(self, app: Any = None, hostname: str | None = None, **kwargs: Any) -> None:
+    def __init__(
+        self, app: Celery | None = None, hostname: str | None = None, **kwargs: Any
+    ) -> None:
         self.app = app or self.app
         self.hostname = default_nodename(hostname)
         self.startup_time = datetime.datetime.now(datetime.timezone.utc)

@@ -112,7 +112,7 @@ class Declared:
 
     def gen_task_name(self, name: str, module: str) -> str:
         """The name of a task that was given none: ``module.name``."""
-        return gen_task_name(self, name, module)
+        return gen_task_name(cast("Celery", self), name, module)
 
     @property
     def tasks(self) -> TaskRegistry:
@@ -172,4 +172,4 @@ class Declared:
         if self._engine is not None:
             from celery._bridge.engine import register_task
 
-            register_task(self, task.name)
+            register_task(cast("Celery", self), task.name)

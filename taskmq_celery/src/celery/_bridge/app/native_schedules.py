@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery.local import PromiseProxy
 from celery.schedules import BaseSchedule, schedstate
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("NativeSchedule", "add_entry")
 
@@ -41,7 +44,7 @@ class NativeSchedule(BaseSchedule):
         return f"<schedule: {self.native.rule}>"
 
 
-def add_entry(app: Any, native: Any, options_of: Callable[[Any], dict[str, Any]]) -> None:
+def add_entry(app: Celery, native: Any, options_of: Callable[[Any], dict[str, Any]]) -> None:
     """Put a native schedule into ``beat_schedule``, once the app's settings are complete."""
 
     def add() -> None:

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import platform
 from importlib import metadata
-from typing import Any
+from typing import TYPE_CHECKING
 
 from kombu.utils.imports import symbol_by_name
 
 from celery import VERSION_BANNER
 from celery.app.utils import filter_hidden_settings
 from taskmq_celery.version import ENGINE_VERSION
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("bugreport",)
 
@@ -25,7 +28,7 @@ settings -> broker:{broker} results:{results}
 """
 
 
-def bugreport(app: Any) -> str:
+def bugreport(app: Celery) -> str:
     """Versions and settings of a program, as text; without passwords and keys."""
     loader = symbol_by_name(app.loader_cls)
     shown = filter_hidden_settings(

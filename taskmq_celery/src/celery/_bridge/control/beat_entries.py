@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.exceptions import OperationalError
 
@@ -16,13 +16,16 @@ from taskmq_celery.wire.mode import wire_of
 
 from .beat_state import LastRuns, Run
 
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
 __all__ = ["BeatEntries"]
 
 
 class BeatEntries:
     """Implements `taskmq.admin.schedules.ExternalSchedules`."""
 
-    def __init__(self, app: Any) -> None:
+    def __init__(self, app: Celery) -> None:
         self._app = app
 
     def all(self) -> list[ExternalSchedule]:

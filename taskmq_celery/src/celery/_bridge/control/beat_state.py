@@ -7,7 +7,7 @@ it as an idempotency key, and on a kombu broker the beats claim it in a queue.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -18,6 +18,9 @@ from taskmq.model.ids import new_id
 from taskmq.transport import Documents
 from taskmq_celery.wire.broker.beat_log import BeatLog
 from taskmq_celery.wire.mode import wire_of
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ["LastRuns", "Run"]
 
@@ -55,7 +58,7 @@ class LastRuns:
     own. An entry is known by its name and its task. All methods raise
     `kombu.exceptions.OperationalError` when the store does not answer."""
 
-    def __init__(self, app: Any) -> None:
+    def __init__(self, app: Celery) -> None:
         self._app = app
         self._log: BeatLog | None = None
         wire = wire_of(app)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from kombu.utils.uuid import uuid
 
@@ -13,6 +13,9 @@ from taskmq_celery.configuration.checks import PREFORK_ONLY, check_settings, unu
 from taskmq_celery.configuration.engine_config import is_wanted
 from taskmq_celery.wire.mode import first_url, is_redis_without_lua, wire_of
 from taskmq_celery.wire.policy import at_most_once_tasks
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ["Finding", "examine"]
 
@@ -30,7 +33,7 @@ class Finding(NamedTuple):
 Check = Callable[[Any], Iterator[Finding]]
 
 
-def examine(app: Any) -> list[Finding]:
+def examine(app: Celery) -> list[Finding]:
     """Import the app's tasks and connect to its broker and backend. Publishes no task."""
     findings = _run(app, "settings", _settings)
     if all(each.level != "error" for each in findings):
@@ -40,7 +43,7 @@ def examine(app: Any) -> list[Finding]:
     return findings
 
 
-def _run(app: Any, subject: str, check: Check) -> list[Finding]:
+def _run(app: Celery, subject: str, check: Check) -> list[Finding]:
     findings: list[Finding] = []
     try:
         findings.extend(check(app))
@@ -50,7 +53,7 @@ def _run(app: Any, subject: str, check: Check) -> list[Finding]:
     return findings
 
 
-def _settings(app: Any) -> Iterator[Finding]:
+def _settings(app: Celery) -> Iterator[Finding]:
     conf, wire = app.conf, wire_of(app)
     check_settings(conf)
     if is_redis_without_lua(conf):
@@ -72,7 +75,7 @@ def _settings(app: Any) -> Iterator[Finding]:
             yield Finding("differs", name, f"has no effect: {reason}")
 
 
-def _tasks(app: Any) -> Iterator[Finding]:
+def _tasks(app: Celery) -> Iterator[Finding]:
     app.loader.import_default_modules()
     tasks = {name: task for name, task in app.tasks.items() if not name.startswith("celery.")}
     yield Finding("ok", "tasks", f"{len(tasks)} registered")
@@ -89,7 +92,7 @@ def _tasks(app: Any) -> Iterator[Finding]:
         yield Finding("differs", "delivery", f"these tasks {text}: {_some(once)}")
 
 
-def _broker(app: Any) -> Iterator[Finding]:
+def _broker(app: Celery) -> Iterator[Finding]:
     kind, url = wire_of(app).broker, without_passwords(first_url(app.conf.broker_write_url))
     if kind != "store":
         for connect in (app.connection_for_read, app.connection_for_write):
@@ -105,7 +108,7 @@ def _broker(app: Any) -> Iterator[Finding]:
         yield Finding("warning", "broker", text)
 
 
-def _broker_risks(app: Any, kind: str) -> list[str]:
+def _broker_risks(app: Celery, kind: str) -> list[str]:
     """Each package needs its broker's client library, so only one is imported."""
     if kind == "redis":
         from taskmq_celery.wire import redis
@@ -118,7 +121,7 @@ def _broker_risks(app: Any, kind: str) -> list[str]:
     return []
 
 
-def _backend(app: Any) -> Iterator[Finding]:
+def _backend(app: Celery) -> Iterator[Finding]:
     if is_wanted(app.conf.result_backend):
         app.backend.get_task_meta(uuid())
         yield Finding("ok", "result backend", f"{type(app.backend).__name__} answers")

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from itertools import compress
 from signal import SIGTERM
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.exceptions import OperationalError
 
@@ -23,6 +23,9 @@ from taskmq_celery.graph.pauses import through_pauses
 from taskmq_celery.message import stamp_values, stamps_of
 from taskmq_celery.wire.job_pages import MAX_REVOKED, UNFINISHED, pages
 
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
 __all__ = [
     "claim_unannounced",
     "requested_signal",
@@ -35,7 +38,9 @@ SIGNALS, UNANNOUNCED = "celery.signal", "celery.unannounced"
 DEFER_TIMEOUT = 1.0
 
 
-def revoke(app: Any, job_ids: list[str], *, terminate: bool = False, signum: int = SIGTERM) -> None:
+def revoke(
+    app: Celery, job_ids: list[str], *, terminate: bool = False, signum: int = SIGTERM
+) -> None:
     """Revoke jobs in the store. With ``terminate``, a running one is sent ``signum``."""
     for job_id in job_ids if terminate and signum != SIGTERM else ():
         custom_states.write(app, SIGNALS, job_id, str(int(signum)))
@@ -49,7 +54,7 @@ def revoke(app: Any, job_ids: list[str], *, terminate: bool = False, signum: int
             custom_states.write(app, UNANNOUNCED, record.id, "")
 
 
-def _ended_records(app: Any, job_ids: list[str]) -> list[JobRecord]:
+def _ended_records(app: Celery, job_ids: list[str]) -> list[JobRecord]:
     """The jobs that their revocation has ended without a run.
 
     A worker leases an ETA message for a moment, to store it for later. If it is revoked in that
@@ -65,14 +70,14 @@ def _ended_records(app: Any, job_ids: list[str]) -> list[JobRecord]:
         time.sleep(0.01)
 
 
-def requested_signal(app: Any, job_id: str) -> int:
+def requested_signal(app: Celery, job_id: str) -> int:
     """The signal that `revoke` was given for a job."""
     with suppress(OperationalError):
         return int(custom_states.read(app, SIGNALS, job_id) or SIGTERM)
     return int(SIGTERM)
 
 
-def claim_unannounced(app: Any) -> list[JobRecord]:
+def claim_unannounced(app: Celery) -> list[JobRecord]:
     """Jobs revoked while no worker held them. One worker that knows the task gets each."""
     with translated():
         ids = [each.name for each in engine_for(app).transport.documents(UNANNOUNCED)]
@@ -82,7 +87,7 @@ def claim_unannounced(app: Any) -> list[JobRecord]:
     return [record for job in claimed if (record := records[job]) is not None]
 
 
-def revoked_ids(app: Any) -> list[str]:
+def revoked_ids(app: Celery) -> list[str]:
     """The tasks that somebody has taken out, and of which the store still knows."""
     with translated():
         found = pages(engine_for(app).transport, JobFilter(revoked=True), MAX_REVOKED)
@@ -90,7 +95,7 @@ def revoked_ids(app: Any) -> list[str]:
 
 
 def revoke_stamped(
-    app: Any,
+    app: Celery,
     headers: Mapping[str, Any],
     *,
     terminate: bool,

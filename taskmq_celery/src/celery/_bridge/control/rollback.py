@@ -8,7 +8,7 @@ from __future__ import annotations
 import time
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.exceptions import EncodeError
 
@@ -28,6 +28,9 @@ from taskmq_celery.wire.republishing import publish_job
 
 from .revocation import UNFINISHED
 
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
 __all__ = ["Report", "roll_back"]
 
 
@@ -44,7 +47,7 @@ class Report:
     dead_letters: int = 0
 
 
-def roll_back(app: Any, *, dry_run: bool = False) -> Report:
+def roll_back(app: Celery, *, dry_run: bool = False) -> Report:
     """Raises `ConfigError` without a broker of Celery's, `TaskmqError` while workers still run."""
     kind = wire_of(app).broker
     if kind == "store":
@@ -106,7 +109,7 @@ def _is_gone(worker: WorkerRecord) -> bool:
     return worker.is_stale(time.time())
 
 
-def _return_jobs(app: Any, store: Transport, producer: Any, report: Report) -> None:
+def _return_jobs(app: Celery, store: Transport, producer: Any, report: Report) -> None:
     """Without a producer, only fill in the report."""
     records = list(pages(store, JobFilter(states=UNFINISHED)))
     waiting = {each.workflow or each.id for each in records if each.state is JobState.WAITING}

@@ -5,7 +5,10 @@ from __future__ import annotations
 import threading
 from collections.abc import Coroutine
 from contextlib import nullcontext
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("run_coroutine",)
 
@@ -13,7 +16,7 @@ _green_lock = threading.RLock()
 """All greenlets share one system thread, which can run one event loop at a time."""
 
 
-def run_coroutine(app: Any, coroutine: Coroutine[Any, Any, Any]) -> Any:
+def run_coroutine(app: Celery, coroutine: Coroutine[Any, Any, Any]) -> Any:
     """Run it in a new event loop. Inside a running loop it is returned for the caller to await."""
     import asyncio  # slow to import
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery._bridge.results import custom_states
 from celery.exceptions import Reject
@@ -15,6 +15,9 @@ from taskmq.model.failures import describe
 from taskmq.transport import Ack, DeadLetter, Nack, Release, Settlement
 from taskmq.worker import Worker
 from taskmq_celery.execution.received_job import ReceivedJob
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ["TakenJob", "TakenJobs"]
 
@@ -61,7 +64,7 @@ class TakenJob:
 class TakenJobs:
     """All of one worker that nothing was said of yet."""
 
-    def __init__(self, celery_app: Any, engine: App) -> None:
+    def __init__(self, celery_app: Celery, engine: App) -> None:
         self.worker: Worker
         self._celery_app = celery_app
         self._engine = engine

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery._bridge.engine import OWN_TASKS, engine_for
 from celery._bridge.execution.context import Context
@@ -26,12 +26,15 @@ from taskmq_celery.execution.request_fields import delivery_of
 from taskmq_celery.message import ERRBACKS, JOINS, LINKS, TOMBSTONE
 from taskmq_celery.wire.job_pages import pages
 
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
 __all__ = ["job_of", "report_dropped", "report_skipped", "report_unknown_revoked"]
 
 logger = logging.getLogger("taskmq_celery.execution.dropped_tasks")
 
 
-def job_of(app: Any, record: JobRecord | None) -> ReceivedJob | None:
+def job_of(app: Celery, record: JobRecord | None) -> ReceivedJob | None:
     """The task of a record, if it has a readable one."""
     envelope = None if record is None else envelope_of(record)
     if record is None or envelope is None or record.task == TOMBSTONE:
@@ -39,7 +42,7 @@ def job_of(app: Any, record: JobRecord | None) -> ReceivedJob | None:
     return ReceivedJob(engine_for(app), delivery_of(record), envelope, record.worker or "")
 
 
-def report_dropped(app: Any, task_ids: Sequence[str]) -> None:
+def report_dropped(app: Celery, task_ids: Sequence[str]) -> None:
     """Write the ends of tasks that no run of theirs could tell of (revoked, expired, lost) to the
     result backend, for those who read there alone. A backend that fails is logged."""
     for record in records_of(app, task_ids):
@@ -52,7 +55,7 @@ def report_dropped(app: Any, task_ids: Sequence[str]) -> None:
                 )
 
 
-def report_skipped(app: Any, job_ids: Sequence[str]) -> None:
+def report_skipped(app: Celery, job_ids: Sequence[str]) -> None:
     """Store the failure of each workflow step that these jobs kept from running.
 
     As in Celery, a link gets no result. A chord body with errbacks gets its own when they run.
@@ -79,7 +82,7 @@ def _needs_row(job: ReceivedJob) -> bool:
     return not (JOINS in job.headers and ERRBACKS in job.headers) and not job.delivery.deliveries
 
 
-def _store_skipped(app: Any, job: ReceivedJob, meta: dict[str, Any]) -> None:
+def _store_skipped(app: Celery, job: ReceivedJob, meta: dict[str, Any]) -> None:
     if meta["status"] != PENDING:
         fields = {**job.reported_request, "hostname": None, "delivery_info": None}
         request = Context(fields)
@@ -88,7 +91,7 @@ def _store_skipped(app: Any, job: ReceivedJob, meta: dict[str, Any]) -> None:
         )
 
 
-def _report_outcome(app: Any, record: JobRecord) -> None:
+def _report_outcome(app: Celery, record: JobRecord) -> None:
     engine, job = engine_for(app), job_of(app, record)
     meta = meta_of(app, engine, record.id, record)
     state, error = meta["status"], meta["result"]
@@ -107,7 +110,7 @@ def _report_outcome(app: Any, record: JobRecord) -> None:
         app.backend.store_result(record.id, error, state, traceback=meta["traceback"])
 
 
-def report_unknown_revoked(app: Any, task_ids: Sequence[str]) -> None:
+def report_unknown_revoked(app: Celery, task_ids: Sequence[str]) -> None:
     """Write to the result backend that tasks are revoked which the store does not know: they may
     come yet. What others have written of one that has started stays."""
     backend = app.backend

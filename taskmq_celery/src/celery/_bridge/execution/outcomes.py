@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from functools import partial
 from traceback import format_exception, walk_stack
 from types import TracebackType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from billiard.einfo import ExceptionInfo
 from kombu.exceptions import EncodeError
@@ -24,6 +24,9 @@ from taskmq_celery.wire.mode import broker_kind
 
 from .context import Context
 from .outages import requeue_on_outage
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = (
     "continue_canvas",
@@ -203,7 +206,7 @@ def _is_only_record(backend: Any, request: Any) -> bool:
     return bool(request.chord or request.chain) or _has_no_store(backend.app)
 
 
-def _has_no_store(app: Any) -> bool:
+def _has_no_store(app: Celery) -> bool:
     built = app._engine
     return bool((built.broker if built else broker_kind(app.conf)) == "kombu")
 

@@ -3,7 +3,7 @@ and add to the group that it is in."""
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.utils.functional import maybe_list
 from kombu.utils.json import dumps, loads
@@ -23,6 +23,9 @@ from taskmq_celery.wire.mode import wire_of
 
 from .callbacks import take_over_successors
 from .outcomes import continue_canvas, is_from_message
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("Replaced", "add_member", "member_graph", "replacement", "start_replacement")
 
@@ -85,7 +88,7 @@ def start_replacement(task: Any, sig: Any) -> Any:
     raise Replaced(graph_of(task.app, sig, place=_place(request), taken=frozenset({request.id})))
 
 
-def _is_replaced_in_engine(app: Any, request: Any) -> bool:
+def _is_replaced_in_engine(app: Celery, request: Any) -> bool:
     if not is_from_message(request):
         growth = vars(request).get(GROWTH)
         return growth is not None and (growth.is_in_workflow or not has_publish_hooks(app))
@@ -139,7 +142,7 @@ def _add_message(task: Any, sig: Any, *, lazy: bool) -> Any:
     return sig if lazy else continue_canvas(request, sig.delay)
 
 
-def member_graph(app: Any, signature: str, place: dict[str, Any]) -> Any:
+def member_graph(app: Celery, signature: str, place: dict[str, Any]) -> Any:
     """The jobs of what `add_member` has added."""
     return graph_of(app, maybe_signature(loads(signature), app=app), place=Place(**place))
 
@@ -149,7 +152,7 @@ def _is_nothing(sig: Any) -> bool:
     return isinstance(sig, _chain) and all(map(_is_nothing, sig.tasks))
 
 
-def _with_one_end(app: Any, sig: Any) -> Any:
+def _with_one_end(app: Celery, sig: Any) -> Any:
     """A canvas that gives one result: of a group, the list."""
     return sig | app.tasks["celery.accumulate"].s(index=0) if _ends_as_group(sig) else sig
 

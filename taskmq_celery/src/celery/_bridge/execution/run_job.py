@@ -21,7 +21,7 @@ import datetime
 import logging
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from billiard.einfo import ExceptionWithTraceback
 from billiard.exceptions import SoftTimeLimitExceeded
@@ -73,6 +73,9 @@ from taskmq_celery.message import (
 from taskmq_celery.wire.mode import wire_of
 
 from .successors import Successors
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ["MEMBER_TASK", "call_unreached", "run_job", "run_member"]
 
@@ -190,7 +193,7 @@ def _replacement(ctx: TaskContext, celery_task: Any, graph: Any) -> Replacement:
     return Replacement(tuple(calls), graph.end.job)
 
 
-def _calls_of(app: Any, ctx: TaskContext, graph: Graph) -> list[Call[Any]]:
+def _calls_of(app: Celery, ctx: TaskContext, graph: Graph) -> list[Call[Any]]:
     return graph.calls(partial(job_named, app, ctx.app), ctx.app, ctx.envelope.workflow or ctx.id)
 
 
@@ -215,7 +218,7 @@ def _member_call(ctx: TaskContext, member: Member) -> Call[Any]:
     )
 
 
-def run_member(app: Any, ctx: TaskContext, signature: str, place: dict[str, Any]) -> Replacement:
+def run_member(app: Celery, ctx: TaskContext, signature: str, place: dict[str, Any]) -> Replacement:
     """Delegate to a canvas that was added to a group."""
     graph = member_graph(app, signature, place)
     calls = _calls_of(app, ctx, graph)
@@ -223,7 +226,7 @@ def run_member(app: Any, ctx: TaskContext, signature: str, place: dict[str, Any]
 
 
 def call_unreached(
-    app: Any,
+    app: Celery,
     ctx: TaskContext,
     request: dict[str, Any],
     before: list[str],

@@ -11,7 +11,7 @@ from __future__ import annotations
 import base64
 from contextlib import suppress
 from functools import cached_property
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from kombu.exceptions import OperationalError
@@ -22,6 +22,9 @@ from taskmq.codec import Payload
 from taskmq.envelope import load
 from taskmq_celery.graph.segments import Segment
 from taskmq_celery.message import EDITED, LINKS, NEXT
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ["Successors"]
 
@@ -34,7 +37,7 @@ JOINED_CHAIN = (
 class Successors:
     """Those of one running job. ``field`` is ``"chain"`` or ``"callbacks"``."""
 
-    def __init__(self, app: Any, ctx: TaskContext) -> None:
+    def __init__(self, app: Celery, ctx: TaskContext) -> None:
         self._app, self._ctx = app, ctx
         self._segments: dict[str, list[Segment]] = dict(self._detached)
 

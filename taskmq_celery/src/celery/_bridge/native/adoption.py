@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery import _state
 from taskmq import Task
@@ -10,6 +10,9 @@ from taskmq.client.adoption import unowned
 
 from .celery_methods import add_celery_methods
 from .counterpart import register_counterpart
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ["adopt"]
 
@@ -23,6 +26,6 @@ def adopt(task: Task[..., Any]) -> None:
             register_counterpart(app, task)
 
 
-def _register_unowned(app: Any) -> None:
+def _register_unowned(app: Celery) -> None:
     for task in unowned():
         register_counterpart(app, task)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from kombu.exceptions import OperationalError
 from msgspec.structs import replace
@@ -26,6 +26,9 @@ from .options import call_options, needs_store
 from .results import CeleryResult
 from .values import encode_arguments
 
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
 __all__ = ["EngineApp"]
 
 R = TypeVar("R")
@@ -45,7 +48,7 @@ class EngineApp(App):
 
     celery_app: Any = None
 
-    def __init__(self, celery_app: Any) -> None:
+    def __init__(self, celery_app: Celery) -> None:
         super().__init__(Config())
         self.celery_app = celery_app
         self.add_codec(JsonCodec())

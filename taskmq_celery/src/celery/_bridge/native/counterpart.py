@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from taskmq import Task
 
@@ -11,15 +11,18 @@ from .options import native_options, policy_needs_store, task_options
 from .run import NativeRun
 from .values import encode_arguments
 
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
 __all__ = ["counterpart_of", "register_counterpart"]
 
 
-def counterpart_of(app: Any, task: Task[..., Any]) -> Any:
+def counterpart_of(app: Celery, task: Task[..., Any]) -> Any:
     """The counterpart of ``task`` in a Celery app, registered on first use."""
     return app.tasks.get(task.name) or register_counterpart(app, task)
 
 
-def register_counterpart(app: Any, task: Task[..., Any]) -> Any:
+def register_counterpart(app: Celery, task: Task[..., Any]) -> Any:
     """The counterpart of ``task`` in a Celery app. A task that has its name already is kept."""
     options = task_options(app, task.policy)
     if task.converter is not None or policy_needs_store(task.policy):

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from taskmq import ConfigError
 from taskmq.call import Call, Options
 from taskmq.model.policy import TaskPolicy
 from taskmq_celery.wire.mode import broker_kind, is_redis
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ["call_options", "native_options", "needs_store", "policy_needs_store", "task_options"]
 
@@ -30,7 +33,7 @@ STORE_POLICY = (
 DEFAULT_POLICY = TaskPolicy()
 
 
-def task_options(app: Any, policy: TaskPolicy) -> dict[str, Any]:
+def task_options(app: Celery, policy: TaskPolicy) -> dict[str, Any]:
     """Options of ``@app.task``. What the policy leaves open follows the app's settings."""
     options: dict[str, Any] = {
         "queue": policy.queue,
@@ -68,7 +71,7 @@ def needs_store(call: Call[Any]) -> bool:
     return bool(call.with_.trace) or not _given(call.with_).keys() <= IN_MESSAGES
 
 
-def call_options(app: Any, options: Options) -> dict[str, Any]:
+def call_options(app: Celery, options: Options) -> dict[str, Any]:
     """Options of ``apply_async`` for a call that `needs_store` is false for."""
     given = _given(options)
     found = {RENAMED[name]: value for name, value in given.items() if name in RENAMED}
@@ -84,7 +87,7 @@ def call_options(app: Any, options: Options) -> dict[str, Any]:
     return found
 
 
-def native_options(app: Any, task: str, options: dict[str, Any]) -> dict[str, Any]:
+def native_options(app: Celery, task: str, options: dict[str, Any]) -> dict[str, Any]:
     """The reverse of `call_options`. Raises `ConfigError` for an option that would be lost."""
     names = {celery: native for native, celery in RENAMED.items()}
     names |= {"countdown": "eta", "eta": "eta", "expires": "expires", "taskmq_key": "key"}
@@ -115,7 +118,7 @@ def _seconds(when: Any) -> Any:
     return when.total_seconds() if isinstance(when, datetime.timedelta) else when
 
 
-def _priority(app: Any, priority: int) -> int:
+def _priority(app: Celery, priority: int) -> int:
     """Natively, higher runs first. In Celery's queues on Redis, 0 does."""
     if broker_kind(app.conf) == "store":
         return priority

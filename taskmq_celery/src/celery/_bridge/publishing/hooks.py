@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from types import FunctionType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery import signals
 from celery.app import routes
 from celery.app.routes import MapRoute, Router
 
 from .patched_producer import is_patched
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("has_publish_hooks", "is_observed")
 
@@ -27,7 +30,7 @@ def is_observed() -> bool:
     )
 
 
-def has_publish_hooks(app: Any) -> bool:
+def has_publish_hooks(app: Celery) -> bool:
     """Whether it can matter when, and in which task's context, a canvas step is published."""
     amqp = app.amqp
     if is_observed() or signals.task_sent.receivers or _is_replaced(app, "send_task"):

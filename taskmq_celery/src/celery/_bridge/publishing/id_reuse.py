@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from typing import TYPE_CHECKING
 
 from celery._bridge.engine import engine_for, translated
 from taskmq.states import TERMINAL
 from taskmq_celery.graph.pauses import through_pauses
 
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
 __all__ = ["free_ids"]
 
 
-def free_ids(app: Any, ids: Iterable[str]) -> frozenset[str]:
+def free_ids(app: Celery, ids: Iterable[str]) -> frozenset[str]:
     """See to it that these ids can be used once more: jobs that are finished are deleted. Gives
     the ids of those that are not."""
     wanted = list(ids)

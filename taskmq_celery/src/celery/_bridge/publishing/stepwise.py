@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.compression import decompress
 from kombu.exceptions import OperationalError
@@ -24,6 +24,9 @@ from taskmq_celery.wire.messages import BrokerMessage
 from .destinations import destination
 from .patched_producer import LocalChannel
 from .sent_events import send_events
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("as_steps", "capture_step", "in_steps", "is_step", "may_repeat", "send_step")
 
@@ -72,7 +75,7 @@ def capture_step(task_id: str, publish: Callable[[], Any]) -> tuple[BrokerMessag
     return found.get(task_id)
 
 
-def send_step(app: Any, name: str, message: Any, routing: Mapping[str, Any]) -> None:
+def send_step(app: Celery, name: str, message: Any, routing: Mapping[str, Any]) -> None:
     """Publish what ``build_message`` returned. Raises `kombu.exceptions.OperationalError`."""
     queue, exchange, key = destination(app.amqp, routing)
     route = {"exchange": exchange, "routing_key": key if exchange else queue}

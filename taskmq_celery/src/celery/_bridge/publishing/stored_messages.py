@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING
 
 from kombu.utils.uuid import uuid
 from msgspec.structs import replace
@@ -16,13 +16,16 @@ from taskmq_celery.message import REVOKED_HEADER, job_priority
 from taskmq_celery.wire.messages import BrokerMessage, MessageReader
 from taskmq_celery.wire.priorities import engine_priority
 
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
 __all__ = ["next_attempt", "store_message"]
 
 REMEMBERED = 3600.0
 """Least seconds that a finished step is kept, so that a redelivered predecessor can find it."""
 
 
-def store_message(app: Any, message: BrokerMessage, queue: str, *, once: bool = False) -> None:
+def store_message(app: Celery, message: BrokerMessage, queue: str, *, once: bool = False) -> None:
     """Enqueue a task. An id that is in use runs again, as in Celery, unless ``once`` is set.
 
     Raises `kombu.exceptions.OperationalError`.
@@ -45,7 +48,7 @@ def store_message(app: Any, message: BrokerMessage, queue: str, *, once: bool = 
         store.enqueue([job])
 
 
-def next_attempt(app: Any, ctx: TaskContext, message: BrokerMessage, queue: str) -> Sealed:
+def next_attempt(app: Celery, ctx: TaskContext, message: BrokerMessage, queue: str) -> Sealed:
     """A retry's message as the new envelope of the running job."""
     retries = message.headers["retries"] - ctx.attempt  # a request adds the store's count to this
     message = message._replace(headers={**message.headers, "retries": retries})
@@ -54,7 +57,11 @@ def next_attempt(app: Any, ctx: TaskContext, message: BrokerMessage, queue: str)
 
 
 def _job(
-    app: Any, message: BrokerMessage, queue: str, job_id: str | None = None, revoked: bool = False
+    app: Celery,
+    message: BrokerMessage,
+    queue: str,
+    job_id: str | None = None,
+    revoked: bool = False,
 ) -> Sealed:
     envelope = MessageReader(app, trusted=True).read(message, queue, job_id).envelope
     envelope = replace(

@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 from kombu.utils.functional import retry_over_time
@@ -22,6 +22,9 @@ from taskmq.states import TERMINAL
 from taskmq_celery.graph import Graph, ttl_of
 from taskmq_celery.graph.pauses import through_pauses
 from taskmq_celery.message import Message, call_of, renamed
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ["LAST_CHANCE", "Policy", "like", "model_for", "submit", "submit_call"]
 
@@ -39,7 +42,7 @@ def once() -> None:
     """The policy of those who try no more than once."""
 
 
-def submit(app: Any, graph: Graph, *, unfinished: bool = False, policy: Policy = once) -> None:
+def submit(app: Celery, graph: Graph, *, unfinished: bool = False, policy: Policy = once) -> None:
     """Store the jobs of a workflow that are not stored yet, all or none, in one round trip.
 
     Raises `kombu.exceptions.EncodeError`, `kombu.exceptions.OperationalError`,
@@ -61,13 +64,13 @@ def submit(app: Any, graph: Graph, *, unfinished: bool = False, policy: Policy =
                 _again(store, error, policy)
 
 
-def call_for(app: Any, engine: taskmq.App, message: Message) -> taskmq.Call[Any]:
+def call_for(app: Celery, engine: taskmq.App, message: Message) -> taskmq.Call[Any]:
     """The job for a message that nothing else belongs to."""
     job = job_named(app, engine, message.task)
     return call_of(job, message, result_ttl=ttl_of(engine, message))
 
 
-def model_for(app: Any, engine: taskmq.App, message: Message) -> taskmq.Call[Any]:
+def model_for(app: Celery, engine: taskmq.App, message: Message) -> taskmq.Call[Any]:
     """The job for messages like this one, for `like`: without id and arguments."""
     call = call_for(app, engine, message)
     options = dataclasses.replace(call.with_, id=None)

@@ -10,7 +10,7 @@ import itertools
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
 from kombu.utils.encoding import str_to_bytes
@@ -21,6 +21,9 @@ from taskmq.model.ids import new_id
 from taskmq.transport import Documents
 from taskmq_celery.configuration.engine_config import result_ttl
 from taskmq_celery.message import SAVED_GROUP
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = [
     "CANVAS",
@@ -56,16 +59,16 @@ class StoredState(msgspec.Struct, array_like=True):
 _pack, _unpack = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(StoredState).decode
 
 
-def _oldest(app: Any, kind: str) -> float:
+def _oldest(app: Celery, kind: str) -> float:
     return time.time() - (LIFETIMES.get(kind) or result_ttl(app.conf.result_expires))
 
 
-def read(app: Any, kind: str, name: str) -> str | bytes | None:
+def read(app: Celery, kind: str, name: str) -> str | bytes | None:
     """What was written last under a name; ``None`` for nothing, or something too old."""
     return read_many(app, kind, [name]).get(name)
 
 
-def read_many(app: Any, kind: str, names: list[str]) -> dict[str, str | bytes]:
+def read_many(app: Celery, kind: str, names: list[str]) -> dict[str, str | bytes]:
     """`read` for several names in one round trip. Missing ones are left out."""
     with translated():
         found = engine_for(app).transport.documents(kind, names) if names else []
@@ -78,12 +81,12 @@ def read_many(app: Any, kind: str, names: list[str]) -> dict[str, str | bytes]:
     }
 
 
-def write(app: Any, kind: str, name: str, payload: str | bytes) -> None:
+def write(app: Celery, kind: str, name: str, payload: str | bytes) -> None:
     """Write a payload under a name. The last writer wins."""
     update(app, kind, name, lambda _: payload)
 
 
-def delete(app: Any, kind: str, *names: str) -> list[str]:
+def delete(app: Celery, kind: str, *names: str) -> list[str]:
     """Delete notes. Returns the names that this call, and no other, has deleted."""
     with translated():
         transport = engine_for(app).transport
@@ -102,7 +105,7 @@ def change(kind: str, name: str, data: bytes | None, old: Document | None = None
     return DocumentChange(kind=kind, name=name, data=data, revision=new_id(), expected=expected)
 
 
-def update(app: Any, kind: str, name: str, edit: Callable[[bytes | None], Payload]) -> Payload:
+def update(app: Celery, kind: str, name: str, edit: Callable[[bytes | None], Payload]) -> Payload:
     """Atomically replace a payload by ``edit(old)``, which may be called more than once."""
     if next(_writes[kind]) % SWEEP_EVERY == 0:
         sweep(app, kind)
@@ -116,7 +119,7 @@ def update(app: Any, kind: str, name: str, edit: Callable[[bytes | None], Payloa
                 return new
 
 
-def sweep(app: Any, kind: str) -> int:
+def sweep(app: Celery, kind: str) -> int:
     """Delete what is too old; how much that was."""
     oldest = _oldest(app, kind)
     with translated():

@@ -10,7 +10,7 @@ import logging
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from kombu.exceptions import OperationalError
 
@@ -23,6 +23,9 @@ from taskmq.support.deadlines import within
 from taskmq_celery.wire.mode import is_redis
 
 from .meta import PENDING, meta_of
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ["Schedule", "ask", "ended_among", "forget", "is_known", "lookup_interval"]
 
@@ -54,7 +57,7 @@ class Schedule:
         return True
 
 
-def lookup_interval(app: Any) -> float:
+def lookup_interval(app: Celery) -> float:
     """Least seconds between two lookups of a task. On Redis, Celery makes no such round trip."""
     try:
         return MIN_INTERVAL if is_redis(app.conf) else 0.0
@@ -62,7 +65,7 @@ def lookup_interval(app: Any) -> float:
         return 0.0
 
 
-def ask(app: Any, call: Callable[[CeleryEngine], T]) -> T | None:
+def ask(app: Celery, call: Callable[[CeleryEngine], T]) -> T | None:
     """The answer of the app's engine; ``None`` if it has none, or gives none in time."""
     started_at = time.monotonic()
     state = vars(app.conf)
@@ -82,7 +85,7 @@ def ask(app: Any, call: Callable[[CeleryEngine], T]) -> T | None:
     return None
 
 
-def ended_among(app: Any, task_ids: Sequence[Any]) -> dict[str, dict[str, Any]]:
+def ended_among(app: Celery, task_ids: Sequence[Any]) -> dict[str, dict[str, Any]]:
     """The results of the tasks that the engine knows to have ended."""
     ids = [each for each in task_ids if isinstance(each, str)]
     found: dict[str, dict[str, Any]] = {}
@@ -91,7 +94,7 @@ def ended_among(app: Any, task_ids: Sequence[Any]) -> dict[str, dict[str, Any]]:
     return found
 
 
-def _ended(app: Any, ids: list[str], engine: CeleryEngine) -> dict[str, dict[str, Any]]:
+def _ended(app: Celery, ids: list[str], engine: CeleryEngine) -> dict[str, dict[str, Any]]:
     metas = {
         task_id: meta_of(app, engine, task_id, record)
         for task_id, record in zip(ids, engine.transport.get(ids), strict=True)
@@ -100,12 +103,12 @@ def _ended(app: Any, ids: list[str], engine: CeleryEngine) -> dict[str, dict[str
     return {task_id: meta for task_id, meta in metas.items() if meta["status"] != PENDING}
 
 
-def is_known(app: Any, task_id: Any) -> bool:
+def is_known(app: Celery, task_id: Any) -> bool:
     """Whether the engine has a record of a task."""
     return _record(app, task_id) is not None
 
 
-def _record(app: Any, task_id: Any) -> JobRecord | None:
+def _record(app: Celery, task_id: Any) -> JobRecord | None:
     if not isinstance(task_id, str):
         return None
     return ask(app, lambda engine: engine.transport.get([task_id])[0])
@@ -115,7 +118,7 @@ def _is_running(record: JobRecord | None) -> bool:
     return record is not None and record.state is JobState.RUNNING
 
 
-def forget(app: Any, task_id: Any, is_ready: Callable[[], bool]) -> None:
+def forget(app: Celery, task_id: Any, is_ready: Callable[[], bool]) -> None:
     """Delete the engine's copy of a result.
 
     A worker writes the backend before it settles the job. So if the backend ``is_ready`` while the

@@ -9,7 +9,7 @@ from __future__ import annotations
 import datetime
 import math
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from billiard.exceptions import WorkerLostError
 
@@ -26,6 +26,9 @@ from taskmq_celery.codec import StoredResult
 from taskmq_celery.execution.result_encoding import IGNORED
 from taskmq_celery.execution.worker_lost import worker_lost_message
 from taskmq_celery.message import ABOVE, EDITED, JOINED, JOINS, NO_JOB_ID, SPREAD, WITHIN
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = [
     "FAILURE",
@@ -50,7 +53,7 @@ MAX_ANCESTORS = 10_000
 
 
 def meta_of(
-    app: Any, engine: CeleryEngine, task_id: str, record: JobRecord | None
+    app: Celery, engine: CeleryEngine, task_id: str, record: JobRecord | None
 ) -> dict[str, Any]:
     found: dict[str, Any] = {
         "task_id": task_id,
@@ -107,7 +110,7 @@ def _revoked(state: JobState) -> dict[str, Any]:
     return {"status": REVOKED, "result": TaskRevokedError(word)}
 
 
-def _skipped(app: Any, engine: CeleryEngine, record: JobRecord) -> dict[str, Any]:
+def _skipped(app: Celery, engine: CeleryEngine, record: JobRecord) -> dict[str, Any]:
     """As Celery does: a task behind one that failed has its error, a task behind a group that
     failed has a `ChordError`, and one that was replaced has that of its replacement. Behind a group
     that never started, it is the error of the task before the group. Behind one that was ignored
@@ -181,7 +184,7 @@ def _failures_first(records: Sequence[JobRecord | None]) -> list[JobRecord]:
 
 
 def _upstream_error(
-    app: Any, engine: CeleryEngine, lost: Sequence[JobRecord], joins: int
+    app: Celery, engine: CeleryEngine, lost: Sequence[JobRecord], joins: int
 ) -> BaseException | None:
     culprit, is_spread = lost[0], False
     for _ in range(MAX_ANCESTORS):
@@ -234,7 +237,7 @@ def _never_started(engine: CeleryEngine, record: JobRecord) -> bool:
     return False
 
 
-def upstream_error(app: Any, jobs: Sequence[str], joins: int) -> BaseException | None:
+def upstream_error(app: Celery, jobs: Sequence[str], joins: int) -> BaseException | None:
     """The error of a task behind a group of which these jobs are lost; ``None`` where none has
     failed, since they were ignored."""
     with translated():
@@ -245,7 +248,7 @@ def upstream_error(app: Any, jobs: Sequence[str], joins: int) -> BaseException |
         return _upstream_error(app, engine, lost, joins)
 
 
-def _unfinished(app: Any, record: JobRecord) -> dict[str, Any]:
+def _unfinished(app: Celery, record: JobRecord) -> dict[str, Any]:
     failure = record.failure
     if record.state is JobState.RUNNING and _tracks_start(app, record.task):
         return {"status": STARTED, "result": {"hostname": record.worker}}
@@ -260,7 +263,7 @@ def _unfinished(app: Any, record: JobRecord) -> dict[str, Any]:
     return {"status": PENDING}
 
 
-def _tracks_start(app: Any, name: str) -> bool:
+def _tracks_start(app: Celery, name: str) -> bool:
     task = app._tasks.get(name)
     tracked = None if task is None else getattr(task, "track_started", None)
     return bool(app.conf.task_track_started if tracked is None else tracked)

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import TYPE_CHECKING
 
 from . import custom_states
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ["append", "read_new"]
 
@@ -15,7 +18,7 @@ KEPT = 256
 """Updates of one task that a slow reader can catch up on."""
 
 
-def append(app: Any, task_id: str, payload: str | bytes) -> None:
+def append(app: Celery, task_id: str, payload: str | bytes) -> None:
     """Add an update. Only the running task calls this."""
     # After a long pause the counter has expired: restart above any number that a reader has seen.
     count = int(custom_states.read(app, KIND, task_id) or time.time() * 1e6)
@@ -23,7 +26,7 @@ def append(app: Any, task_id: str, payload: str | bytes) -> None:
     custom_states.write(app, KIND, task_id, str(count + 1))
 
 
-def read_new(app: Any, task_ids: Iterable[str], seen: dict[str, int]) -> Iterator[str | bytes]:
+def read_new(app: Celery, task_ids: Iterable[str], seen: dict[str, int]) -> Iterator[str | bytes]:
     """The updates since the last call with the same ``seen``, in order for each task."""
     for task_id, text in custom_states.read_many(app, KIND, list(task_ids)).items():
         numbers = range(seen.get(task_id, 0), int(text))[-KEPT:]

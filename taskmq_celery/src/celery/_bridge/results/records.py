@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.exceptions import OperationalError
 
@@ -16,19 +16,22 @@ from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
 from taskmq_celery.message import MESSAGE
 
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
 __all__ = ["are_held", "ended_among", "forget", "is_known", "meta", "records_of"]
 
 logger = logging.getLogger("taskmq_celery.results.records")
 
 
-def meta(app: Any, task_id: str) -> dict[str, Any]:
+def meta(app: Celery, task_id: str) -> dict[str, Any]:
     """The result record of a task, as it is now."""
     with translated():
         engine = engine_for(app)
         return meta_of(app, engine, task_id, engine.transport.get([task_id])[0])
 
 
-def ended_among(app: Any, task_ids: Sequence[str]) -> dict[str, dict[str, Any]]:
+def ended_among(app: Celery, task_ids: Sequence[str]) -> dict[str, dict[str, Any]]:
     """The records of those tasks that have ended."""
     metas = {
         task_id: meta_of(app, engine_for(app), task_id, record)
@@ -38,12 +41,12 @@ def ended_among(app: Any, task_ids: Sequence[str]) -> dict[str, dict[str, Any]]:
     return {task_id: meta for task_id, meta in metas.items() if meta["status"] != PENDING}
 
 
-def is_known(app: Any, task_id: str) -> bool:
+def is_known(app: Celery, task_id: str) -> bool:
     """Whether the engine has a record of a task."""
     return _found(app, task_id) is not None
 
 
-def are_held(app: Any, task_ids: Sequence[Any]) -> bool:
+def are_held(app: Celery, task_ids: Sequence[Any]) -> bool:
     """Whether each of these tasks will end in the engine, so that it is safe to wait there.
 
     A job that came in a message may go back to the broker's queue, and end on a Celery worker.
@@ -59,11 +62,11 @@ def _is_message(record: JobRecord) -> bool:
     return envelope is not None and MESSAGE in envelope.headers
 
 
-def _found(app: Any, task_id: Any) -> JobRecord | None:
+def _found(app: Celery, task_id: Any) -> JobRecord | None:
     return records_of(app, [task_id])[0]
 
 
-def records_of(app: Any, task_ids: Sequence[Any]) -> Sequence[JobRecord | None]:
+def records_of(app: Celery, task_ids: Sequence[Any]) -> Sequence[JobRecord | None]:
     """The engine's records, for whoever can do without: programs read results of brokers that are
     away, or that the engine does not have."""
     nothing = [None] * len(task_ids)
@@ -79,7 +82,7 @@ def records_of(app: Any, task_ids: Sequence[Any]) -> Sequence[JobRecord | None]:
         return nothing
 
 
-def forget(app: Any, task_id: str) -> None:
+def forget(app: Celery, task_id: str) -> None:
     """Delete a finished task and its result, whatever it was."""
     with translated():
         transport = engine_for(app).transport

@@ -5,13 +5,16 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery import exceptions
 from celery._bridge.engine import engine_for, translated
 from celery._bridge.results.meta import FAILURE, PENDING, REVOKED, SUCCESS, meta_of
 from celery._bridge.results.retries import retried
 from taskmq.states import TERMINAL
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ["RESULT_POLL_INTERVAL", "wait", "wait_many"]
 
@@ -20,7 +23,7 @@ RESULT_POLL_INTERVAL = 1.0
 
 
 def wait(
-    app: Any,
+    app: Celery,
     task_id: str,
     *,
     timeout: float | None = None,
@@ -60,7 +63,7 @@ def wait(
 
 
 def wait_many(
-    app: Any,
+    app: Celery,
     task_ids: Sequence[str],
     *,
     timeout: float | None = None,

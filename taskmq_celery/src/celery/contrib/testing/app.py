@@ -80,12 +80,12 @@ TestApp.__test__ = False  # type: ignore[attr-defined]  # pytest looks there, an
 class _NoThread:
     """In place of what threads have of their own: every thread has this current app."""
 
-    def __init__(self, app: Any) -> None:
+    def __init__(self, app: Celery) -> None:
         self.current_app = app
 
 
 @contextmanager
-def set_trap(app: Any) -> Iterator[None]:
+def set_trap(app: Celery) -> Iterator[None]:
     """While inside, nothing but ``app`` itself can be used: `Trap` is current and default app."""
     trap: Any = Trap()
     before = _state.default_app, _state._tls

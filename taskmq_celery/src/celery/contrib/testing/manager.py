@@ -19,6 +19,7 @@ from celery.utils.text import truncate
 from celery.utils.time import humanize_seconds as _humanize_seconds
 
 if TYPE_CHECKING:
+    from celery.app.base import Celery
     from celery.result import AsyncResult
 
 __all__ = ("Manager", "ManagerMixin", "Sentinel")
@@ -280,6 +281,6 @@ class ManagerMixin:
 class Manager(ManagerMixin):
     """`ManagerMixin` for an app."""
 
-    def __init__(self, app: Any, **kwargs: Any) -> None:
+    def __init__(self, app: Celery, **kwargs: Any) -> None:
         self.app = app
         self._init_manager(**kwargs)

@@ -5,13 +5,16 @@ from __future__ import annotations
 import numbers
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime, timedelta
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from unittest.mock import Mock
 
 from kombu import serialization
 from kombu.utils.uuid import uuid
 
 from celery.canvas import Signature
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("ContextMock", "TaskMessage", "TaskMessage1", "task_message_from_sig")
 
@@ -78,7 +81,7 @@ def _message(task_id: str, content: Any) -> Any:
 
 
 def task_message_from_sig(
-    app: Any,
+    app: Celery,
     sig: Signature,
     utc: bool = True,
     TaskMessage: Callable[..., Any] = TaskMessage,  # noqa: N803  # Celery's parameter

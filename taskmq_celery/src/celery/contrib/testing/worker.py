@@ -15,7 +15,7 @@ import pickle
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery import _state, worker
 from celery.concurrency.prefork import TaskPool as Prefork
@@ -25,6 +25,9 @@ from celery.utils.nodenames import anon_nodename
 from celery.worker import state
 
 from .tasks import PING
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = (
     "TestWorkController",
@@ -151,7 +154,7 @@ class _Relay(logging.Handler):
 
 @contextmanager
 def start_worker(
-    app: Any,
+    app: Celery,
     concurrency: int = 1,
     pool: Any = "solo",
     loglevel: int | str = WORKER_LOGLEVEL,
@@ -193,7 +196,7 @@ def start_worker(
 
 @contextmanager
 def _start_worker_thread(
-    app: Any,
+    app: Celery,
     concurrency: int = 1,
     pool: Any = "solo",
     loglevel: int | str = WORKER_LOGLEVEL,
@@ -238,7 +241,7 @@ def _start_worker_thread(
             )
 
 
-def setup_app_for_worker(app: Any, loglevel: int | str, logfile: Any) -> None:
+def setup_app_for_worker(app: Celery, loglevel: int | str, logfile: Any) -> None:
     """What the ``celery worker`` command does before it makes its worker."""
     app.finalize()
     app.set_current()

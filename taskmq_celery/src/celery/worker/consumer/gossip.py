@@ -8,7 +8,7 @@ from functools import partial
 from heapq import heappush
 from threading import Thread
 from time import monotonic
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from kombu.messaging import Consumer
 from kombu.mixins import ConsumerMixin
@@ -19,6 +19,9 @@ from celery.utils.objects import Bunch
 from taskmq_celery.configuration.broker_urls import carries_control
 
 from .mingle import Mingle
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("Gossip",)
 
@@ -97,7 +100,7 @@ class Gossip(bootsteps.ConsumerStep):
         self.enabled = self.enabled and _is_required(self.app)
         return self.enabled
 
-    def compatible_transport(self, app: Any) -> bool:
+    def compatible_transport(self, app: Celery) -> bool:
         """Whether the broker carries what workers say of themselves to all of them."""
         if not carries_control(app.conf.broker_read_url):
             return False
@@ -268,7 +271,7 @@ class _Listener(ConsumerMixin):
         self.should_stop = self._consumer.closing
 
 
-def _is_required(app: Any) -> bool:
+def _is_required(app: Celery) -> bool:
     """Whether a step of the program is behind this one."""
     for step in app.steps["consumer"]:
         needed = getattr(step, "requires", ())

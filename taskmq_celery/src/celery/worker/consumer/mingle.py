@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from threading import Thread
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from celery import bootsteps
 from celery.utils.log import get_logger
@@ -11,6 +11,9 @@ from celery.worker import state
 from taskmq_celery.configuration.broker_urls import carries_control
 
 from .events import Events
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("Mingle",)
 
@@ -36,7 +39,7 @@ class Mingle(bootsteps.StartStopStep):
         super().__init__(c, **kwargs)
         self.enabled = not without_mingle and self.compatible_transport(c.app)
 
-    def compatible_transport(self, app: Any) -> bool:
+    def compatible_transport(self, app: Celery) -> bool:
         """Whether the broker carries what workers say to each other to all of them."""
         if not carries_control(app.conf.broker_read_url):
             return False
