@@ -179,14 +179,37 @@ def _exit_context(self: Proxy, *exc_info: Any, **kwargs: Any) -> Any:
 
 # Operators look methods up on the type: each has to be there by name.
 _BINARY = (
-    *("add", "sub", "mul", "floordiv", "truediv", "mod", "pow", "matmul"),
-    *("lshift", "rshift", "and", "or", "xor"),
+    "add",
+    "sub",
+    "mul",
+    "floordiv",
+    "truediv",
+    "mod",
+    "pow",
+    "matmul",
+    "lshift",
+    "rshift",
+    "and",
+    "or",
+    "xor",
 )
 _IN_PLACE = tuple(f"i{name}" for name in _BINARY)
 _OTHERS = (
-    *("lt", "le", "eq", "ne", "gt", "ge"),
-    *("neg", "pos", "abs", "invert", "index"),
-    *("contains", "getitem", "setitem", "delitem"),
+    "lt",
+    "le",
+    "eq",
+    "ne",
+    "gt",
+    "ge",
+    "neg",
+    "pos",
+    "abs",
+    "invert",
+    "index",
+    "contains",
+    "getitem",
+    "setitem",
+    "delitem",
 )
 _FORWARDED: dict[str, Callable[..., Any]] = {
     "__coerce__": lambda current, other: current.__coerce__(other),  # Python 2 had these three
@@ -209,8 +232,20 @@ for _name in (*_BINARY, *_IN_PLACE, *_OTHERS):
     _FORWARDED[f"__{_name}__"] = getattr(operator, f"__{_name}__")
 
 _ALONE = (
-    *("abs", "complex", "enter", "float", "hex", "index", "int", "invert", "iter", "len", "neg"),
-    *("oct", "pos", "str"),
+    "abs",
+    "complex",
+    "enter",
+    "float",
+    "hex",
+    "index",
+    "int",
+    "invert",
+    "iter",
+    "len",
+    "neg",
+    "oct",
+    "pos",
+    "str",
 )
 for _name, _function in _FORWARDED.items():
     setattr(Proxy, _name, _forward(_function))

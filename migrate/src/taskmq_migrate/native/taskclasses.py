@@ -26,8 +26,19 @@ __all__ = [
 
 ENGINE = "taskmq.Task"
 OPTIONS = RETRY_OPTIONS | {
-    *("ack", "acks_late", "expires", "hard_timeout", "ignore_result", "priority", "queue"),
-    *("rate_limit", "retry", "soft_time_limit", "store_result", "time_limit", "timeout"),
+    "ack",
+    "acks_late",
+    "expires",
+    "hard_timeout",
+    "ignore_result",
+    "priority",
+    "queue",
+    "rate_limit",
+    "retry",
+    "soft_time_limit",
+    "store_result",
+    "time_limit",
+    "timeout",
 }
 
 

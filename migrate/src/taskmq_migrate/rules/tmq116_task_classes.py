@@ -42,25 +42,28 @@ WHY_NOT = {
 }
 CELERY_ONLY = frozenset(
     {
-        *(
-            "AsyncResult",
-            "Request",
-            "Strategy",
-            "add_to_chord",
-            "add_trail",
-            "apply_async_on_commit",
-        ),
-        *(
-            "backend",
-            "bind",
-            "compression",
-            "delay_on_commit",
-            "exchange",
-            "on_replace",
-            "priority",
-        ),
-        *("replace", "routing_key", "s", "send_event", "si", "signature", "start_strategy"),
-        *("signature_from_request", "subtask"),
+        "AsyncResult",
+        "Request",
+        "Strategy",
+        "add_to_chord",
+        "add_trail",
+        "apply_async_on_commit",
+        "backend",
+        "bind",
+        "compression",
+        "delay_on_commit",
+        "exchange",
+        "on_replace",
+        "priority",
+        "replace",
+        "routing_key",
+        "s",
+        "send_event",
+        "si",
+        "signature",
+        "start_strategy",
+        "signature_from_request",
+        "subtask",
     }
 )
 NATIVE_ONLY = frozenset({"body", "call", "check", "flow", "function", "hooks", "policy", "submit"})

@@ -20,15 +20,37 @@ __all__ = ["RULE"]
 
 OTHER_RULES = frozenset(
     {
-        *("AsyncResult", "add_periodic_task", "conf", "current_task", "on_after_configure"),
-        *("on_after_finalize", "task", "timezone"),
+        "AsyncResult",
+        "add_periodic_task",
+        "conf",
+        "current_task",
+        "on_after_configure",
+        "on_after_finalize",
+        "task",
+        "timezone",
     }
 )
 NATIVE = frozenset(
     {
-        *("add_hook", "add_middleware", "add_sink", "call", "close", "config", "dead_letters"),
-        *("load", "pause", "register", "register_codec", "result", "resume", "revoke"),
-        *("schedule", "schedules", "submit", "submit_many", "transport"),
+        "add_hook",
+        "add_middleware",
+        "add_sink",
+        "call",
+        "close",
+        "config",
+        "dead_letters",
+        "load",
+        "pause",
+        "register",
+        "register_codec",
+        "result",
+        "resume",
+        "revoke",
+        "schedule",
+        "schedules",
+        "submit",
+        "submit_many",
+        "transport",
     }
 )
 SETUP = frozenset(

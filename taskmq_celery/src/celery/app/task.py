@@ -37,8 +37,19 @@ if TYPE_CHECKING:
 __all__ = ("Context", "Task")
 
 EXEC_OPTIONS = (
-    *("queue", "routing_key", "exchange", "priority", "expires", "serializer", "delivery_mode"),
-    *("compression", "time_limit", "soft_time_limit", "immediate", "mandatory", "ignore_result"),
+    "queue",
+    "routing_key",
+    "exchange",
+    "priority",
+    "expires",
+    "serializer",
+    "delivery_mode",
+    "compression",
+    "time_limit",
+    "soft_time_limit",
+    "immediate",
+    "mandatory",
+    "ignore_result",
 )
 """Attributes of a task that are options of every call of it."""
 

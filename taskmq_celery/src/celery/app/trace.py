@@ -347,7 +347,8 @@ class _Tracer:
             logger.error(  # noqa: G201  # not an error of the task, whose traceback one looks for
                 "Cannot send the successors of the deduplicated task %s[%s]: its message stays "
                 "unacknowledged",
-                *(self.name, uuid),
+                self.name,
+                uuid,
                 exc_info=True,
             )
             raise Reject(exc, requeue=True) from exc

@@ -27,8 +27,18 @@ RUN_FOLDER = os.path.normpath("/var/run/celery")
 LOG_FOLDER = os.path.normpath("/var/log/celery")
 
 OF_THE_COMMAND = (
-    *("-A", "--app", "-b", "--broker", "--result-backend", "--loader", "--config", "--workdir"),
-    *("-C", "--no-color", "-q", "--quiet"),
+    "-A",
+    "--app",
+    "-b",
+    "--broker",
+    "--result-backend",
+    "--loader",
+    "--config",
+    "--workdir",
+    "-C",
+    "--no-color",
+    "-q",
+    "--quiet",
 )
 """Options that come before ``worker`` on its command line."""
 

@@ -69,8 +69,12 @@ class ArangoDbBackend(KeyValueStoreBackend):
             parts = url_to_parts(url)
             database, _, collection = (parts.path or "").strip("/").partition("/")
             from_url = (
-                *(parts.hostname, parts.port, database, collection),
-                *(parts.username, parts.password),
+                parts.hostname,
+                parts.port,
+                database,
+                collection,
+                parts.username,
+                parts.password,
             )
             given.update({name: each for name, each in zip(OPTIONS, from_url, strict=True) if each})
         for name, value in given.items():

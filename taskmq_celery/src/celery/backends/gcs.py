@@ -41,7 +41,11 @@ firestore_admin_v1 = library("google.cloud.firestore_admin_v1")
 
 DEFAULT_THREADS = 10
 OPTIONS = (
-    *("gcs_bucket", "gcs_project", "gcs_base_path", "gcs_ttl", "gcs_threadpool_maxsize"),
+    "gcs_bucket",
+    "gcs_project",
+    "gcs_base_path",
+    "gcs_ttl",
+    "gcs_threadpool_maxsize",
     "firestore_project",
 )
 

@@ -27,7 +27,11 @@ from .scheduler import Scheduler, _all_of
 __all__ = ("PersistentScheduler",)
 
 UNREADABLE: tuple[type[BaseException], ...] = (
-    *(KeyError, TypeError, UnicodeDecodeError, UnpicklingError, ValueError),
+    KeyError,
+    TypeError,
+    UnicodeDecodeError,
+    UnpicklingError,
+    ValueError,
     *dbm.error,
 )
 """What a file raises that was cut off, or written by another version."""

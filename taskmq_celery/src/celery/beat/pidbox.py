@@ -45,7 +45,8 @@ class _BeatNode(Node):
         if box is not None and box.is_stale():
             beat.warning(
                 "beat: not answering %r: the schedule was last checked %.1f seconds ago",
-                *(method, box.tick_age()),
+                method,
+                box.tick_age(),
             )
             return None
         answer: Any = Node.dispatch

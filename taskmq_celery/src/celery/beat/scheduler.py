@@ -190,7 +190,8 @@ class Scheduler:
         """One broken entry does not stop the others: it is looked at again later."""
         beat.error(
             "beat: cannot compute when entry %s is due; retrying in %s seconds",
-            *(entry.name, self.max_interval),
+            entry.name,
+            self.max_interval,
             exc_info=True,
         )
         return False, self.max_interval

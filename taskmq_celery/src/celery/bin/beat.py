@@ -22,9 +22,10 @@ BEAT = "Beat Options"
 
 @click.command(cls=CeleryDaemonCommand, context_settings={"allow_extra_args": True}, name="beat")
 @option("--detach", group=BEAT, is_flag=True, help="Run as a daemon.")
-@option(*("-s", "--schedule"), group=BEAT, help="Path of the schedule file.")
+@option("-s", "--schedule", group=BEAT, help="Path of the schedule file.")
 @option(
-    *("-S", "--scheduler"),
+    "-S",
+    "--scheduler",
     group=BEAT,
     help="Scheduler class, such as django_celery_beat.schedulers:DatabaseScheduler.",
 )
@@ -37,10 +38,10 @@ BEAT = "Beat Options"
     help="Answer `inspect().ping()`, for probes.",
 )
 @option(
-    *("-n", "--hostname"), group=BEAT, help="Node name for remote control (default: celerybeat@%h)."
+    "-n", "--hostname", group=BEAT, help="Node name for remote control (default: celerybeat@%h)."
 )
 @option(
-    *("-l", "--loglevel"), group=BEAT, type=LOG_LEVEL, default="WARNING", help="Minimum log level."
+    "-l", "--loglevel", group=BEAT, type=LOG_LEVEL, default="WARNING", help="Minimum log level."
 )
 @click.pass_context
 @handle_preload_options

@@ -265,8 +265,25 @@ def report(ctx: click.Context) -> None:
 
 
 for _command in (
-    *(amqp, beat, call, control, doctor, events, graph, inspect, list_, logtool, migrate),
-    *(multi, purge, result, rollback, shell, status, upgrade, worker),
+    amqp,
+    beat,
+    call,
+    control,
+    doctor,
+    events,
+    graph,
+    inspect,
+    list_,
+    logtool,
+    migrate,
+    multi,
+    purge,
+    result,
+    rollback,
+    shell,
+    status,
+    upgrade,
+    worker,
 ):
     celery.add_command(_command)
 

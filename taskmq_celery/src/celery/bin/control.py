@@ -38,14 +38,13 @@ def remote_options(function: F) -> F:
     for decorate in (
         option("-j", "--json", "as_json", group=REMOTE, is_flag=True, help="Answer in JSON."),
         option(
-            *("-d", "--destination"),
+            "-d",
+            "--destination",
             group=REMOTE,
             type=COMMA_SEPARATED_LIST,
             help="Comma-separated worker names (default: all workers).",
         ),
-        option(
-            *("-t", "--timeout"), group=REMOTE, type=float, help="Seconds to wait for an answer."
-        ),
+        option("-t", "--timeout", group=REMOTE, type=float, help="Seconds to wait for an answer."),
     ):
         function = decorate(function)
     return function

@@ -29,19 +29,21 @@ DUMPER, SNAPSHOT = "Dumper", "Snapshot"
 
 
 @click.command(cls=CeleryDaemonCommand, name="events")
-@option(*("-d", "--dump"), group=DUMPER, is_flag=True, help="Print events as they arrive.")
-@option(*("-c", "--camera"), group=SNAPSHOT, help="Take snapshots with this subclass of Polaroid.")
+@option("-d", "--dump", group=DUMPER, is_flag=True, help="Print events as they arrive.")
+@option("-c", "--camera", group=SNAPSHOT, help="Take snapshots with this subclass of Polaroid.")
 @option("--detach", group=SNAPSHOT, is_flag=True, help="Run as a daemon.")
 @option(
-    *("-F", "--frequency", "--freq"),
+    "-F",
+    "--frequency",
+    "--freq",
     group=SNAPSHOT,
     type=float,
     default=1.0,
     help="Seconds between snapshots.",
 )
-@option(*("-r", "--maxrate"), group=SNAPSHOT, help="Maximum snapshot rate, such as 10/m.")
+@option("-r", "--maxrate", group=SNAPSHOT, help="Maximum snapshot rate, such as 10/m.")
 @option(
-    *("-l", "--loglevel"), group=SNAPSHOT, type=LOG_LEVEL, default="INFO", help="Minimum log level."
+    "-l", "--loglevel", group=SNAPSHOT, type=LOG_LEVEL, default="INFO", help="Minimum log level."
 )
 @click.pass_context
 @handle_preload_options

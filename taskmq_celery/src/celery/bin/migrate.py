@@ -17,27 +17,30 @@ GROUP = "Migration Options"
 @click.command(cls=CeleryCommand)
 @click.argument("source")
 @click.argument("destination")
-@option(*("-n", "--limit"), group=GROUP, type=int, help="Maximum number of tasks.")
+@option("-n", "--limit", group=GROUP, type=int, help="Maximum number of tasks.")
 @option(
-    *("-t", "--timeout"),
+    "-t",
+    "--timeout",
     group=GROUP,
     type=float,
     default=1.0,
     help="Stop after this many seconds without a message.",
 )
 @option(
-    *("-a", "--ack-messages"),
+    "-a",
+    "--ack-messages",
     group=GROUP,
     is_flag=True,
     help="Remove migrated messages from the source.",
 )
-@option(*("-T", "--tasks"), group=GROUP, help="Migrate only these tasks (comma-separated).")
+@option("-T", "--tasks", group=GROUP, help="Migrate only these tasks (comma-separated).")
 @option(
-    *("-Q", "--queues"),
+    "-Q",
+    "--queues",
     group=GROUP,
     help="Migrate only these queues (comma-separated); old:new renames one.",
 )
-@option(*("-F", "--forever"), group=GROUP, is_flag=True, help="Run until killed.")
+@option("-F", "--forever", group=GROUP, is_flag=True, help="Run until killed.")
 @click.pass_context
 @handle_preload_options
 def migrate(ctx: click.Context, source: str, destination: str, **options: Any) -> None:

@@ -150,8 +150,17 @@ class MultiTool(TermLogger):
         self.commands: dict[str, Callable[..., Any]] = {
             name: getattr(self, name)
             for name in (
-                *("expand", "get", "help", "kill", "names", "restart"),
-                *("show", "start", "stop", "stop_verify", "stopwait"),
+                "expand",
+                "get",
+                "help",
+                "kill",
+                "names",
+                "restart",
+                "show",
+                "start",
+                "stop",
+                "stop_verify",
+                "stopwait",
             )
         }
 
@@ -277,10 +286,20 @@ class MultiTool(TermLogger):
     def Cluster(self, nodes: list[Any], cmd: str | None = None) -> Cluster:  # noqa: N802  # Celery's
         """Nodes that tell this of each step."""
         names = (
-            *("on_stopping_preamble", "on_send_signal", "on_still_waiting_for"),
-            *("on_still_waiting_progress", "on_still_waiting_end", "on_node_start"),
-            *("on_node_restart", "on_node_shutdown_ok", "on_node_status", "on_node_signal"),
-            *("on_node_signal_dead", "on_node_down", "on_child_spawn", "on_child_signalled"),
+            "on_stopping_preamble",
+            "on_send_signal",
+            "on_still_waiting_for",
+            "on_still_waiting_progress",
+            "on_still_waiting_end",
+            "on_node_start",
+            "on_node_restart",
+            "on_node_shutdown_ok",
+            "on_node_status",
+            "on_node_signal",
+            "on_node_signal_dead",
+            "on_node_down",
+            "on_child_spawn",
+            "on_child_signalled",
             "on_child_failure",
         )
         told: dict[str, Any] = {name: getattr(self, name) for name in names}

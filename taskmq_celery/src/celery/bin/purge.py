@@ -15,15 +15,17 @@ GROUP = "Purging Options"
 
 
 @click.command(cls=CeleryCommand, context_settings={"allow_extra_args": True})
-@option(*("-f", "--force"), group=GROUP, is_flag=True, help="Do not prompt.")
+@option("-f", "--force", group=GROUP, is_flag=True, help="Do not prompt.")
 @option(
-    *("-Q", "--queues"),
+    "-Q",
+    "--queues",
     group=GROUP,
     type=COMMA_SEPARATED_LIST,
     help="Only these queues, with commas.",
 )
 @option(
-    *("-X", "--exclude-queues"),
+    "-X",
+    "--exclude-queues",
     group=GROUP,
     type=COMMA_SEPARATED_LIST,
     help="Exclude these queues (comma-separated).",

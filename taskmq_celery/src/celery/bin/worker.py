@@ -93,7 +93,8 @@ UNUSED = "Accepted for compatibility; has no effect."
 
 @click.command(cls=CeleryDaemonCommand, context_settings={"allow_extra_args": True}, name="worker")
 @option(
-    *("-n", "--hostname"),
+    "-n",
+    "--hostname",
     group=WORKER,
     type=HOSTNAME,
     help="Name of the worker, such as w1@%h: %h is the host, %n the name, %d the domain.",
@@ -107,15 +108,14 @@ UNUSED = "Accepted for compatibility; has no effect."
     help="Persist revoked task ids in this file.",
 )
 @option(
-    *("-l", "--loglevel"),
+    "-l",
+    "--loglevel",
     group=WORKER,
     type=LOG_LEVEL,
     default="WARNING",
     help="Minimum log level.",
 )
-@option(
-    *("-O", "--optimization"), group=WORKER, type=click.Choice(("default", "fair")), help=UNUSED
-)
+@option("-O", "--optimization", group=WORKER, type=click.Choice(("default", "fair")), help=UNUSED)
 @option(
     "--prefetch-multiplier",
     group=WORKER,
@@ -125,7 +125,8 @@ UNUSED = "Accepted for compatibility; has no effect."
 )
 @option("--disable-prefetch", group=WORKER, is_flag=True, help="Reserve only one task per slot.")
 @option(
-    *("-c", "--concurrency"),
+    "-c",
+    "--concurrency",
     group=POOL,
     callback=_concurrency_value,
     metavar="<concurrency>",
@@ -133,7 +134,9 @@ UNUSED = "Accepted for compatibility; has no effect."
 )
 @option("-P", "--pool", group=POOL, type=WORKERS_POOL, help="Execution pool to use.")
 @option(
-    *("-E", "--task-events", "--events"),
+    "-E",
+    "--task-events",
+    "--events",
     group=POOL,
     is_flag=True,
     default=None,
@@ -162,7 +165,8 @@ UNUSED = "Accepted for compatibility; has no effect."
     help="Replace a child process that uses more than this many KiB.",
 )
 @option(
-    *("--purge", "--discard"),
+    "--purge",
+    "--discard",
     group=QUEUES,
     is_flag=True,
     help="Delete all waiting tasks before starting.",

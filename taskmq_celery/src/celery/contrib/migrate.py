@@ -44,8 +44,14 @@ __all__ = (
 
 PROGRESS = "Moving task {state.filtered}/{state.strtotal}: {body[task]}[{body[id]}]\n"
 NOT_SENT_AGAIN = (
-    *("application_headers", "content_type", "content_encoding", "headers"),
-    *("delivery_info", "delivery_tag", "body_encoding", "cluster_id"),
+    "application_headers",
+    "content_type",
+    "content_encoding",
+    "headers",
+    "delivery_info",
+    "delivery_tag",
+    "body_encoding",
+    "cluster_id",
 )
 """Properties that are given to the producer apart, or that the broker makes."""
 

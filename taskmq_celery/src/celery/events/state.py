@@ -98,8 +98,17 @@ class Worker(_Compared):
 
     _key = "hostname"
     _fields = (
-        *("hostname", "pid", "freq", "heartbeats", "clock", "active", "processed"),
-        *("loadavg", "sw_ident", "sw_ver", "sw_sys"),
+        "hostname",
+        "pid",
+        "freq",
+        "heartbeats",
+        "clock",
+        "active",
+        "processed",
+        "loadavg",
+        "sw_ident",
+        "sw_ver",
+        "sw_sys",
     )
     heartbeat_max = 4
     expire_window = HEARTBEAT_EXPIRE_WINDOW
@@ -187,18 +196,62 @@ class Task(_Compared):
 
     _key = "uuid"
     _fields = (
-        *("uuid", "name", "state", "received", "sent", "started", "rejected", "succeeded"),
-        *("failed", "retried", "revoked", "args", "kwargs", "eta", "expires", "retries"),
-        *("worker", "result", "exception", "timestamp", "runtime", "traceback", "exchange"),
-        *("routing_key", "clock", "client", "root", "root_id", "parent", "parent_id", "children"),
+        "uuid",
+        "name",
+        "state",
+        "received",
+        "sent",
+        "started",
+        "rejected",
+        "succeeded",
+        "failed",
+        "retried",
+        "revoked",
+        "args",
+        "kwargs",
+        "eta",
+        "expires",
+        "retries",
+        "worker",
+        "result",
+        "exception",
+        "timestamp",
+        "runtime",
+        "traceback",
+        "exchange",
+        "routing_key",
+        "clock",
+        "client",
+        "root",
+        "root_id",
+        "parent",
+        "parent_id",
+        "children",
     )
     _info_fields = (
-        *("args", "kwargs", "retries", "result", "eta", "runtime", "expires", "exception"),
-        *("exchange", "routing_key", "root_id", "parent_id"),
+        "args",
+        "kwargs",
+        "retries",
+        "result",
+        "eta",
+        "runtime",
+        "expires",
+        "exception",
+        "exchange",
+        "routing_key",
+        "root_id",
+        "parent_id",
     )
     merge_rules: ClassVar[dict[str, tuple[str, ...]]] = {
         states.RECEIVED: (
-            *("name", "args", "kwargs", "parent_id", "root_id", "retries", "eta", "expires"),
+            "name",
+            "args",
+            "kwargs",
+            "parent_id",
+            "root_id",
+            "retries",
+            "eta",
+            "expires",
         ),
     }
     """Of an event that comes late, by its state, the fields that are news; otherwise all are."""

@@ -58,8 +58,12 @@ class PooledRequest:
         given = pool.apply_async(
             fast_trace_task if self.app.use_fast_trace_task else trace_task_ret,
             args=(
-                *(self.type, self.id, self.request_dict, self.body),
-                *(self.content_type, self.content_encoding),
+                self.type,
+                self.id,
+                self.request_dict,
+                self.body,
+                self.content_type,
+                self.content_encoding,
             ),
             accept_callback=self.on_accepted,
             timeout_callback=self.on_timeout,

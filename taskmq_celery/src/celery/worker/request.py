@@ -62,8 +62,19 @@ class Request(PooledRequest):
     """
 
     __slots__ = (
-        *("app", "connection_errors", "eta", "eventer", "expires"),
-        *("hostname", "message", "name", "parent_id", "root_id", "task", "type", "utc"),
+        "app",
+        "connection_errors",
+        "eta",
+        "eventer",
+        "expires",
+        "hostname",
+        "message",
+        "name",
+        "parent_id",
+        "root_id",
+        "task",
+        "type",
+        "utc",
     )
 
     acknowledged = False

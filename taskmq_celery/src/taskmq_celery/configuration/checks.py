@@ -35,9 +35,14 @@ NOT_USED: Mapping[str, str] = {
 PREFORK_ONLY = frozenset(name for name, reason in NOT_USED.items() if reason == _CHILD)
 
 _RABBITMQ = (
-    *("broker_heartbeat", "broker_heartbeat_checkrate", "broker_login_method"),
-    *("broker_native_delayed_delivery_queue_type", "task_create_missing_queue_type"),
-    *("task_default_queue_type", "task_queue_max_priority", "worker_detect_quorum_queues"),
+    "broker_heartbeat",
+    "broker_heartbeat_checkrate",
+    "broker_login_method",
+    "broker_native_delayed_delivery_queue_type",
+    "task_create_missing_queue_type",
+    "task_default_queue_type",
+    "task_queue_max_priority",
+    "worker_detect_quorum_queues",
 )
 NOT_USED_ON_REDIS: Mapping[str, str] = {
     **NOT_USED,
@@ -47,11 +52,21 @@ NOT_USED_ON_REDIS: Mapping[str, str] = {
     "worker_eta_task_limit": "delayed tasks wait in the store, not in the worker",
 }
 _MESSAGING = (
-    *("broker_connection_max_retries", "broker_connection_retry", "broker_connection_timeout"),
-    *("broker_connection_retry_on_startup", "broker_failover_strategy", "broker_pool_limit"),
-    *("broker_pool_acquire_timeout", "broker_transport_options", "broker_use_ssl"),
-    *("result_chord_retry_interval", "result_exchange", "result_exchange_type"),
-    *("result_persistent", "task_compression", "task_default_delivery_mode"),
+    "broker_connection_max_retries",
+    "broker_connection_retry",
+    "broker_connection_timeout",
+    "broker_connection_retry_on_startup",
+    "broker_failover_strategy",
+    "broker_pool_limit",
+    "broker_pool_acquire_timeout",
+    "broker_transport_options",
+    "broker_use_ssl",
+    "result_chord_retry_interval",
+    "result_exchange",
+    "result_exchange_type",
+    "result_persistent",
+    "task_compression",
+    "task_default_delivery_mode",
 )
 NOT_USED_ON_STORES: Mapping[str, str] = {
     **NOT_USED_ON_REDIS,

@@ -125,11 +125,9 @@ def _other(
     return taskmq.Call(
         job,
         (
-            *(
-                {**message.as_request(), "id": node.about},
-                list(node.before),
-                message.headers[JOINS],
-            ),
+            {**message.as_request(), "id": node.about},
+            list(node.before),
+            message.headers[JOINS],
             *([dict(node.told)] if node.told else ()),
         ),
         {},

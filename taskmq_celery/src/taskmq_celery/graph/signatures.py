@@ -7,19 +7,25 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 __all__ = [
-    *("CHAIN", "CHORD", "GROUP", "NOTHING_INHERITED", "NOWHERE", "Inherited", "Place", "Signature"),
-    *(
-        "without_id",
-        "as_written",
-        "ends_as_group",
-        "holds_a_group",
-        "ids_of",
-        "immutable",
-        "listed",
-        "members_of",
-        "reference",
-    ),
-    *("steps_of", "tasks_of"),
+    "CHAIN",
+    "CHORD",
+    "GROUP",
+    "NOTHING_INHERITED",
+    "NOWHERE",
+    "Inherited",
+    "Place",
+    "Signature",
+    "as_written",
+    "ends_as_group",
+    "holds_a_group",
+    "ids_of",
+    "immutable",
+    "listed",
+    "members_of",
+    "reference",
+    "steps_of",
+    "tasks_of",
+    "without_id",
 ]
 
 Signature = Any
@@ -87,8 +93,19 @@ class Inherited:
 
 NOT_PASSED = frozenset(
     {
-        *("task_id", "link", "link_error", "chain", "chord", "group_id", "group_index"),
-        *("root_id", "parent_id", "producer", "connection", "interval", "max_retries"),
+        "task_id",
+        "link",
+        "link_error",
+        "chain",
+        "chord",
+        "group_id",
+        "group_index",
+        "root_id",
+        "parent_id",
+        "producer",
+        "connection",
+        "interval",
+        "max_retries",
     }
 )
 """Options of a canvas that its parts do not get."""

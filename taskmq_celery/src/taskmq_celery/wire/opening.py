@@ -11,8 +11,14 @@ from .mode import Wire
 __all__ = ["connection_settings", "open_transport"]
 
 CONNECTION_SETTINGS = (
-    *("broker_read_url", "broker_transport", "broker_transport_options", "broker_use_ssl"),
-    *("broker_user", "broker_password", "broker_port", "broker_vhost"),
+    "broker_read_url",
+    "broker_transport",
+    "broker_transport_options",
+    "broker_use_ssl",
+    "broker_user",
+    "broker_password",
+    "broker_port",
+    "broker_vhost",
 )
 
 

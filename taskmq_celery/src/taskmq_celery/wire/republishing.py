@@ -19,8 +19,18 @@ from .messages import EMBEDDED
 __all__ = ["publish_job"]
 
 NOT_HEADERS = RUN_STATE_KEYS | {
-    *("args", "kwargs", "properties", "correlation_id", "reply_to", "delivery_info", "hostname"),
-    *("time_limit", "soft_time_limit", "called_directly", "is_eager", *EMBEDDED),
+    "args",
+    "kwargs",
+    "properties",
+    "correlation_id",
+    "reply_to",
+    "delivery_info",
+    "hostname",
+    "time_limit",
+    "soft_time_limit",
+    "called_directly",
+    "is_eager",
+    *EMBEDDED,
 }
 NOT_PROPERTIES = frozenset(
     {"body_encoding", "delivery_info", "delivery_tag", "exchange", "expiration", "routing_key", KEY}

@@ -32,11 +32,23 @@ BACKOFF = (0.1, 0.5, 1.5, 3.0)
 
 OUTAGES = frozenset(
     {
-        *("ConnectionError", "TimeoutError", "gaierror", "SSLError", "TransportUnavailable"),
-        *("OperationalError", "InterfaceError", "DisconnectionError"),  # kombu and SQL drivers
-        *("ReadOnlyError", "OutOfMemoryError", "ClusterDownError"),  # Redis
-        *("MemcacheUnexpectedCloseError", "ConnectionFailure", "HTTPClientError"),
-        *("NoHostAvailable", "ServiceUnavailable", "ServiceRequestError"),
+        "ConnectionError",
+        "TimeoutError",
+        "gaierror",
+        "SSLError",
+        "TransportUnavailable",
+        "OperationalError",
+        "InterfaceError",
+        "DisconnectionError",  # kombu and SQL drivers
+        "ReadOnlyError",
+        "OutOfMemoryError",
+        "ClusterDownError",  # Redis
+        "MemcacheUnexpectedCloseError",
+        "ConnectionFailure",
+        "HTTPClientError",
+        "NoHostAvailable",
+        "ServiceUnavailable",
+        "ServiceRequestError",
     }
 )
 """Names of exception classes. The drivers are optional and share no base class."""

@@ -27,8 +27,15 @@ NATIVE_FLAGS = {
     "max_tasks_per_child": "--max-jobs-per-child",
 }
 NATIVE_ONLY = (
-    *("start_method", "until_idle", "once", "events", "log_format", "shutdown_timeout"),
-    *("health_socket", "lease", "plugins"),
+    "start_method",
+    "until_idle",
+    "once",
+    "events",
+    "log_format",
+    "shutdown_timeout",
+    "health_socket",
+    "lease",
+    "plugins",
 )
 WITHOUT_EFFECT = frozenset(
     {"optimization", "without_gossip", "without_mingle", "without_heartbeat", "beat"}

@@ -26,8 +26,13 @@ RENAMED = {
 IN_MESSAGES = frozenset({*RENAMED, "eta", "expires", "priority", "store_result", "trace"})
 """The options of a job that a Celery message can carry."""
 STORE_POLICY = (
-    *("rate_key", "concurrency_key", "concurrency_limit", "fair_key", "dedup"),
-    *("codec", "result_ttl"),
+    "rate_key",
+    "concurrency_key",
+    "concurrency_limit",
+    "fair_key",
+    "dedup",
+    "codec",
+    "result_ttl",
 )
 """The parts of a task's policy that only a native job can carry."""
 DEFAULT_POLICY = TaskPolicy()

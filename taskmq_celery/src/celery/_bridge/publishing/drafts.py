@@ -30,8 +30,11 @@ MOST = 1000
 """So many are kept: a program may make up names of tasks without end."""
 
 SETTINGS = (
-    *("task_default_priority", "task_default_queue"),
-    *("task_send_sent_event", "task_serializer", "task_compression"),
+    "task_default_priority",
+    "task_default_queue",
+    "task_send_sent_event",
+    "task_serializer",
+    "task_compression",
 )
 """What a message is made from. Where these cannot change unseen, the engine is made anew with each
 change, and has no drafts then."""

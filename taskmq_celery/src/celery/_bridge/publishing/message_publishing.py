@@ -18,9 +18,22 @@ __all__ = ("build_message", "send_message", "subscribe", "wants_task_calls")
 logger = get_logger("celery.app.base")
 
 MESSAGE_FIELDS = (
-    *("chain", "chord", "countdown", "eta", "expires", "group_id", "group_index"),
-    *("ignore_result", "parent_id", "replaced_task_nesting", "reply_to", "retries", "root_id"),
-    *("shadow", "soft_time_limit", "time_limit"),
+    "chain",
+    "chord",
+    "countdown",
+    "eta",
+    "expires",
+    "group_id",
+    "group_index",
+    "ignore_result",
+    "parent_id",
+    "replaced_task_nesting",
+    "reply_to",
+    "retries",
+    "root_id",
+    "shadow",
+    "soft_time_limit",
+    "time_limit",
 )
 """Options of a call that go into the message. The others are for the router and the producer."""
 

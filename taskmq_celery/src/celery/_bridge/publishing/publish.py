@@ -55,10 +55,29 @@ __all__ = (
 
 MEANT_FOR_US = frozenset(
     {
-        *("add_to_parent", "chain", "compression", "connection", "declare", "delivery_mode"),
-        *("exchange", "headers", "immediate", "link", "link_error", "mandatory", "priority"),
-        *("producer", "publisher", "queue", "retry", "retry_policy", "routing_key", "serializer"),
-        *("task_id", "throw", "visitor"),
+        "add_to_parent",
+        "chain",
+        "compression",
+        "connection",
+        "declare",
+        "delivery_mode",
+        "exchange",
+        "headers",
+        "immediate",
+        "link",
+        "link_error",
+        "mandatory",
+        "priority",
+        "producer",
+        "publisher",
+        "queue",
+        "retry",
+        "retry_policy",
+        "routing_key",
+        "serializer",
+        "task_id",
+        "throw",
+        "visitor",
     }
 )
 """Options of a call with a meaning of their own. Those that make a header are the parameters of

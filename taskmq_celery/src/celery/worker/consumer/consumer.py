@@ -70,7 +70,13 @@ class Consumer(MessageHandling):
         default_steps: ClassVar[set[Any]] = {
             f"celery.worker.consumer:{name}"
             for name in (
-                *("Connection", "Mingle", "Events", "Gossip", "Heart", "Control", "Tasks"),
+                "Connection",
+                "Mingle",
+                "Events",
+                "Gossip",
+                "Heart",
+                "Control",
+                "Tasks",
                 "Agent",
             )
         }

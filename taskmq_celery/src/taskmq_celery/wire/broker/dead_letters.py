@@ -47,7 +47,10 @@ def keep_dead_letter(
         if error is not None:
             logger.error(
                 "Cannot keep message %s in %s, so the dead-letter policy of queue %r applies: %s",
-                *(name, DEAD_QUEUE, fetched.queue, error),
+                name,
+                DEAD_QUEUE,
+                fetched.queue,
+                error,
             )
         if is_acked:
             return

@@ -176,7 +176,9 @@ class Intake(ForwardingTransport):
         except MalformedMessage as error:
             logger.critical(
                 "Can't decode message body in queue %r: %r. It is kept as dead letter %s",
-                *(delivery.queue, str(error), delivery.job_id),
+                delivery.queue,
+                str(error),
+                delivery.job_id,
             )
             return DeadLetter(delivery, "malformed", describe(error))
         envelope = sealed.envelope

@@ -123,7 +123,8 @@ class ResultWriter(ForwardingTransport):
         except TransportError as error:
             logger.error(
                 "The result backend refused %d results; they are kept with their jobs: %s",
-                *(len(records), error),
+                len(records),
+                error,
             )
             return False
         return True
