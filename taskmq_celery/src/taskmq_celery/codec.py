@@ -61,8 +61,7 @@ def accepts_codec(accept: Iterable[str] | None, codec: str) -> bool:
 
 
 class StoredResult(NamedTuple):
-    """A result with the results of what the task has called, as tuples. Whoever decodes it gets
-    the value alone, unless they ask for both."""
+    """A result together with its children, as tuples. A plain decode returns only the value."""
 
     value: Any
     children: list[Any]
@@ -71,8 +70,8 @@ class StoredResult(NamedTuple):
 class JsonCodec:
     """Kombu's ``json``, made to fit into strict JSON.
 
-    Python writes and reads what strict JSON does not have: NaN, infinity, half of a surrogate
-    pair (as in file names that are no UTF-8). Text with such values is wrapped up as one string.
+    Python's JSON also has NaN, infinity and lone surrogates (as in file names that are not UTF-8).
+    A document with such values is wrapped in one string.
     """
 
     name = codec_name("json")
@@ -95,7 +94,7 @@ class JsonCodec:
         if (kind is tuple or kind is list) and FINITE.issuperset(map(type, value)):
             try:
                 return _encode_plain(value)
-            except ValueError:  # half of a surrogate pair
+            except ValueError:  # a lone surrogate
                 return _wrapped(value)
         text = _encode(value)
         if "NaN" in text or "Infinity" in text or text.startswith((_WRAP, _KEPT)):
@@ -114,7 +113,7 @@ class JsonCodec:
         return self.decode_kept(data).value
 
     def decode_kept(self, data: bytes) -> StoredResult:
-        """The value, and what was kept with it."""
+        """Decode the value together with its children."""
         text = data.decode()
         children: list[Any] = []
         if text.startswith(_KEPT):
@@ -160,7 +159,7 @@ class KombuCodec:
         return self.decode_kept(data).value
 
     def decode_kept(self, data: bytes) -> StoredResult:
-        """The value, and what was kept with it."""
+        """Decode the value together with its children."""
         content_type = registry.name_to_type.get(self._serializer, self._serializer)
         if self._serializer not in self._accept and content_type not in self._accept:
             raise ContentDisallowed(

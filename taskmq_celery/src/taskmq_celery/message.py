@@ -65,7 +65,7 @@ NOT_KEPT = frozenset({"correlation_id", "priority", "expiration", KEY})
 """Message properties that a task's request does not have."""
 
 IN_ENVELOPE = frozenset({"id", "task", "eta", "expires", "argsrepr", "kwargsrepr"})
-"""Headers that are made from the envelope, or from the arguments, when somebody asks."""
+"""Headers that are computed on demand from the envelope or the arguments."""
 
 PROPERTIES, ERRBACKS, RELATIVE, RETRIES, ID, CHILDREN, JOINS, ABOVE, CHORD, REPRS, REQUEUED = (
     "properties",
@@ -86,7 +86,7 @@ its end starts, whether it waits for a group, the job that this group waits for,
 waits for its group, what the caller wants to be shown instead of the arguments (``argsrepr``,
 ``kwargsrepr``), and how often the task has given itself back (``Reject(requeue=True)``)."""
 LISTED = "taskmq_listed"
-"""The header of ours that says that the arguments were given as a list."""
+"""The internal header that says that the arguments were given as a list."""
 MESSAGE, BODY = "taskmq_message", "taskmq_body"
 """Headers of a job that came in a Celery message: see `taskmq_celery.wire.messages`."""
 PRIORITY = "taskmq_priority"
@@ -368,14 +368,14 @@ def _encoded(engine: taskmq.App, arguments: tuple[Any, Any], codec: str) -> dict
 
 
 def remaining_countdown(ctx: TaskContext) -> float | None:
-    """The seconds that a chain step must still wait for its ``countdown``: 0 if it has none,
-    ``None`` if it has expired."""
+    """The seconds that a chain step must still wait for its ``countdown``: 0 if it has none, and
+    ``None`` if the step has expired."""
     relative = ctx.envelope.headers.get(RELATIVE)
     if relative is None or ctx.attempt > 1:
         return 0.0
     (record,) = ctx.app.transport.get([relative["after"]])
     started = record.finished_at if record is not None else None
-    if started is None:  # gone already: nothing is left to count from
+    if started is None:  # the predecessor is deleted, so there is no start time
         return 0.0
     now = ctx.clock.now()
     if "expires" in relative and now >= started + relative["expires"]:

@@ -155,17 +155,17 @@ def _act_on_exit(ctx: taskmq.TaskContext, error: SystemExit) -> bool:
 
 
 def lost_error(told: object, ctx: taskmq.TaskContext) -> Exception:
-    """What Celery's users get where the process of a task died, from what the engine says."""
+    """Convert the engine's report of a dead child to Celery's ``WorkerLostError``."""
     error: Exception = WorkerLostError(f"{worker_lost_message(told)} Job: {ctx.id}.")
     return error
 
 
 OWN_TASKS = frozenset({ERRBACKS_TASK, MEMBER_TASK, COLLECT, MAP})
-"""What canvases are held together by: no tasks of the program's, so nobody is told of them."""
+"""Internal tasks that hold canvases together. They send no signals or events."""
 
 
 class ErrbacksJob(taskmq.Task[..., None]):
-    """Calls the error callbacks of a task that does not run, because of the group before it."""
+    """Calls the error callbacks of a task that cannot run because the group before it failed."""
 
     def __init__(self, app: Celery) -> None:
         self.name = ERRBACKS_TASK
@@ -230,7 +230,7 @@ class CeleryEngine(taskmq.App):
 
     @staticmethod
     def soft_limit_error(text: str) -> Exception:
-        """What Celery's users catch; they know it without arguments."""
+        """Celery's soft time limit exception, which has no arguments."""
         is_native = hasattr(current_task(None), "celery_request")
         error: Exception = NativeSoftTimeLimit() if is_native else SoftTimeLimitExceeded()
         return error
@@ -247,9 +247,10 @@ class CeleryEngine(taskmq.App):
         self.result_writer = result_writer
         """The `wire.redis.result_writer.ResultWriter` inside the transport, if there is one."""
         self.drafts: dict[str, Any] = {}
-        """Of calls, by the name of their task: see `celery._bridge.publishing.drafts`."""
+        """Cached job templates by task name; see `celery._bridge.publishing.drafts`."""
         self.templates: dict[str, Any] = {}
-        """The same for messages: see `celery._bridge.publishing.redis_publishing`."""
+        """Cached message templates by task name; see
+        `celery._bridge.publishing.redis_publishing`."""
         self.celery_conf = conf = app.conf
         serializer = registry.type_to_name.get(conf.result_serializer, conf.result_serializer)
         self.result_codec = (
@@ -282,9 +283,9 @@ class CeleryEngine(taskmq.App):
             self.add_job(name)
 
     def kept(self, payload: Payload) -> StoredResult:
-        """A result with what was kept beside it. Raises `taskmq.errors.DecodeError`."""
+        """Decode a result together with its children. Raises `taskmq.errors.DecodeError`."""
         codec = self._result_codecs.get(payload.codec)
-        if codec is None:  # there is nothing beside it
+        if codec is None:  # this codec stores no children
             return StoredResult(self.codecs.decode(payload), [])
         try:
             return codec.decode_kept(payload.data)
@@ -292,13 +293,13 @@ class CeleryEngine(taskmq.App):
             raise errors.DecodeError(f"{payload.codec} cannot read a result: {error}") from error
 
     def add_job(self, name: str) -> None:
-        """Make the Celery task of that name known, unless it is."""
+        """Register the Celery task of that name with the engine, if it is new."""
         if name not in self.tasks:
             self.register(CeleryJob(self._celery_app, name))
 
 
 class _Built(NamedTuple):
-    """An engine, what it was made from, and the workers' engines on the same store."""
+    """An engine, the settings that it was built from, and the workers' engines on its store."""
 
     pid: int
     revision: int
@@ -308,7 +309,7 @@ class _Built(NamedTuple):
     connection: tuple[Any, ...]
     broker: BrokerKind
     is_provisional: bool
-    """Made before Redis had said whether it runs Lua."""
+    """Whether it was built before Redis had reported if it runs Lua."""
 
 
 def engine_for(app: Celery, **changes: Any) -> CeleryEngine:
@@ -347,7 +348,7 @@ def close_engine(app: Celery) -> None:
 
 
 def register_task(app: Celery, name: str) -> None:
-    """Make a task that was registered after the engine was made known to it."""
+    """Add a newly registered Celery task to the app's existing engines."""
     if app._engine is None:
         return
     for engine in (app._engine.engine, *app._engine.workers):
@@ -355,25 +356,25 @@ def register_task(app: Celery, name: str) -> None:
 
 
 def purge(app: Celery, queues: Sequence[str]) -> int:
-    """Delete what waits in these queues; how many jobs there were."""
+    """Delete the waiting jobs of these queues and return their number."""
     with translated():
         transport = engine_for(app).transport
         return sum(transport.purge(queue) for queue in queues)
 
 
 def job_named(app: Celery, engine: taskmq.App, name: str) -> taskmq.Task[..., Any]:
-    """The engine's task of that name, known here or not."""
+    """The engine's task of that name, or a stand-in if this process has not registered it."""
     found = engine.tasks.find(name)
     if found is None and name in app._tasks and isinstance(engine, CeleryEngine):
-        engine.add_job(name)  # of an app that nobody has finalized yet
+        engine.add_job(name)  # the app is not finalized yet
         found = engine.tasks.find(name)
     return found or CeleryJob(app, name)
 
 
 class translated:  # noqa: N801  # read as a statement
-    """Lets the engine's errors appear as the ones that Celery's users catch."""
+    """A ``with`` block that converts the engine's errors to kombu's."""
 
-    # A class, not a generator: every task that is sent is sent in such a block.
+    # A class is cheaper than a generator, and every publish uses it.
     def __enter__(self) -> None:
         pass
 
@@ -385,8 +386,8 @@ class translated:  # noqa: N801  # read as a statement
 
 
 _memories: WeakValueDictionary[tuple[int, str], taskmq.Transport] = WeakValueDictionary()
-"""Stores in memory, by process and URL: as with kombu, two apps of a process that have the same
-URL have the same queues. A store is there for as long as an app uses it."""
+"""In-memory stores by process and URL. As with kombu, apps with the same URL share their queues. A
+store lives as long as an app uses it."""
 
 
 def _build(app: Celery, before: _Built | None) -> _Built:
@@ -399,7 +400,7 @@ def _build(app: Celery, before: _Built | None) -> _Built:
     transport, writer, workers = None, None, WeakSet[CeleryEngine]()
     if before is not None and before.pid == os.getpid():
         if before.connection == connection:
-            # The store stays: what is in memory must not go with a changed setting.
+            # Keep the store, or a changed setting would empty an in-memory one.
             transport, workers = before.engine.transport, before.workers
             writer = before.engine.result_writer
         elif not before.workers:
@@ -419,8 +420,8 @@ def _build(app: Celery, before: _Built | None) -> _Built:
 
 
 def _url_of(conf: Any) -> str | None:
-    """The URL of the broker, where it may change without a new revision of the settings. As with
-    Celery, its environment variables do not: they were read when it was needed first."""
+    """The broker URL, if its source can change it without a new revision of the settings. As in
+    Celery, environment variables are read only once."""
     return conf.broker_write_url if conf.is_live else None
 
 

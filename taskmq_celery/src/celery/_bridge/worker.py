@@ -47,7 +47,7 @@ __all__ = [
 logger = logging.getLogger("celery.worker")
 
 RUN = (Ack, DeadLetter, Delegate, Nack, RetryLater)
-"""How a job ends that was started."""
+"""The settlements of jobs that were started."""
 
 POOLS = {
     "solo": "solo",
@@ -102,7 +102,7 @@ class WorkerPlan:
     prefetch: int | None = None
     """Most jobs held at once; ``None`` lets the engine adapt."""
     most_taken: int = MOST_HELD
-    """Most jobs that the program may have at once of those that it sees to itself."""
+    """The most jobs that custom strategies may hold at once."""
     start_retries: int | None = 0
     """How often to try again if the store becomes unavailable during the start."""
     settings: dict[str, Any] = field(default_factory=dict)
@@ -241,7 +241,7 @@ class EngineWorker:
         """Tell the observer of jobs before they are handed to the pool. From any thread."""
         try:
             self._hook.announce(self._worker.name, deliveries)
-        except Exception:  # a handler of the program's must not end the consumer
+        except Exception:  # an application's handler must not end the consumer
             logger.exception("Cannot report %d tasks as received", len(deliveries))
 
     def limit(self, task: str, rate: Rate | None) -> None:
@@ -396,7 +396,7 @@ class _Hook(_ChildHook):
                 if envelope.task in OWN_TASKS:
                     return None
                 return ReceivedJob(self._engine, delivery, envelope, worker)
-            except MessageError as error:  # the engine deals with it; there is nothing to tell
+            except MessageError as error:  # the executor dead-letters it
                 logger.warning("Cannot read job %s: %s", delivery.job_id, error)
                 return None
 

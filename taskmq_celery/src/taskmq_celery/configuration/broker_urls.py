@@ -1,4 +1,4 @@
-"""From Celery's broker URLs to the engine's."""
+"""Convert Celery's broker URLs to the engine's."""
 
 from __future__ import annotations
 
@@ -182,7 +182,7 @@ KNOWN_TO_KOMBU = frozenset(
     {"credential_provider", "heartbeat", "insist", "login_method", "password"}
     | {"port", "ssl", "transport", "userid", "virtual_host"}
 )
-"""What kombu reads from the query of a URL, besides ``ssl_…``. It fails at anything else."""
+"""The query options that kombu accepts besides ``ssl_…``. It fails on any other."""
 
 
 def connection_url(url: Any) -> Any:
@@ -248,7 +248,7 @@ def store_connection(app: Any, url: Any) -> dict[str, Any] | None:
 CONTROLLED = frozenset(
     {*BROKERS, "memory", "redis", "rediss", "redis+socket", "sentinel", *DATABASE_SCHEMES},
 )
-"""Schemes of brokers through which kombu can talk with workers, too."""
+"""The schemes of brokers that also carry remote control."""
 LOSSY_CONTROL = frozenset({"filesystem", "gcpubsub", "mongodb", "mongodb+srv"})
 """kombu broadcasts on these as well, but a connected worker may miss commands."""
 

@@ -14,7 +14,7 @@ __all__ = ["LOG_FORMAT", "NEW_NAMES", "SETTINGS", "TASK_LOG_FORMAT", "WITHOUT_DE
 
 
 class Setting(NamedTuple):
-    """What is known of one setting."""
+    """The type, default and old name of one setting."""
 
     kind: str
     default: Any

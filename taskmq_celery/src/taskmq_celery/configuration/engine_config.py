@@ -31,16 +31,16 @@ NATIVE_BACKENDS = ("memory", "postgres", "postgresql", "sqlite")
 
 
 SettingsError = ConfigError
-"""What every error about a setting is."""
+"""The base class of all errors about a setting."""
 
 
 def is_wanted(backend: Any) -> bool:
-    """Whether results are wanted: then the engine keeps them, whatever else is done with them."""
+    """Whether a result backend is configured. If so, the engine keeps results too."""
     return bool(backend) and backend not in ("disabled", "disabled://")
 
 
 def is_native(backend: str) -> bool:
-    """Whether a ``result_backend`` means the engine's records and nothing beside them."""
+    """Whether ``result_backend`` names only the engine's own records."""
     return backend.partition("://")[0].rstrip(":/") in NATIVE_BACKENDS
 
 
@@ -65,7 +65,7 @@ def failure_ttl(conf: Any) -> float:
 
 
 def slots(wanted: Any) -> int:
-    """How many tasks a worker runs at once: one for each CPU unless told. Raises `ConfigError`."""
+    """The worker's concurrency; one slot per CPU by default. Raises `ConfigError`."""
     if not wanted or wanted == "auto":
         return os.cpu_count() or 1
     try:

@@ -49,7 +49,7 @@ def explain(error: BaseException) -> Problem | None:
     chain = [error]
     while (cause := chain[-1].__cause__) is not None and cause not in chain:
         chain.append(cause)
-    # Celery's errors are raised from the engine's, which say more: the innermost that we know.
+    # Celery's errors wrap the engine's, which say more, so use the innermost known one.
     for one in reversed(chain):
         for kind, code in CODES:
             if isinstance(one, kind):

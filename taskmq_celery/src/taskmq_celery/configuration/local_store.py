@@ -20,7 +20,7 @@ __all__ = ["existing_file", "local_store", "writable_file"]
 logger = logging.getLogger("celery.worker")
 
 TOLD: set[str] = set()
-"""Files that were told of: once for a process is enough."""
+"""The files that this process has already warned about."""
 
 STORE_HINT = (
     "choose a job store with broker_transport_options={'state': 'postgresql://…'} or a "

@@ -1,1 +1,1 @@
-"""Run a job as a Celery task, and report how it ended."""
+"""The data of a task's run: its request fields, its result encoding and its limits."""

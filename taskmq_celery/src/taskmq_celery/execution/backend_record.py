@@ -56,7 +56,7 @@ def encode_result_meta(meta: dict[str, Any], result: Payload | None) -> bytes | 
         return None
     try:
         data = _encode_json(meta)
-    except ValueError:  # half of a surrogate pair
+    except ValueError:  # a lone surrogate
         return None
     return data if data.isascii() else None
 

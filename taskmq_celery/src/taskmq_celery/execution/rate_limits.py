@@ -14,8 +14,8 @@ SECONDS = {"s": 1.0, "m": 60.0, "h": 3600.0, None: 1.0}
 
 
 def rate_for(limit: Any) -> Rate | None:
-    """The engine's rate for ``"10/s"``, ``"100/m"``, ``"5/h"``, or a number a second; ``None`` for
-    none, and for 0. As in Celery they are evenly spaced. Raises ``ValueError``."""
+    """Convert ``"10/s"``, ``"100/m"``, ``"5/h"`` or a number per second to the engine's rate;
+    ``None`` and 0 mean no limit. As in Celery, starts are evenly spaced. Raises ``ValueError``."""
     if not limit:
         return None
     found = TEXT.fullmatch(str(limit).strip())
@@ -29,7 +29,7 @@ def rate_for(limit: Any) -> Rate | None:
 
 
 def rate_of_task(app: Any, name: str) -> Rate | None:
-    """That of a task, unless ``worker_disable_rate_limits``. Raises `ConfigError`."""
+    """A task's rate limit, unless ``worker_disable_rate_limits`` is set. Raises `ConfigError`."""
     limit = getattr(app._tasks.get(name), "rate_limit", None)
     if not limit or app.conf.worker_disable_rate_limits:
         return None

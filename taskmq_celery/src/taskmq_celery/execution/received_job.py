@@ -21,7 +21,7 @@ SUMMARY = ("root_id", "parent_id", "eta", "expires")
 
 
 class ReceivedJob:
-    """A job as a worker was handed it. What is in it is decoded when it is asked for."""
+    """A job that a worker has received. Its fields are decoded on demand."""
 
     __slots__ = ("_app", "_envelope", "_eta", "_headers", "_worker", "delivery")
 
@@ -34,7 +34,7 @@ class ReceivedJob:
         *,
         eta: float | None = None,
     ) -> None:
-        """``eta``: when it is due, if that is another time than the caller said."""
+        """``eta`` overrides the due time that the caller gave."""
         self.delivery = delivery
         self._app = app
         self._envelope = envelope
@@ -73,17 +73,17 @@ class ReceivedJob:
 
     @property
     def first_time(self) -> bool:
-        """Whether it was not offered to a worker in vain before."""
+        """Whether no worker has parked it before."""
         return self.delivery.parked_at is None
 
     @property
     def keeps_result(self) -> bool:
-        """Whether anybody wants what it returns."""
+        """Whether its result is stored or passed to another job."""
         return self._envelope.store_result or self._envelope.feeds
 
     @property
     def codec(self) -> str:
-        """How its arguments are encoded, and its result is to be."""
+        """The codec of its arguments and its result."""
         return self._envelope.codec
 
     @property
@@ -142,7 +142,8 @@ class ReceivedJob:
 
     @property
     def arguments(self) -> tuple[list[Any], dict[str, Any]]:
-        """With what the jobs before it have handed over. Raises `taskmq.errors.DecodeError`."""
+        """The arguments, including its predecessors' results. Raises
+        `taskmq.errors.DecodeError`."""
         app, envelope = self._app, self._envelope
         if BODY in envelope.headers:
             return decode_body(app.celery_conf, envelope)[:2]

@@ -1,7 +1,7 @@
 """Keys of the per-run state that is kept on ``task.request``.
 
-Apart from what makes requests, since ``celery.app`` needs it: making an app does not load the
-engine.
+They are apart from `request_fields` because ``celery.app`` needs them, and creating an app must not
+load the engine.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ PENDING_RETRY = "_pending_retry"
 """The key of the retries that the body has asked for without raising them."""
 GROWTH, TRAIL, FOLLOWS, GIVEN_AS_LIST = "_growth", "_children", "_follows", "_given_as_list"
 CHECK_RESULT = "_check_result"
-"""The key of what the tracer calls with the value that the body returned."""
+"""The key of a function that the tracer calls with the body's return value."""
 PREVIOUS_RESULT = "_done_before"
-"""The key of where the tracer puts the result of a task that has succeeded before."""
+"""The key of a list for the stored result of a task that has already succeeded."""
 FROM_MESSAGE = "_from_message"
 """The key that is true if the task came in a Celery message, which carries its canvas."""
 SUCCESSORS = "_successors"
@@ -56,5 +56,5 @@ class ResultSlot:
 
 
 def as_given(request: Mapping[str, Any], args: Any) -> Any:
-    """The arguments of a request, for their text: as the tuple or the list that was given."""
+    """A request's arguments as the tuple or list that the caller gave, for ``argsrepr``."""
     return args if request.get(GIVEN_AS_LIST, True) or not isinstance(args, list) else tuple(args)

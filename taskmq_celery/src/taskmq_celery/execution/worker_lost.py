@@ -7,7 +7,7 @@ import re
 __all__ = ["worker_lost_message"]
 
 EXIT_PATTERN = re.compile(r"(signal \d+(?: \(\w+\))?)|exit code (-?\d+)")
-"""How the engine tells of it (`taskmq.errors.WorkerLost`)."""
+"""Matches the text of `taskmq.errors.WorkerLost`."""
 
 
 def worker_lost_message(told: object) -> str:

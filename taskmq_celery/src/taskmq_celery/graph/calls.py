@@ -1,4 +1,4 @@
-"""From the jobs of a graph to calls of the engine."""
+"""Convert the nodes of a graph to engine calls."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ TaskLookup = Callable[[str], taskmq.Task[..., Any]]
 """Returns the engine's task for a name, whether or not this process has registered it."""
 
 UNREACHED = 3600.0
-"""Seconds for which a job without a result is kept that had to wait for others."""
+"""Seconds to keep a job that has dependencies and stores no result."""
 
 
 class Node(NamedTuple):
-    """One job of the workflow. ``message`` is the task; of a gathering or an errbacks job, the
-    task that it is there for."""
+    """One job of the workflow. For a gathering or errbacks job, ``message`` is the task that it
+    serves."""
 
     id: str
     message: Message
@@ -34,10 +34,11 @@ class Node(NamedTuple):
     kind: str = "task"
     before: tuple[str, ...] = ()
     told: Mapping[str, list[int]] = {}
-    """Of an errbacks job: which of them chords in the group have, by the jobs of their bodies."""
+    """For an errbacks job: the callbacks that chords inside the group share, by their bodies' job
+    ids."""
     about: str = ""
-    """Of an errbacks job: the id that callbacks get, that of the last task of the chain behind the
-    group, whose result programs hold."""
+    """For an errbacks job: the id passed to the callbacks. It is that of the last task in the chain
+    after the group, whose result the caller holds."""
 
 
 def calls_of(
@@ -50,10 +51,10 @@ def calls_of(
     successors: Mapping[str, Mapping[str, Segment]],
     awaited: Iterable[str] | None = (),
 ) -> list[taskmq.Call[Any]]:
-    """The jobs, as the engine is told of them.
+    """Convert nodes to engine calls.
 
-    ``children``: what each of them starts, by its id. ``awaited``: which of them somebody else
-    waits for, beside the nodes themselves; ``None`` if that may be any.
+    ``children`` lists the results that each job starts, by its id. ``awaited`` are the jobs that
+    something outside these nodes waits for; ``None`` if that may be any of them.
     """
     feeding = {one.job for node in nodes for one in node.after if one.into is not None}
     waited = {one.job for node in nodes for one in node.after}
@@ -80,8 +81,8 @@ def calls_of(
                 after=node.after,
                 feeds=feeds,
                 workflow=workflow,
-                # What comes next counts its delay from the end of this one, and tells why it
-                # did not run: both have to be known then.
+                # A successor reads this job's record to start its countdown, and to report
+                # why it was skipped.
                 result_ttl=None if node.id in waited else ttl_of(engine, message, node),
             )
         )
@@ -139,8 +140,8 @@ def _other(
 
 
 def ttl_of(engine: taskmq.App, message: Message, node: Node | None = None) -> float | None:
-    """Nobody can ask for a result that is not stored: forget the job once it has succeeded. That
-    one did not run, because of those before it, is to be known."""
+    """How long to keep a job whose result is not stored. It is deleted when it succeeds, unless it
+    has dependencies: then a skip must stay visible."""
     stored = engine.config.store_results if message.store_result is None else message.store_result
     if stored:
         return None

@@ -50,9 +50,9 @@ from .signatures import (
 __all__ = ["Graph"]
 
 SLOW = 0.1
-"""Seconds for a task, from which on a generator takes its time."""
+"""The seconds per task above which a generator counts as slow."""
 WIDE = 64
-"""Edges between two groups from which on a gathering job between them costs less."""
+"""The number of edges between two groups above which a gathering job is cheaper."""
 
 Build = Callable[[Signature, Place], Message]
 Start = Callable[["Graph", Signature, Place], str]
@@ -74,11 +74,11 @@ class Graph:
     ) -> None:
         self.nodes: list[Node] = []
         self.renamed: dict[str, str] = {}
-        """Ids that tasks were to have, and have not."""
+        """The new ids of tasks whose ids were taken."""
         self.end: End | None = None
         """Of the signature that it was made for."""
         self.on_slow: Callable[[], None] | None = None
-        """Called where a generator of tasks takes its time: what is there may be stored now."""
+        """Called while a generator is slow, so that the jobs compiled so far can be stored."""
         self.is_awaited = False
         """Whether a job that is stored already waits for its end."""
         self._successors: defaultdict[str, dict[str, Segment]] = defaultdict(dict)

@@ -9,18 +9,18 @@ __all__ = ["End", "Many", "One", "Source", "as_tuple", "empty_result_of", "leave
 
 
 class One(NamedTuple):
-    """The end of a part of a canvas: a task."""
+    """The output of a part of a canvas that ends in one task."""
 
     job: str
 
 
 class Many(NamedTuple):
-    """The end of a part of a canvas: the tasks of a group, and its id."""
+    """The output of a part of a canvas that ends in a group: its tasks and its id."""
 
     group: str
     ends: tuple[One | Many, ...]
     behind: tuple[str, ...] = ()
-    """Of a group without tasks, the jobs that what comes next waits for instead."""
+    """For an empty group: the jobs that its successor waits for instead."""
     before: tuple[str, ...] = ()
     """Jobs that had to succeed for it to start."""
 
@@ -30,22 +30,22 @@ End = One | Many
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """What a task waits for."""
+    """The dependencies of a task."""
 
     end: End
     joins: bool = False
-    """Whether that is a group: then what is lost there is a `ChordError` here."""
+    """Whether they are a group, whose failure becomes a `ChordError`."""
     spread: bool = False
-    """Whether what waits is a group as well: then its tasks have the error of the lost one."""
+    """Whether the dependent is a group too, whose tasks then get the failed job's own error."""
     before: tuple[str, ...] = ()
-    """Jobs that had to succeed for the group to start: if one of these is lost, the group did not
-    fail, it never was."""
+    """The jobs that had to succeed for the group to start. If one is lost, the group counts as
+    never started rather than failed."""
     needed: tuple[str, ...] = ()
     """Behind a header without tasks, the jobs that had to succeed for the group before to start."""
     behind_group: bool = False
     """Whether a header without tasks is behind a group."""
     in_order: bool = False
-    """Whether nothing is handed over."""
+    """Whether the dependent receives no result."""
     within: bool = False
     """Whether a group that waits for one is around all of this: where the header before never
     started, it is the error of what kept that group from running."""
@@ -70,7 +70,7 @@ def leaves(end: End) -> tuple[str, ...]:
 
 
 def waited_for(end: End) -> tuple[str, ...]:
-    """Its tasks; of a group without any, what comes next waits for others."""
+    """A group's tasks; for an empty group, the jobs that its successor waits for instead."""
     if isinstance(end, One):
         return (end.job,)
     return leaves(end) or (*end.behind, *(job for one in end.ends for job in waited_for(one)))

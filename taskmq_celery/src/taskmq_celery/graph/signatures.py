@@ -36,7 +36,7 @@ CHAIN, GROUP, CHORD = "celery.chain", "celery.group", "celery.chord"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Place:
-    """Where a task stands."""
+    """A task's position in its canvas."""
 
     root_id: str | None = None
     parent_id: str | None = None
@@ -55,7 +55,7 @@ NOWHERE = Place()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Inherited:
-    """What a task gets from the canvas around it, beside what is in its own signature."""
+    """The options that a task inherits from the enclosing canvas."""
 
     args: tuple[Any, ...] = ()
     kwargs: Mapping[str, Any] = field(default_factory=dict)
@@ -66,7 +66,7 @@ class Inherited:
     errbacks: tuple[Any, ...] = ()
 
     def applied_to(self, signature: Signature) -> Signature:
-        """The signature with all of this in it."""
+        """A copy of the signature with these options applied."""
         made, options = dict(signature), {**signature["options"], **self.options}
         if not signature.get("immutable"):
             made["args"] = (*self.args, *signature["args"])
@@ -108,7 +108,7 @@ NOT_PASSED = frozenset(
         "max_retries",
     }
 )
-"""Options of a canvas that its parts do not get."""
+"""The options of a canvas that its parts do not inherit."""
 
 NOTHING_INHERITED = Inherited()
 
@@ -125,7 +125,7 @@ def as_written(step: Signature, more: Inherited) -> Signature:
 
 
 def ids_of(signature: Signature) -> Iterator[str]:
-    """The ids that tasks of a canvas, and what is linked to them, have already."""
+    """The ids already assigned to a canvas's tasks and their links."""
     options = signature["options"]
     if signature["task"] == CHORD:
         header, body = signature["kwargs"]["header"], signature["kwargs"]["body"]
@@ -146,7 +146,7 @@ def tasks_of(canvas: Signature) -> Iterable[Signature]:
 
 
 def steps_of(step: Signature) -> Iterator[Signature]:
-    """The steps that a step of a chain stands for: those of a chain, the only task of a group."""
+    """Flatten a step of a chain: a nested chain gives its steps, and a group of one its task."""
     if step["task"] == CHAIN:
         steps = [found for each in tasks_of(step) for found in steps_of(each)]
         more = NOTHING_INHERITED.within(step)
@@ -168,7 +168,7 @@ def steps_of(step: Signature) -> Iterator[Signature]:
 
 
 def members_of(group: Signature, more: Inherited) -> Iterator[tuple[Signature, Inherited]]:
-    """The tasks of a group, with those of groups among them, and what they get."""
+    """The tasks of a group, with nested groups flattened, and the options that each inherits."""
     for task in tasks_of(group):
         if task["task"] == GROUP:
             yield from members_of(task, replace(more.within(task), links=()))
@@ -209,7 +209,7 @@ def immutable(link: Signature) -> Signature:
 
 
 def without_id(link: Signature) -> Signature:
-    """A signature for one more task: without the id that it was given."""
+    """A copy of a signature without its task id."""
     options = {name: value for name, value in link["options"].items() if name != "task_id"}
     return {**link, "options": options}
 
@@ -226,7 +226,7 @@ def reference(following: Signature) -> Any:
 
 
 def _each_once(values: list[Any]) -> list[Any]:
-    """Without those that are equal to one before. They are dicts: not hashable."""
+    """Remove duplicates, keeping order. Signatures are dicts, and so not hashable."""
     return [each for place, each in enumerate(values) if each not in values[:place]]
 
 

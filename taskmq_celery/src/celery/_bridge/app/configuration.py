@@ -27,7 +27,7 @@ ENVVAR_MISSING = (
 
 
 class Configured:
-    """The part of an app that reads its configuration; `celery.app.base.Celery` is the whole."""
+    """The configuration methods of `celery.app.base.Celery`."""
 
     amqp: Any
     conf: Settings
@@ -44,11 +44,11 @@ class Configured:
     def config_from_object(
         self, obj: Any, silent: bool = False, force: bool = False, namespace: str | None = None
     ) -> Any:
-        """Take the configuration from a module or object, or from one of that name.
+        """Use a module or object, or the name of one, as the configuration source.
 
-        It is read when a setting is first needed, or at once with ``force``, and where others were
-        read before. ``namespace="CELERY"`` takes only settings with that prefix. What was set on
-        ``app.conf`` goes first. Gives ``app.conf`` if it was read, ``None`` if it was not.
+        It is read on first use, or at once with ``force`` or if settings were already read.
+        ``namespace="CELERY"`` takes only settings with that prefix. Values set on ``app.conf`` take
+        precedence. Returns ``app.conf`` if the source was read, and otherwise ``None``.
         """
         at_once = force or self.configured
         self._config_source = obj
@@ -86,7 +86,7 @@ class Configured:
         self.conf.set_namespace(value)
 
     def add_defaults(self, fun: Any) -> None:
-        """Defaults from a dict, or from a function that gives one."""
+        """Add defaults from a dict, or from a function that returns one."""
         self.conf.add_defaults(fun() if callable(fun) else fun)
 
     def _load_config(self) -> Source | None:
@@ -110,8 +110,8 @@ class Configured:
         return Source(self.prepare_config(source), self.namespace) if source else None
 
     def prepare_config(self, c: Any) -> Any:
-        """Called with the configuration source, a mapping, before anything is read from it; what
-        it gives is read. For subclasses."""
+        """For subclasses: receives the configuration mapping before it is read, and returns the one
+        to use."""
         return c
 
     def _config_loaded(self) -> None:

@@ -26,7 +26,7 @@ REDIS_TRANSPORTS = ("redis", "rediss", "sentinel")
 
 
 class Connected:
-    """The part of an app that opens connections; `celery.app.base.Celery` is the whole."""
+    """The connection methods of `celery.app.base.Celery`."""
 
     amqp_cls: Any = "celery.app.amqp:AMQP"
     conf: Settings
@@ -101,7 +101,7 @@ class Connected:
         failover_strategy: Any = None,
         **kwargs: Any,
     ) -> Any:
-        from taskmq_celery.configuration.broker_urls import (  # slow
+        from taskmq_celery.configuration.broker_urls import (  # slow to import
             connection_url,
             store_connection,
             tls_from_url,
@@ -157,7 +157,7 @@ class Connected:
             self._pool = os.getpid(), self.amqp.connection_pool(self.conf.broker_pool_limit)
             template = self._pool[1].connection
             if self._confirms_publishes and template.transport.driver_name == "py-amqp":
-                from taskmq_celery.wire.amqp_publishers import watch_connections  # slow
+                from taskmq_celery.wire.amqp_publishers import watch_connections  # slow to import
 
                 watch_connections(template, confirm=True)
         return self._pool[1]
@@ -179,7 +179,7 @@ class Connected:
     def connection_or_acquire(
         self, connection: Any = None, pool: bool = True, *_: Any, **__: Any
     ) -> AbstractContextManager[Any]:
-        """``connection``, or one that is given back at the end of the ``with`` statement."""
+        """``connection``, or a pooled one that is released at the end of the ``with`` block."""
         if connection:
             return nullcontext(connection)
         return self._acquired() if pool else self._opened()
@@ -187,7 +187,7 @@ class Connected:
     default_connection = connection_or_acquire
 
     def producer_or_acquire(self, producer: Any = None) -> AbstractContextManager[Any]:
-        """``producer``, or one that is given back at the end of the ``with`` statement."""
+        """``producer``, or a pooled one that is released at the end of the ``with`` block."""
         return nullcontext(producer) if producer else self._acquired_producer()
 
     default_producer = producer_or_acquire

@@ -1,4 +1,4 @@
-"""How an app makes its tasks, and keeps them."""
+"""Create and register an app's tasks."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ __all__ = ("Declared",)
 
 
 class Declared:
-    """The part of an app that has its tasks; `celery.app.base.Celery` is the whole."""
+    """The task methods of `celery.app.base.Celery`."""
 
     conf: Settings
     autofinalize: bool
@@ -99,7 +99,7 @@ class Declared:
         return task
 
     def register_task(self, task: Any, **options: Any) -> Any:
-        """Register a class-based task: an instance, or the class. Gives the task back."""
+        """Register a class-based task, given as an instance or a class, and return it."""
         if isinstance(task, type):
             task = task()
         if not task.name:
@@ -111,7 +111,7 @@ class Declared:
         return task
 
     def gen_task_name(self, name: str, module: str) -> str:
-        """The name of a task that was given none: ``module.name``."""
+        """The default name of a task: ``module.name``."""
         return gen_task_name(cast("Celery", self), name, module)
 
     @property
@@ -121,7 +121,7 @@ class Declared:
         return self._tasks
 
     def finalize(self, auto: bool = False) -> None:
-        """Make the tasks that were declared so far, those shared by all apps too."""
+        """Create all tasks declared so far, including shared tasks."""
         with self._finalize_mutex:
             if self.finalized:
                 return
@@ -130,7 +130,7 @@ class Declared:
             self.finalized = True
             while self._pending:
                 maybe_evaluate(self._pending.popleft())
-            # What other apps share comes second: a task of one's own keeps its name.
+            # Shared tasks come second, so that the app's own task keeps its name.
             _announce_app_finalized(self)  # type: ignore[arg-type]  # the whole is told of
             for task in list(self._tasks.values()):
                 task.bind(self)
@@ -152,8 +152,8 @@ class Declared:
         return prepare_annotations(self.conf.task_annotations)
 
     def type_checker(self, fun: Callable[..., Any], bound: bool = False) -> Any:
-        """What a task has as ``__header__``: it is called with the arguments of a call, and raises
-        ``TypeError`` if the function does not take them. For subclasses."""
+        """For subclasses: build a task's ``__header__``, a function that raises ``TypeError`` for
+        arguments that the task does not accept."""
         return Header(fun, bound=bound)
 
     def _registry(self, tasks: Any) -> TaskRegistry:

@@ -1,4 +1,4 @@
-"""From the text after ``-A`` to the app it means."""
+"""Find the app that ``-A`` names."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def find_app(
     try:
         found = symbol_by_name(app, imp=imp)
     except AttributeError:
-        found = imp(app)  # the last part is no attribute: a module, then
+        found = imp(app)  # the last part is a module, not an attribute
     if isinstance(found, ModuleType) and ":" not in app:
         return _app_in(found, app, symbol_by_name, imp)
     return found

@@ -1,4 +1,4 @@
-"""Passwords do not belong into logs: URLs as they may be shown."""
+"""Hide the passwords in URLs, for logs."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def sanitize_url(url: Any) -> Any:
         return url
     try:
         return _sanitized(url)
-    except Exception:  # whatever it is: nothing may leak
+    except Exception:  # on any error, hide everything
         hidden = re.sub(r"://[^@]*@", f"://{MASK}@", url)
         return hidden if MASK in hidden else UNREADABLE
 
@@ -41,14 +41,14 @@ def _sanitized(url: str) -> str:
     if any(f"{name}=" in rest.lower() for name in ACCOUNT_SECRETS) or "azure" in scheme.lower():
         return f"{scheme}://{';'.join(map(_account_part, rest.split(';')))}"
     login_ends = rest.rfind("@") + 1
-    mark = rest.find("?", login_ends)  # what looks like a separator in the options is none
+    mark = rest.find("?", login_ends)  # a separator character inside the options does not count
     servers, options = (rest, "") if mark < 0 else (rest[:mark], rest[mark:])
     shown = "".join(_servers(servers))
     return f"{scheme}://{shown}{_masked(options)}"
 
 
 def _account_part(part: str) -> str:
-    """``AccountKey=…`` of a connection string of Azure's."""
+    """Hide ``AccountKey=…`` in an Azure connection string."""
     name, _, _ = part.partition("=")
     if name.strip().lower() in ACCOUNT_SECRETS:
         return f"{name}={MASK}"
@@ -60,7 +60,7 @@ def _masked(options: str) -> str:
 
 
 def _servers(text: str) -> Iterator[str]:
-    """Server for server, with the separators between them; empty ones are left out."""
+    """Split a URL into its servers and the separators between them, dropping empty parts."""
     tokens = re.split("([;,])", text)
     separator, pending = "", ""
     for index in range(0, len(tokens), 2):

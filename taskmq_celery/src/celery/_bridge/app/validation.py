@@ -77,7 +77,7 @@ def dump_arguments(run: Any, args: Any, kwargs: Any) -> tuple[Any, Any]:
 
 
 class _Models:
-    """What is known of the models of one task."""
+    """The pydantic models in one task's signature."""
 
     def __init__(
         self,
@@ -166,6 +166,6 @@ class _Models:
         try:
             dumped = value.model_dump(**self.dump_kwargs)
             again = self.validated(model, dumped)
-        except Exception:  # whatever it is: the serializer will say what is wrong
+        except Exception:  # the serializer will report the error
             return value
         return dumped if type(again) is type(value) and again == value else value

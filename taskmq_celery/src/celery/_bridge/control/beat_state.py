@@ -92,7 +92,7 @@ class LastRuns:
             return bool(engine_for(self._app).transport.capabilities.shared)
 
     def read(self, *entries: Any) -> list[Run | None]:
-        """The last run of each of these entries; ``None`` if nobody has run it."""
+        """The last run of each of these entries; ``None`` for one that has never run."""
         names = [self.name_of(entry) for entry in entries]
         with translated():
             found = self._documents.documents(KIND, names)
@@ -100,7 +100,7 @@ class LastRuns:
         return [known.get(name) for name in names]
 
     def note(self, entry: Any, at: float, before: Run | None) -> bool:
-        """Note that an entry has run, after the run ``before``. False: somebody else has."""
+        """Record the run that follows ``before``. Returns false if another beat has recorded it."""
         count = entry.total_run_count
         change = DocumentChange(
             kind=KIND,

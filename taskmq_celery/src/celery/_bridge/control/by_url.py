@@ -1,4 +1,4 @@
-"""Let ``taskmq status --transport URL`` and its kin see Celery's queues, without an app."""
+"""Let ``taskmq status --transport URL`` and similar commands see Celery's queues without an app."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ __all__ = ["Active", "Inspection"]
 
 DELAYED = (JobState.QUEUED, JobState.RETRYING)
 MAX_SCANNED = 10_000
-"""Jobs of a queue that are looked at for those which wait for a time."""
+"""The most jobs of a queue that are scanned for scheduled tasks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,16 +43,16 @@ class PrefetchingTransport(Protocol):
 
 
 class Inspection:
-    """Looks into one running worker. From any thread."""
+    """Inspects one running worker. Thread-safe."""
 
     def __init__(self, engine: App, worker: Worker) -> None:
         self._engine = engine
         self._worker = worker
 
     def active(self) -> list[Active]:
-        """What runs, the longest first."""
+        """The running jobs, oldest first."""
         running = sorted(self._worker.running(), key=lambda each: each.started_at)
-        # Of a job in the worker's own process nobody knows the number of the process.
+        # A job in the worker's own process has no pid recorded.
         return [
             Active(job, each.started_at, getattr(each, "pid", 0) or os.getpid())
             for each in running
@@ -64,7 +64,7 @@ class Inspection:
         return [job for job in map(self._received, self._worker.interrupted) if job is not None]
 
     def reserved(self) -> list[ReceivedJob]:
-        """What it holds and has not started."""
+        """The jobs that the worker holds and has not started."""
         running = {each.delivery.job_id for each in self._worker.running()}
         waiting = [each for each in self._worker.in_flight() if each.job_id not in running]
         transport = self._engine.transport
@@ -75,8 +75,7 @@ class Inspection:
         return [job for each in waiting if (job := self._received(each)) is not None]
 
     def scheduled(self) -> list[ReceivedJob]:
-        """What waits in the store for its time, in the queues of this worker; of each queue as far
-        as `MAX_SCANNED` jobs go."""
+        """The delayed jobs in this worker's queues, among the first `MAX_SCANNED` of each."""
         with translated():
             found = [
                 self._waiting(record)
@@ -88,7 +87,7 @@ class Inspection:
         return sorted((job for job in found if job is not None), key=lambda job: job.eta or 0.0)
 
     def scheduled_among(self, ids: Sequence[str]) -> list[ReceivedJob]:
-        """Those of these that wait for their time, in the queues of this worker."""
+        """The delayed jobs in this worker's queues that have these ids."""
         with translated():
             records = self._engine.transport.get(ids)
         mine = [each for each in records if each is not None and each.queue in self._worker.queues]
@@ -110,7 +109,8 @@ class Inspection:
         return len(self._worker.in_flight()) + sum(each.ready for each in found)
 
     def grow(self, slots: int) -> None:
-        """Have more slots, or (below 0) less. Raises ``ValueError`` with the reason why not."""
+        """Add slots, or remove them with a negative number. Raises ``ValueError`` with the
+        reason."""
         try:
             if slots < 0:
                 self._worker.shrink(-slots)
@@ -131,7 +131,7 @@ class Inspection:
     def _received(self, delivery: Delivery, eta: float | None = None) -> ReceivedJob | None:
         try:
             envelope = load(delivery.envelope)
-        except MessageError:  # the worker deals with it; there is nothing to tell
+        except MessageError:  # the executor dead-letters it
             return None
         if envelope.eta is not None and envelope.eta > self._engine.clock.now():
             eta = envelope.eta  # the store's due time can be a round trip later

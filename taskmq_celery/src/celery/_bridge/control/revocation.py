@@ -88,7 +88,7 @@ def claim_unannounced(app: Celery) -> list[JobRecord]:
 
 
 def revoked_ids(app: Celery) -> list[str]:
-    """The tasks that somebody has taken out, and of which the store still knows."""
+    """The ids of the revoked tasks that the store still has."""
     with translated():
         found = pages(engine_for(app).transport, JobFilter(revoked=True), MAX_REVOKED)
         return [record.id for record in found]
@@ -102,8 +102,8 @@ def revoke_stamped(
     signum: int = SIGTERM,
     only: Callable[[JobRecord], bool] | None = None,
 ) -> list[str]:
-    """Take out the unfinished tasks that have one of these stamps: by name, a value or several of
-    which any will do. ``only`` narrows them further. Returns their ids."""
+    """Revoke the unfinished tasks that have any of these stamps, and return their ids. Each stamp
+    is one value or several. ``only`` is a further filter."""
     wanted = {name: stamp_values(values) for name, values in headers.items()}
     with translated():
         found = list(pages(engine_for(app).transport, JobFilter(states=UNFINISHED)))

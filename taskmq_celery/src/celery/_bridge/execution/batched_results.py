@@ -1,4 +1,4 @@
-"""Leave the write of a task's result to the worker's next batch, where nothing can tell.
+"""Defer the write of a task's result to the worker's next batch, if no code can notice.
 
 Celery stores a result before it calls ``on_success`` and sends ``task_success``. If the task has a
 hook or receiver that runs after that point, the result is still written at once.

@@ -36,8 +36,8 @@ logger = get_logger("celery.app.callbacks")
 
 
 def follow_up(app: Any, request: Any, retval: Any, task_id: str) -> None:
-    """Send the callbacks of a task that succeeded, and the next task of its chain. What the
-    engine will start instead is noted down as the task's children."""
+    """Publish a successful task's callbacks and the next step of its chain. Successors that the
+    engine starts instead are only recorded as the task's children."""
     if vars(request).get(PENDING_RETRY):  # retry(throw=False): the last attempt continues
         leave_successors(request)
         return
@@ -76,7 +76,7 @@ def _send_successors(app: Any, request: Any, retval: Any, task_id: str) -> None:
     options = {"parent_id": task_id, "root_id": request.root_id or task_id, "priority": None}
     if app.conf.task_inherit_parent_priority:
         options["priority"] = (request.delivery_info or {}).get("priority")
-    # By name at the time of use, here and below: libraries replace it there.
+    # Looked up at each use, here and below, because libraries replace it.
     called = [canvas.maybe_signature(each, app=app) for each in request.callbacks or ()]
     for callback in _together(called, app):
         _send(app, request, callback, retval, **options)
@@ -97,8 +97,8 @@ def _send(app: Any, request: Any, signature: Any, argument: Any, **options: Any)
 
 
 def _together(callbacks: list[Any], app: Any) -> list[Any]:
-    """The same with one group for the single tasks, if there are several: they are stored in one
-    step. Groups are called as they are."""
+    """Combine several single tasks into one group, so that they are stored in one step. Existing
+    groups are left as they are."""
     single = [each for each in callbacks if not isinstance(each, canvas.group)]
     if len(single) < 2:
         return callbacks
@@ -107,8 +107,8 @@ def _together(callbacks: list[Any], app: Any) -> list[Any]:
 
 
 def call_errbacks_of(app: Any, request: dict[str, Any], exc: BaseException) -> None:
-    """`call_errbacks` for a task that never ran, from what its message had. Its record in the
-    result backend says that it failed, and has the callbacks among its children."""
+    """`call_errbacks` for a task that never ran, using the fields of its message. Its result is
+    stored as a failure, with the callbacks among its children."""
     context = Context(request)
     sent = call_errbacks(app, context, exc, "")
     if sent:
@@ -124,10 +124,10 @@ def call_errbacks_of(app: Any, request: dict[str, Any], exc: BaseException) -> N
 
 
 def call_errbacks(app: Any, request: Any, exc: BaseException, traceback: str) -> list[Any]:
-    """Call the error callbacks of a task that failed.
+    """Call the error callbacks of a failed task, and return the results of those that were sent.
 
-    One that is a task of this program and takes request, exception and traceback is run here and
-    now; any other is sent, with the id of the failed task. The results of those that were sent.
+    A registered callback that takes request, exception and traceback runs inline. Any other is
+    published, with the failed task's id as its argument.
     """
     sent = []
     for each in request.errbacks or ():

@@ -10,7 +10,7 @@ from taskmq_celery.execution.request_state import RUN_STATE_KEYS, SUCCESSORS, as
 __all__ = ("Context",)
 
 NOT_CUSTOM = frozenset({"argsrepr", "kwargsrepr", "lang", "task"})
-"""What a message has beside the attributes of `Context` and is no header of the user."""
+"""Message fields that are neither attributes of `Context` nor custom headers."""
 
 
 class _Successors:
@@ -91,7 +91,7 @@ class Context:
         vars(self).update(changes)
 
     def __getattr__(self, name: str) -> Any:
-        # Made when somebody asks and the message did not bring it.
+        # Computed on first use if the message did not carry it.
         if name == "argsrepr":
             return saferepr(as_given(vars(self), self.args))
         if name == "kwargsrepr":

@@ -22,47 +22,47 @@ if TYPE_CHECKING:
 __all__ = ["TakenJob", "TakenJobs"]
 
 CUSTOM_STATE_KIND = "celery.state"
-"""The kind of the notes that a program writes by ``backend.mark_as_done`` and the like, where the
-results of tasks are in the engine's store."""
+"""The kind of document that ``backend.mark_as_done`` and similar calls write when results are kept
+in the engine's store."""
 
 
 class TakenJob:
-    """One of them. What is said first of it counts. From any thread."""
+    """A job that a custom strategy holds. The first settlement wins. Thread-safe."""
 
     def __init__(self, jobs: TakenJobs, received: ReceivedJob) -> None:
         self.received = received
         self._jobs = jobs
 
     def done(self) -> None:
-        """It is over, with the result that the program has stored for it, if it has."""
+        """Settle it, with the result that the application has stored for it, if any."""
         if self._jobs.drop(self):
             self._jobs.settle([self._jobs.end_of(self)])
 
     def refuse(self) -> None:
-        """It is not to run: it stays as a dead letter."""
+        """Make it a dead letter without running it."""
         if self._jobs.drop(self):
             reject = Reject("rejected", requeue=False)
             failure = describe(reject)
             self._jobs.settle([DeadLetter(self.received.delivery, "rejected", failure)])
 
     def give_back(self) -> None:
-        """Some worker is to have it again: this one, perhaps."""
+        """Requeue it for any worker, this one included."""
         if self._jobs.drop(self):
             self._jobs.settle([Release(self.received.delivery)])
 
     def lose(self, detail: str) -> None:
-        """What was made of it came to nothing. It comes again, as often as a lost job may."""
+        """Report a lost run. The job is redelivered, up to its delivery limit."""
         if self._jobs.drop(self):
             self._jobs.settle([Nack(self.received.delivery, detail=detail)])
 
     def start(self) -> None:
-        """Run it as any other job."""
+        """Run it in the worker's pool like any other job."""
         if self._jobs.drop(self):
             self._jobs.worker.start([self.received.delivery])
 
 
 class TakenJobs:
-    """All of one worker that nothing was said of yet."""
+    """One worker's unsettled jobs that custom strategies hold."""
 
     def __init__(self, celery_app: Celery, engine: App) -> None:
         self.worker: Worker
@@ -75,19 +75,19 @@ class TakenJobs:
         return len(self._held)
 
     def take(self, received: Iterable[ReceivedJob]) -> list[TakenJob]:
-        """Hold these."""
+        """Start holding these jobs."""
         taken = [TakenJob(self, each) for each in received]
         with self._lock:
             self._held.update((id(each), each) for each in taken)
         return taken
 
     def drop(self, job: TakenJob) -> bool:
-        """Hold it no more; whether it was held."""
+        """Stop holding a job, and return whether it was held."""
         with self._lock:
             return self._held.pop(id(job), None) is not None
 
     def give_all_back(self) -> None:
-        """Those that nobody has said anything of: nobody will."""
+        """Release every job that is still unsettled."""
         with self._lock:
             held, self._held = list(self._held.values()), {}
         self.settle([Release(each.received.delivery) for each in held])
@@ -96,7 +96,7 @@ class TakenJobs:
         self.worker.settle(settlements)
 
     def end_of(self, job: TakenJob) -> Settlement:
-        """A job succeeds unless the program has noted that it failed."""
+        """A job succeeds unless the application has stored a failure for it."""
         received = job.received
         meta = self._noted(received.id)
         if meta.get("status") == "FAILURE" and isinstance(meta["result"], BaseException):
@@ -112,6 +112,6 @@ class TakenJobs:
     def _noted(self, task_id: str) -> dict[str, Any]:
         backend = self._celery_app.backend
         if getattr(backend, "written_by_worker", True):
-            return {}  # it is there that programs write, and read
+            return {}  # the application reads and writes that backend
         noted = custom_states.read(self._celery_app, CUSTOM_STATE_KIND, task_id)
         return {} if noted is None else dict(backend.decode_result(noted))

@@ -43,8 +43,8 @@ def job_of(app: Celery, record: JobRecord | None) -> ReceivedJob | None:
 
 
 def report_dropped(app: Celery, task_ids: Sequence[str]) -> None:
-    """Write the ends of tasks that no run of theirs could tell of (revoked, expired, lost) to the
-    result backend, for those who read there alone. A backend that fails is logged."""
+    """Write revoked, expired and lost tasks to the result backend, for clients that read only the
+    backend. Backend errors are logged."""
     for record in records_of(app, task_ids):
         if record is not None and record.state in LOST:
             try:
@@ -111,8 +111,8 @@ def _report_outcome(app: Celery, record: JobRecord) -> None:
 
 
 def report_unknown_revoked(app: Celery, task_ids: Sequence[str]) -> None:
-    """Write to the result backend that tasks are revoked which the store does not know: they may
-    come yet. What others have written of one that has started stays."""
+    """Mark tasks that the store does not know as revoked in the result backend, since they may
+    still arrive. A task that already has a state keeps it."""
     backend = app.backend
     if not getattr(backend, "written_by_worker", False):
         return

@@ -1,4 +1,4 @@
-"""Which tasks have succeeded here lately: for messages that a broker brings again."""
+"""Remember which tasks succeeded recently, to detect redelivered messages."""
 
 from __future__ import annotations
 
@@ -11,25 +11,25 @@ SUCCESSFUL_MAX = 1_000
 
 
 class Latest:
-    """The last so many that were added. Cheap: every task passes."""
+    """A bounded set of the most recently added ids. Every task uses it, so it must be cheap."""
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
         self._items: dict[Any, None] = {}
 
     def add(self, item: Any) -> None:
-        """Add one; the oldest goes where there is no room."""
+        """Add an id, evicting the oldest if the set is full."""
         items = self._items
         items[item] = None
         if len(items) > self.limit:
             del items[next(iter(items))]
 
     def discard(self, item: Any) -> None:
-        """Take one out, if it is there."""
+        """Remove an id if it is present."""
         self._items.pop(item, None)
 
     def clear(self) -> None:
-        """Take all out."""
+        """Remove all ids."""
         self._items.clear()
 
     def __contains__(self, item: object) -> bool:

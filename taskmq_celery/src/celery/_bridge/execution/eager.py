@@ -1,4 +1,4 @@
-"""A run in the caller's own process: the request that ``Task.apply`` makes for it."""
+"""Build the request for an eager run (``Task.apply``)."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ __all__ = ("eager_request",)
 def eager_request(
     task: Any, task_id: str, args: Any, kwargs: Any, options: Mapping[str, Any], caller: Any
 ) -> dict[str, Any]:
-    """What ``task.request`` has in such a run; it belongs to the run of ``caller``, the task that
-    is running here, if there is one."""
+    """The fields of ``task.request`` for an eager run. ``caller`` is the running task, if any,
+    which becomes its parent."""
     within = {} if caller is None else {"parent_id": caller.request.id}
     if caller is not None and caller.request.root_id:
         within["root_id"] = caller.request.root_id
@@ -45,7 +45,7 @@ def eager_request(
 
 
 def _stamps_of(options: Mapping[str, Any]) -> dict[str, Any]:
-    """The stamps among the options of a call, as a request has them."""
+    """Extract the stamps from a call's options, in the form that a request has."""
     names = options.get("stamped_headers")
     if names is None:
         return {}

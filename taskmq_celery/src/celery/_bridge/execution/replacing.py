@@ -31,8 +31,8 @@ __all__ = ("Replaced", "add_member", "member_graph", "replacement", "start_repla
 
 
 class Replaced(Ignore):
-    """Ends a task that has replaced itself. The jobs of ``graph`` are stored in the step that
-    settles the task; if that never happens, because the worker is lost, they never were."""
+    """Ends a task that has replaced itself. The jobs of ``graph`` are stored atomically with the
+    task's settlement, so none exists if the worker is lost first."""
 
     def __init__(self, graph: Any) -> None:
         super().__init__("Replaced by new task")
@@ -40,9 +40,9 @@ class Replaced(Ignore):
 
 
 def replacement(task: Any, sig: Any) -> Any:
-    """A canvas made ready to give the result of the running ``task``.
+    """Prepare a canvas to produce the result of the running ``task``.
 
-    Raises `ImproperlyConfigured` for a chain of nothing.
+    Raises `ImproperlyConfigured` for an empty chain.
     """
     request, app = task.request, task.app
     sig = maybe_signature(sig, app=app)
@@ -77,7 +77,7 @@ def replacement(task: Any, sig: Any) -> Any:
 
 
 def start_replacement(task: Any, sig: Any) -> Any:
-    """End the running task in favour of ``sig``; eagerly, give the result of that."""
+    """Replace the running task with ``sig``. In eager mode, return the result of ``sig``."""
     request = task.request
     if request.is_eager:
         return sig.apply().get()
@@ -99,11 +99,10 @@ def _is_replaced_in_engine(app: Celery, request: Any) -> bool:
 
 
 def add_member(task: Any, sig: Any, *, lazy: bool) -> Any:
-    """Let whoever waits for the group of the running task wait for ``sig`` too, and get its
-    result. Gives the result to come, or with ``lazy`` the signature, which is added when it is
-    called: by the running task, before it returns.
+    """Add ``sig`` to the running task's group, so that the chord's body waits for it too.
 
-    Raises ``ValueError`` if nobody waits for the group.
+    Returns its async result. With ``lazy``, returns a signature instead, which the task must call
+    before it returns. Raises ``ValueError`` if the task is not in a chord.
     """
     request, app = task.request, task.app
     if not request.chord:
@@ -143,23 +142,23 @@ def _add_message(task: Any, sig: Any, *, lazy: bool) -> Any:
 
 
 def member_graph(app: Celery, signature: str, place: dict[str, Any]) -> Any:
-    """The jobs of what `add_member` has added."""
+    """Compile a canvas that `add_member` has added."""
     return graph_of(app, maybe_signature(loads(signature), app=app), place=Place(**place))
 
 
 def _is_nothing(sig: Any) -> bool:
-    """Whether it is a chain of nothing, or of such chains."""
+    """Whether it is an empty chain, or a chain of empty chains."""
     return isinstance(sig, _chain) and all(map(_is_nothing, sig.tasks))
 
 
 def _with_one_end(app: Celery, sig: Any) -> Any:
-    """A canvas that gives one result: of a group, the list."""
+    """Make a canvas produce a single result; for a group, that is the list of its results."""
     return sig | app.tasks["celery.accumulate"].s(index=0) if _ends_as_group(sig) else sig
 
 
 def _ends_as_group(sig: Any) -> bool:
-    """Whether it is a group, or a chain or a chord with one at its end. A chord whose body is empty
-    gives what its header does."""
+    """Whether it is a group, or a chain or chord that ends in one. A chord with an empty body
+    returns its header's results."""
     if isinstance(sig, _chain):
         return bool(sig.tasks) and _ends_as_group(sig.tasks[-1])
     if isinstance(sig, _chord):
@@ -168,7 +167,7 @@ def _ends_as_group(sig: Any) -> bool:
 
 
 def _place(request: Any) -> Place:
-    """Of a task that stands where the running one stands."""
+    """The options that put a replacement in the running task's position."""
     return Place(
         root_id=request.root_id,
         parent_id=request.id,

@@ -22,7 +22,7 @@ X_DEATH_HEADERS = frozenset(
         ),
     }
 )
-"""What RabbitMQ writes into a message that it has dead-lettered."""
+"""The headers that RabbitMQ adds to a dead-lettered message."""
 
 CHANGEABLE = ("queue", "priority", "headers", "expires", "shadow")
 """Options of `Task.retry` that change the message, beside its arguments."""
@@ -33,12 +33,12 @@ POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR
 def signature_of(
     task: Any, request: Any, args: Any, kwargs: Any, queue: Any, extra: Mapping[str, Any]
 ) -> Signature:
-    """A signature that runs ``task`` as the run of ``request`` does; what is given, and the
-    options ``extra``, go before what that has."""
+    """A signature that repeats the run of ``request``. Explicit arguments and the options in
+    ``extra`` override the request's."""
     options = {**request.as_execution_options(), **extra}
     options["ignore_result"] = request.ignore_result
     if options.get("headers"):
-        # RabbitMQ would take the retry for a message that goes round in circles.
+        # RabbitMQ would treat the retry as a dead-letter cycle.
         options["headers"] = {
             name: value for name, value in options["headers"].items() if name not in X_DEATH_HEADERS
         }
@@ -58,13 +58,13 @@ def signature_of(
 
 
 def _arguments(task: Any, request: Any, args: Any, kwargs: Any) -> tuple[Any, Any]:
-    """The arguments of another run: those given, else those of this one. No parameter gets its
+    """The arguments of the retry: the given ones, or else the current ones. No parameter gets a
     value from both."""
     if (args is None) == (kwargs is None):
         return (request.args, request.kwargs) if args is None else (args, kwargs)
     try:
         taken = list(inspect.signature(task.run).parameters.values())
-    except (TypeError, ValueError):  # nobody can know
+    except (TypeError, ValueError):  # the function's signature is unknown
         taken = []
     positional = [one for one in taken if one.kind in POSITIONAL]
     by_keyword_too = POSITIONAL[1]
@@ -93,7 +93,7 @@ def changes_of(args: Any, kwargs: Any, options: Mapping[str, Any]) -> dict[str, 
 
 
 def raise_from_handled(exc: Any) -> NoReturn:
-    """Raise ``exc``; the exception that is being handled is its cause, unless it is the same."""
+    """Raise ``exc``, chained to the exception being handled unless they are the same."""
     handled = sys.exc_info()[1]
     if handled is None or exc is handled:
         raise exc

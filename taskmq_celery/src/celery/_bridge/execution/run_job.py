@@ -86,7 +86,7 @@ TIMER_SLACK = 0.01
 REPUBLISH_DELAY = 5.0
 
 REQUEST = "celery.worker.request:Request"
-"""What ``Task.Request`` is unless a program has a class of its own."""
+"""The default of ``Task.Request``."""
 
 
 def run_job(
@@ -113,7 +113,7 @@ def run_job(
     done: list[Any] = []
     if request["delivery_info"]["redelivered"]:
         request[PREVIOUS_RESULT] = done
-    if request["ignore_result"] is None:  # called by name, and nobody said
+    if request["ignore_result"] is None:  # sent by name, without the option
         request["ignore_result"] = bool(celery_task.ignore_result)
     encoder = ResultEncoder(ctx, ignored=request["ignore_result"])
     request[CHECK_RESULT] = encoder.check
@@ -233,13 +233,14 @@ def call_unreached(
     joins: int,
     told: Mapping[str, Sequence[int]],
 ) -> None:
-    """Call the error callbacks of a task that could not run: a group before it has failed.
+    """Call the error callbacks of a task that could not run because the group before it failed.
 
-    Nothing happens if the group never was, because something before it (``before``) failed: that
-    has called them. Nor if nothing has failed: a task was ignored. Of chords in the group, ``told``
-    says by the job of the body which callbacks it has as well: if those did not run either, that is
-    all that has happened, and they are called there. Of a body that was replaced, it counts
-    what became of that.
+    Nothing is called if the group never started: the failed job in ``before`` has called them
+    already. Nothing is called either if a task was ignored and none failed.
+
+    ``told`` maps the body of each chord inside the group to the indexes of the callbacks that it
+    shares. If all lost jobs are such bodies that never ran, they call the shared callbacks, and
+    this function skips them. For a replaced body, its replacement counts.
     """
     losses = ctx.delivery.losses or {}
     if any(job in losses for job in before):
@@ -256,7 +257,7 @@ def call_unreached(
 
 
 def _never_ran(ctx: TaskContext, job: str) -> bool:
-    """Whether a job was skipped, or that to which it has delegated."""
+    """Whether a job, or the job that it delegated to, was skipped."""
     (found,) = ctx.app.transport.get([job])
     while found is not None and found.delegated_to is not None:
         (found,) = ctx.app.transport.get([found.delegated_to])
@@ -323,7 +324,7 @@ def _seconds_until(when: float | datetime.datetime | None, now: float) -> float:
 
 
 def _rejection(ctx: TaskContext, reject: Any) -> RejectJob | RetryJob:
-    if reject.requeue:  # for as long as the task wants: the engine counts each run, Celery none
+    if reject.requeue:  # without limit, as in Celery
         envelope = requeued_envelope(ctx)
         return RetryJob("requeued", delay=0.0, error=reject, envelope=envelope, unlimited=True)
     return RejectJob("rejected", error=reject)

@@ -35,7 +35,7 @@ JOINED_CHAIN = (
 
 
 class Successors:
-    """Those of one running job. ``field`` is ``"chain"`` or ``"callbacks"``."""
+    """The successors of one running job. ``field`` is ``"chain"`` or ``"callbacks"``."""
 
     def __init__(self, app: Celery, ctx: TaskContext) -> None:
         self._app, self._ctx = app, ctx
@@ -43,7 +43,8 @@ class Successors:
 
     @cached_property
     def _detached(self) -> dict[str, list[Segment]]:
-        """What an earlier delivery began to remove. It has to be published, edited or not."""
+        """Successors that an earlier delivery began to remove. They must be published, edited or
+        not."""
         noted = self._ctx.deliveries > 1 and custom_states.read(
             self._app, custom_states.CANVAS, self._ctx.id
         )

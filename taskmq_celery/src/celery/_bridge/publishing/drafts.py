@@ -1,11 +1,9 @@
-"""Calls of a task that differ in their id and arguments alone.
+"""Cache the job for repeated calls that differ only in their id and arguments.
 
-Most calls of a program are such: without options, or with the same ones again. What is stored for
-them is worked out once, as a draft, and each is a copy of it with its own id and arguments. There
-is one for each task, of the last such call, until something changes that it was made from.
+Most calls have no options, or the same ones each time. The job is built once, as a draft, and each
+call copies it. Each task has one draft, from its last such call, until one of its inputs changes.
 
-A call has no draft where more depends on the single one: something runs after it, a route is a
-function, or an option is anything but a plain value.
+A call has no draft if it has successors, a router function, or an option that is not a plain value.
 """
 
 from __future__ import annotations
@@ -25,9 +23,9 @@ if TYPE_CHECKING:
 __all__ = ("Draft", "can_have_draft", "draft_of", "keep_draft", "sources_of")
 
 PLAIN = frozenset({str, int, float, bool, type(None)})
-"""Types of options that say the same again if they are equal."""
+"""The option types for which equal values mean the same job."""
 MOST = 1000
-"""So many are kept: a program may make up names of tasks without end."""
+"""The most drafts that are kept, since an application may generate task names."""
 
 SETTINGS = (
     "task_default_priority",
@@ -36,8 +34,8 @@ SETTINGS = (
     "task_serializer",
     "task_compression",
 )
-"""What a message is made from. Where these cannot change unseen, the engine is made anew with each
-change, and has no drafts then."""
+"""The inputs of a message. If they cannot change unnoticed, each change rebuilds the engine, which
+drops its drafts."""
 
 
 class Draft(NamedTuple):
@@ -46,7 +44,7 @@ class Draft(NamedTuple):
     model: Any
     """For `celery._bridge.publishing.submission.like`."""
     ignored: bool
-    """Whether nobody wants the results."""
+    """Whether the result is ignored."""
     options: Mapping[str, Any]
     listed: bool
     """Whether the arguments are given as a list."""
@@ -80,7 +78,7 @@ def can_have_draft(app: Celery, options: Mapping[str, Any]) -> bool:
 def keep_draft(
     engine: CeleryEngine, app: Celery, task: Any, options: Mapping[str, Any], message: Message
 ) -> Draft:
-    """Make the draft of calls like the one that this message is of, and keep it."""
+    """Build and cache the draft for calls like the one that produced this message."""
     made = Draft(
         model_for(app, engine, message),
         message.ignore_result,
@@ -96,7 +94,7 @@ def keep_draft(
 
 
 def sources_of(app: Celery, name: str, task: Any, queue: str) -> tuple[Any, ...]:
-    """What a message is made from beside the options of its call."""
+    """The inputs of a message, apart from the options of its call."""
     amqp, conf, known = app.amqp, app.conf, app._tasks.get(name)
     return (
         task,

@@ -1,4 +1,4 @@
-"""Using an id once more: `replace` and `retry` give the id of a task to another one."""
+"""Reuse task ids: `replace` and `retry` pass a task's id on to another job."""
 
 from __future__ import annotations
 
@@ -16,8 +16,7 @@ __all__ = ["free_ids"]
 
 
 def free_ids(app: Celery, ids: Iterable[str]) -> frozenset[str]:
-    """See to it that these ids can be used once more: jobs that are finished are deleted. Gives
-    the ids of those that are not."""
+    """Delete the finished jobs that have these ids, and return the ids of the unfinished ones."""
     wanted = list(ids)
     if not wanted:
         return frozenset()

@@ -25,10 +25,10 @@ METHODS = ("publish", "_publish")
 
 
 def is_patched() -> bool:
-    """Whether anybody has replaced a method of ``kombu.Producer`` that publishes."""
+    """Whether a publishing method of ``kombu.Producer`` has been replaced."""
     methods = vars(messaging.Producer)
     for name in METHODS:
-        # By where its code is: a wrapper may bear the name and the module of what it wraps.
+        # Judge by the code's file: a wrapper may copy the name and module of the original.
         found = methods.get(name)
         if type(found) is not FunctionType or found.__code__.co_filename != _FILE:
             return True
@@ -56,7 +56,7 @@ def publish_patched(
         store(message)
 
     producer = messaging.Producer(LocalChannel(app, arrive), auto_declare=False)
-    # The engine has its own ways to try again: a producer's would connect to the broker.
+    # The engine retries by itself; a producer's retry would connect to the broker.
     producer.publish(
         (message.args, message.kwargs, {}),
         exchange=message.properties.get("exchange", ""),
@@ -72,7 +72,7 @@ _PLACE = frozenset({"exchange", "routing_key", "expiration", "declare", "deliver
 
 
 class LocalChannel:
-    """What a producer sees of a channel. Its connection is one of the app's, not opened."""
+    """The part of a channel that a producer uses. Its connection is never opened."""
 
     def __init__(self, app: Celery, arrive: Callable[[BrokerMessage], None]) -> None:
         self._app = app

@@ -1,8 +1,8 @@
-"""From the call of a task, or of a canvas, to jobs in the store.
+"""Publish a task or a canvas as jobs in the store.
 
-One call is one round trip, whatever comes after the task: all of a canvas is stored together, as
-one workflow (`taskmq_celery.graph`). Tasks that wait for nothing go through their own
-``apply_async``, which programs override and libraries patch; what it publishes is collected.
+A call takes one round trip: a whole canvas is stored as one workflow (`taskmq_celery.graph`). Tasks
+without dependencies go through their own ``apply_async``, which applications override and libraries
+patch, and their messages are collected.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ MEANT_FOR_US = frozenset(
 
 
 _collecting: ContextVar[Graph | None] = ContextVar("collecting", default=None)
-"""Where to put what is published in this thread, while a canvas is made into a graph."""
+"""Collects this thread's messages while a canvas is being compiled."""
 
 
 _in_messages: ContextVar[bool] = ContextVar("in_messages", default=False)
@@ -104,11 +104,11 @@ def as_messages() -> Iterator[None]:
 
 
 class Sent(NamedTuple):
-    """What the caller of a task gets to know."""
+    """The outcome of a publish, for the caller."""
 
     id: str
     ignored: bool
-    """Whether nobody wants the result."""
+    """Whether the result is ignored."""
     is_message: bool = False
     """Whether it waits in the broker, so that the engine has no record of it yet."""
 
@@ -161,7 +161,7 @@ def _travels_as_step(app: Celery, wire: Wire, options: Mapping[str, Any]) -> boo
 def _publish_like_others(
     app: Celery, name: str, args: Any, kwargs: Any, options: Mapping[str, Any]
 ) -> Sent | None:
-    """Store a task by the draft of its calls; ``None`` if it can have none."""
+    """Store a task from its draft; ``None`` if the call cannot have one."""
     own = dict(options)
     task_id, task, _ = own.pop("task_id"), own.pop("task_type"), own.pop("producer")
     if type(task_id) is not str:
@@ -219,10 +219,10 @@ def publish_canvas(
     options: dict[str, Any],
     used: Iterable[str] = (),
 ) -> dict[str, str]:
-    """Store the jobs of a canvas, all or none; gives new ids of tasks that took another one.
-    ``used`` are ids that may have been used before: the tasks run again.
+    """Store the jobs of a canvas atomically, and return the new ids of tasks whose ids were taken.
+    ``used`` are ids that may have been used before; those tasks run again.
 
-    Raises what `celery._bridge.publishing.submission.submit` raises; nothing was stored then.
+    Raises what `celery._bridge.publishing.submission.submit` raises, and then stores nothing.
     """
     with properly_configured():
         taken = free_ids(app, used)
@@ -242,9 +242,8 @@ def graph_of(
     taken: frozenset[str] = frozenset(),
     in_slices: bool = False,
 ) -> Graph:
-    """The jobs of a canvas. ``taken`` are ids of jobs that exist, which tasks of the canvas have
-    all the same. ``in_slices``: of a generator that takes its time, what there is is
-    stored from time to time."""
+    """Compile a canvas. ``taken`` are ids of existing jobs that its tasks reuse. With
+    ``in_slices``, jobs are stored in batches while a slow generator is still yielding."""
     options = dict(options or {})
     more = Inherited(
         args=tuple(args or ()),
@@ -279,7 +278,7 @@ def _start_of(app: Celery) -> Callable[..., str]:
     from celery.canvas import maybe_signature
 
     def start(graph: Graph, signature: Any, place: Place) -> str:
-        """Call the task as its user would: what it publishes goes into the graph."""
+        """Call the task's own ``apply_async``, and add its message to the graph."""
         task = maybe_signature(dict(signature), app=app)
         token = _collecting.set(graph)
         try:
@@ -307,8 +306,7 @@ def _store(
 
 
 def _policy_of(app: Celery, options: Mapping[str, Any]) -> Policy:
-    """How often, and after how long, a call with these options is stored again. It is asked for
-    only where the store cannot be reached."""
+    """The retry policy for a call with these options. It is read only during an outage."""
     said = {name: options.get(name) for name in ("ignore_result", "retry", "retry_policy")}
     return partial(_policy_with, app, said)
 
@@ -324,7 +322,8 @@ def _policy_with(app: Celery, options: Mapping[str, Any]) -> dict[str, Any] | No
 
 
 def arguments_of(args: Any, kwargs: Any) -> tuple[Any, Any]:
-    """Arguments of a task as they are sent. Raises ``TypeError`` if they are no list and dict."""
+    """Normalize a call's arguments. Raises ``TypeError`` unless they are a sequence and a
+    mapping."""
     args, kwargs = args or (), kwargs or {}
     if not isinstance(args, (list, tuple)):
         raise TypeError("task args must be a list or tuple")
@@ -343,13 +342,13 @@ def _message_behind(app: Celery, signature: Any, place: Place) -> Message:
     links = maybe_list(options.pop("link", None)) or []
     args = signature["args"]
     if signature.get("immutable"):
-        args = list(args)  # that is what Celery finds in the message of the task before
+        args = list(args)  # as Celery reads it from the previous task's message
     return _message(app, signature["task"], args, signature["kwargs"], options, links=links)
 
 
 @cache
 def _meant(header_options: frozenset[str]) -> frozenset[str]:
-    """The options that become no property of a message."""
+    """The options that do not become message properties."""
     return header_options | MEANT_FOR_US
 
 
@@ -379,7 +378,7 @@ def _message(
         errbacks=errbacks or None,
         chain=chain[::-1] if chain else None,
         **{
-            "argsrepr": "",  # made below, if anybody looks
+            "argsrepr": "",  # built below, if a receiver needs it
             "kwargsrepr": "",
             **{key: value for key, value in options.items() if key not in ("task_id", "chain")},
         },
@@ -436,8 +435,7 @@ def _message(
 
 
 def _is_unwanted(ignored: bool | None, task: Any) -> bool:
-    """Whether nobody wants the result: as the caller says, or else as the task does, if it is known
-    here."""
+    """Whether the result is ignored: by the call's option, or else by the registered task."""
     if ignored is None and task is not None:
         return bool(task.ignore_result)
     return bool(ignored)

@@ -1,7 +1,7 @@
 """Publish a finished task's follow-up messages through a kombu producer.
 
-There is nobody to see an error then, and the task is not run again for it: what was to follow
-would be lost. So a message that the broker refuses is sent again, a limited number of times.
+No caller can handle an error at that point, and the task does not run again, so the follow-up would
+be lost. A refused message is therefore retried a limited number of times.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ __all__ = ("policy_with", "publish_again", "resuming", "retry_publish", "unless_
 logger = logging.getLogger("celery.app.republishing")
 
 MOST = 3
-"""How often a message is sent again where its policy says: for ever. A worker has more to do."""
+"""The retry limit that replaces an unlimited policy, so that a worker is not blocked forever."""
 
 _callback_publish_retry: ContextVar[bool] = ContextVar("callback_publish_retry", default=False)
-"""Whether messages that are published here are to be sent again, one by one."""
+"""Whether each message published in this context is retried."""
 _attempt: ContextVar[tuple[Counter[Any], Counter[Any]] | None] = ContextVar("attempt", default=None)
 """By task id, the messages that all attempts have published, and those that this one has passed."""
 
@@ -61,13 +61,13 @@ def unless_published(task_id: Any, publish: Callable[[], Any]) -> Any:
 
 
 def policy_with(conf: Any, changes: Mapping[str, Any] | None) -> dict[str, Any]:
-    """``task_publish_retry_policy``, with the ``retry_policy`` of a call in front of it."""
+    """``task_publish_retry_policy``, overridden by a call's ``retry_policy``."""
     return {**(conf.task_publish_retry_policy or {}), **(changes or {})}
 
 
 def retry_publish(amqp: AMQP, publish: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-    """Call ``publish``; each message that it sends with ``app.amqp.send_task_message`` is sent
-    again while the broker refuses it. Gives what ``publish`` gives."""
+    """Call ``publish`` and return its result. Each message that it passes to
+    ``app.amqp.send_task_message`` is retried while the broker refuses it."""
     if amqp.app.conf.task_always_eager:
         return publish(*args, **kwargs)
     token = _callback_publish_retry.set(True)
@@ -80,9 +80,9 @@ def retry_publish(amqp: AMQP, publish: Callable[..., Any], *args: Any, **kwargs:
 def publish_again(
     amqp: AMQP, producer: Any, policy: Mapping[str, Any], body: Any, message: Mapping[str, Any]
 ) -> Any:
-    """Publish one message, again after errors of the connection, as ``policy`` says.
+    """Publish one message, retrying connection errors according to ``policy``.
 
-    Raises the last of these errors; any other at once.
+    Raises the last connection error, or any other error at once.
     """
     connection = producer.connection
     lost = tuple(connection.recoverable_connection_errors)

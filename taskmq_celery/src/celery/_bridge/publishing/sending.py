@@ -1,4 +1,4 @@
-"""Task messages through kombu, as Celery publishes them."""
+"""Publish task messages through kombu, as Celery does."""
 
 from __future__ import annotations
 
@@ -42,10 +42,10 @@ def send_task_message(
     exchange_type: str | None = None,
     **kwargs: Any,
 ) -> Any:
-    """Publish a message with a producer of kombu's, and tell the signals; gives what it gives.
+    """Publish a message with a kombu producer, send the signals, and return the producer's result.
 
-    Without ``queue``, exchange or routing key it goes to the default queue. A direct exchange is
-    left out: the message goes to its queue by name.
+    Without a queue, exchange or routing key it goes to the default queue. A direct exchange is
+    skipped, and the message goes to its queue by name.
     """
     conf = amqp.app.conf
     sent_headers, properties, body, sent_event = message
@@ -156,7 +156,7 @@ def _delivery_mode(queue: Any, given: Any, default: Any) -> Any:
 
 
 def _send_task_sent_signal(name: str, headers: Mapping[str, Any], body: Any) -> None:
-    """The signal that came before ``after_task_publish``."""
+    """Send ``task_sent``, the deprecated predecessor of ``after_task_publish``."""
     if isinstance(body, tuple):
         about = {"task_id": headers["id"], "args": body[0], "kwargs": body[1]}
         about.update(eta=headers["eta"], taskset=headers["group"])

@@ -24,10 +24,10 @@ def send_sent_events(app: Celery, messages: Sequence[Message], producer: Any = N
 
 
 def send_events(app: Celery, events: Sequence[dict[str, Any]], producer: Any = None) -> None:
-    """Send ``task-sent`` events, several in one message.
+    """Send several ``task-sent`` events in one message, with the caller's ``producer`` if given.
 
-    The tasks will run whatever becomes of the event: that it could not be sent is logged, and it
-    is kept, to be sent when one can be again. ``producer`` is the caller's, if there is one.
+    A failure does not affect the tasks. It is logged, and the events are buffered for the next
+    attempt.
     """
     if not carries_control(app.conf.broker_write_url):
         return

@@ -31,15 +31,15 @@ __all__ = ["LAST_CHANCE", "Policy", "like", "model_for", "submit", "submit_call"
 T = TypeVar("T")
 
 Policy = Callable[[], Mapping[str, Any] | None]
-"""Gives ``max_retries`` (``None``: no end) and ``interval_start``, ``interval_step``,
-``interval_max`` (seconds), or ``None``: it is tried once."""
+"""Returns ``max_retries`` (``None``: unlimited) and ``interval_start``, ``interval_step`` and
+``interval_max`` in seconds; or ``None`` for a single attempt."""
 RETRY_POLICY_KEYS = ("max_retries", "interval_start", "interval_step", "interval_max")
 LAST_CHANCE = "last_chance"
 """A policy's optional function that says, after the last retry, whether to try once more."""
 
 
 def once() -> None:
-    """The policy of those who try no more than once."""
+    """The policy for a single attempt."""
 
 
 def submit(app: Celery, graph: Graph, *, unfinished: bool = False, policy: Policy = once) -> None:
@@ -65,13 +65,13 @@ def submit(app: Celery, graph: Graph, *, unfinished: bool = False, policy: Polic
 
 
 def call_for(app: Celery, engine: taskmq.App, message: Message) -> taskmq.Call[Any]:
-    """The job for a message that nothing else belongs to."""
+    """The job for a message without predecessors or successors."""
     job = job_named(app, engine, message.task)
     return call_of(job, message, result_ttl=ttl_of(engine, message))
 
 
 def model_for(app: Celery, engine: taskmq.App, message: Message) -> taskmq.Call[Any]:
-    """The job for messages like this one, for `like`: without id and arguments."""
+    """A template for `like`: this message's job without its id and arguments."""
     call = call_for(app, engine, message)
     options = dataclasses.replace(call.with_, id=None)
     return engine.prepared(taskmq.Call(call.task, with_=options))
@@ -80,7 +80,7 @@ def model_for(app: Celery, engine: taskmq.App, message: Message) -> taskmq.Call[
 def like(
     model: taskmq.Call[Any], job_id: str, args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> taskmq.Call[Any]:
-    """One of the jobs that ``model`` stands for."""
+    """Fill a template with an id and arguments."""
     return msgspec.structs.replace(model, id=job_id, args=tuple(args), kwargs=kwargs)
 
 
@@ -91,9 +91,9 @@ def submit_call(engine: CeleryEngine, call: taskmq.Call[Any], policy: Policy = o
         try:
             created = store().created
         except TransportUnavailable as error:
-            # Whether it is new says nothing then: the first time may have stored it.
+            # After a retry, "not new" proves nothing: the first attempt may have stored it.
             _again(store, error, policy)
-        except IdempotencyConflict:  # somebody else has stored it, whatever the arguments were
+        except IdempotencyConflict:  # another producer has stored it, possibly with other arguments
             if not call.with_.key:
                 raise
         else:
@@ -102,8 +102,8 @@ def submit_call(engine: CeleryEngine, call: taskmq.Call[Any], policy: Policy = o
 
 
 def _submit_anew(engine: taskmq.App, call: taskmq.Call[Any]) -> None:
-    """A caller uses an id of its own once more. Celery runs the task again, and so do we: in
-    place of a job that is finished, and beside one that is not."""
+    """Handle a reused task id. As in Celery the task runs again: it replaces a finished job, and
+    runs beside an unfinished one."""
     store, given = engine.transport, str(call.id or call.with_.id)
     (record,) = store.get([given])
     if record is None or record.state in TERMINAL:
@@ -115,7 +115,7 @@ def _submit_anew(engine: taskmq.App, call: taskmq.Call[Any]) -> None:
 
 
 def _again(store: Callable[[], T], error: TransportUnavailable, policy: Policy) -> T:
-    """After a first ``error``. Raises the last one."""
+    """Retry after a first ``error``. Raises the last error."""
     said = policy()
     if said is None:
         raise error

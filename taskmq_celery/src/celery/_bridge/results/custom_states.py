@@ -1,7 +1,7 @@
 """Store custom task states and saved groups in the engine's store.
 
-A note is a document of the store with the time at which it was written; those that are older than
-results are kept are deleted in passing, when others are written.
+Each is a document with the time at which it was written. Writes periodically delete the documents
+that are older than ``result_expires``.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ CANVAS, PROGRESS = "celery.canvas", "celery.progress"
 LIFETIMES = {CANVAS: 30 * 86_400.0, PROGRESS: 60.0}
 """Seconds, for the kinds that do not follow ``result_expires``."""
 SWEEP_EVERY = 500
-"""Writes between two looks for old notes, in one process."""
+"""The number of writes in one process between two sweeps."""
 
 Payload = TypeVar("Payload", bound=str | bytes)
 
@@ -64,7 +64,7 @@ def _oldest(app: Celery, kind: str) -> float:
 
 
 def read(app: Celery, kind: str, name: str) -> str | bytes | None:
-    """What was written last under a name; ``None`` for nothing, or something too old."""
+    """The last payload written under a name; ``None`` if it is missing or has expired."""
     return read_many(app, kind, [name]).get(name)
 
 
@@ -87,7 +87,7 @@ def write(app: Celery, kind: str, name: str, payload: str | bytes) -> None:
 
 
 def delete(app: Celery, kind: str, *names: str) -> list[str]:
-    """Delete notes. Returns the names that this call, and no other, has deleted."""
+    """Delete documents. Returns the names that this call, and no other, has deleted."""
     with translated():
         transport = engine_for(app).transport
         return [each.name for each in remove(transport, transport.documents(kind, names))]
@@ -120,7 +120,7 @@ def update(app: Celery, kind: str, name: str, edit: Callable[[bytes | None], Pay
 
 
 def sweep(app: Celery, kind: str) -> int:
-    """Delete what is too old; how much that was."""
+    """Delete expired documents and return their number."""
     oldest = _oldest(app, kind)
     with translated():
         transport = engine_for(app).transport

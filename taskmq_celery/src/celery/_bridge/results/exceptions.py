@@ -19,9 +19,9 @@ __all__ = ["class_named", "rebuild_exception"]
 
 
 def rebuild_exception(failure: Failure) -> BaseException:
-    """The exception that a failure tells of, of its own class where that is imported here.
+    """Rebuild the exception of a stored failure.
 
-    Otherwise it is of a class of the same name, made here.
+    If its class is not imported in this process, a new class of the same name is used.
     """
     if failure.type == "taskmq.errors.EncodeError":
         return EncodeError(failure.message)
@@ -39,12 +39,12 @@ def rebuild_exception(failure: Failure) -> BaseException:
 def _made(kind: type[BaseException], arguments: tuple[Any, ...]) -> BaseException | None:
     try:
         return kind(*arguments)
-    except Exception:  # its constructor wants something else
+    except Exception:  # its constructor takes other arguments
         return None
 
 
 def class_named(path: str) -> type[BaseException]:
-    """An exception class by its path. Only imported modules are looked into."""
+    """Find an exception class by its path, without importing anything."""
     parts = path.split(".")
     for cut in range(len(parts) - 1, 0, -1):
         module = sys.modules.get(".".join(parts[:cut]))
@@ -59,7 +59,7 @@ def class_named(path: str) -> type[BaseException]:
 
 
 def _attribute(module: Any, names: list[str]) -> Any:
-    """What is found without running anything: no descriptor, no ``__getattr__``."""
+    """Look up nested classes without running descriptors or ``__getattr__``."""
     found: Any = module
     for name in names:
         found = vars(found).get(name) if hasattr(found, "__dict__") else None

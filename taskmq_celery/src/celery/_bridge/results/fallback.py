@@ -43,7 +43,7 @@ PAGE = 500
 
 
 class Schedule:
-    """Says when a waiting caller should look again: after a second at first, then less often."""
+    """Schedules a waiting caller's lookups: after a second at first, then less often."""
 
     def __init__(self) -> None:
         self._started_at = time.monotonic()
@@ -58,7 +58,7 @@ class Schedule:
 
 
 def lookup_interval(app: Celery) -> float:
-    """Least seconds between two lookups of a task. On Redis, Celery makes no such round trip."""
+    """The minimum seconds between two lookups of a task. On Redis, Celery makes none."""
     try:
         return MIN_INTERVAL if is_redis(app.conf) else 0.0
     except ConfigError:

@@ -46,7 +46,7 @@ PENDING, STARTED, RETRY = "PENDING", "STARTED", "RETRY"
 SUCCESS, FAILURE, REVOKED = "SUCCESS", "FAILURE", "REVOKED"
 
 REJECT_TYPE = "celery.exceptions.Reject"
-"""What "failed" where a task gave itself back."""
+"""The failure type that is stored when a task requeues itself."""
 
 LOST = frozenset(TERMINAL) - {JobState.SUCCEEDED}
 MAX_ANCESTORS = 10_000
@@ -111,10 +111,12 @@ def _revoked(state: JobState) -> dict[str, Any]:
 
 
 def _skipped(app: Celery, engine: CeleryEngine, record: JobRecord) -> dict[str, Any]:
-    """As Celery does: a task behind one that failed has its error, a task behind a group that
-    failed has a `ChordError`, and one that was replaced has that of its replacement. Behind a group
-    that never started, it is the error of the task before the group. Behind one that was ignored
-    nothing comes any more, nor an error."""
+    """The metadata of a skipped job, as in Celery.
+
+    A task after a failed task has that error, a task after a failed group has a `ChordError`, and a
+    replaced task has its replacement's error. After a group that never started, it has the error of
+    the task before the group. After an ignored task it stays pending.
+    """
     current: JobRecord | None = record
     for _ in range(MAX_ANCESTORS):
         if current is None or current.state is not JobState.SKIPPED:
@@ -143,7 +145,7 @@ def _skipped(app: Celery, engine: CeleryEngine, record: JobRecord) -> dict[str, 
 
 
 def _failed_before_group(engine: CeleryEngine, record: JobRecord) -> JobRecord | None:
-    """The job that kept the group which it waits for from starting, if one did."""
+    """The job that prevented the preceding group from starting, if any."""
     envelope = envelope_of(record)
     above = None if envelope is None else envelope.headers.get(ABOVE)
     return next(iter(_failures_first(engine.transport.get([above]))), None) if above else None
@@ -157,7 +159,8 @@ def envelope_of(record: JobRecord) -> Envelope | None:
 
 
 def _lost(engine: CeleryEngine, record: JobRecord) -> tuple[int, list[JobRecord]]:
-    """How it waits for a group, if it does; and the jobs that kept it from running, by guilt."""
+    """How the job waits for a group, if it does, and the jobs that blocked it, root causes
+    first."""
     joins, names = 0, []
     if record.delegated_to is not None:
         names = [record.delegated_to]
@@ -169,14 +172,14 @@ def _lost(engine: CeleryEngine, record: JobRecord) -> tuple[int, list[JobRecord]
         names = [one.job for one in envelope.after]
     lost = _failures_first(engine.transport.get(names))
     if joins and not lost and record.workflow is not None:
-        # One that was added to the group later: nothing but the workflow tells of it.
+        # It was added to the group later, so only the workflow lists it.
         wanted = JobFilter(workflow=record.workflow, states=(JobState.FAILED,), limit=1)
         lost = engine.transport.find(wanted)
     return joins, lost
 
 
 def _failures_first(records: Sequence[JobRecord | None]) -> list[JobRecord]:
-    """Those that did not succeed: first the ones that failed themselves, the earliest first."""
+    """The jobs that did not succeed. Those that failed themselves come first, earliest first."""
     lost = [one for one in records if one is not None and one.state in LOST]
     return sorted(
         lost, key=lambda one: (one.state is not JobState.FAILED, one.finished_at or math.inf)
@@ -195,7 +198,7 @@ def _upstream_error(
             break
         if culprit.task == COLLECT or waits == SPREAD:
             is_spread = waits == SPREAD and culprit.task != COLLECT
-            culprit = behind[0]  # that one hands on what others give, or did not start for others
+            culprit = behind[0]  # that job only forwards results, or was skipped itself
             continue
         first = _start_of(engine, culprit)
         if first is None:
@@ -213,8 +216,8 @@ def _upstream_error(
 
 
 def _start_of(engine: CeleryEngine, record: JobRecord) -> JobRecord | None:
-    """Of the end of a chain in a header that did not start because of a group before that header,
-    the task at its begin."""
+    """The first task of a chain in a header, given its last, if an earlier group blocked the
+    header."""
     for _ in range(MAX_ANCESTORS):
         joins, lost = _lost(engine, record)
         if joins == SPREAD:
@@ -238,8 +241,8 @@ def _never_started(engine: CeleryEngine, record: JobRecord) -> bool:
 
 
 def upstream_error(app: Celery, jobs: Sequence[str], joins: int) -> BaseException | None:
-    """The error of a task behind a group of which these jobs are lost; ``None`` where none has
-    failed, since they were ignored."""
+    """The error for a task after a group that lost these jobs; ``None`` if all were merely
+    ignored."""
     with translated():
         engine = engine_for(app)
         lost = _failures_first(engine.transport.get(jobs))

@@ -67,8 +67,8 @@ def _found(app: Celery, task_id: Any) -> JobRecord | None:
 
 
 def records_of(app: Celery, task_ids: Sequence[Any]) -> Sequence[JobRecord | None]:
-    """The engine's records, for whoever can do without: programs read results of brokers that are
-    away, or that the engine does not have."""
+    """The engine's records, where they are optional: an application may read results while the
+    broker is unavailable, or with a broker that the engine does not support."""
     nothing = [None] * len(task_ids)
     if not all(isinstance(each, str) for each in task_ids):
         return nothing
@@ -83,7 +83,7 @@ def records_of(app: Celery, task_ids: Sequence[Any]) -> Sequence[JobRecord | Non
 
 
 def forget(app: Celery, task_id: str) -> None:
-    """Delete a finished task and its result, whatever it was."""
+    """Delete a finished task and its result, in any final state."""
     with translated():
         transport = engine_for(app).transport
         if not transport.forget([task_id]):

@@ -71,10 +71,10 @@ def wait_many(
     on_interval: Callable[[], Any] | None = None,
     told: Callable[[str], dict[str, Any]],
 ) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Ids and records of tasks, as they end. Raises `celery.exceptions.TimeoutError`.
+    """Yield the ids and records of tasks as they finish. Raises `celery.exceptions.TimeoutError`.
 
-    It wakes when a job ends; one round trip looks at all that are left. ``told`` gives what a
-    program has said of a task: of one that is ignored the engine has nothing to tell.
+    It wakes when a job ends, and checks all remaining tasks in one round trip. ``told`` returns the
+    state that the application stored for a task, since the engine has none for an ignored one.
     """
     left = list(dict.fromkeys(task_ids))
     deadline = None if timeout is None else time.monotonic() + timeout
