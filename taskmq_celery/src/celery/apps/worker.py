@@ -172,11 +172,15 @@ class Worker(WorkController):
         """Install the signal handlers. Applications replace the ``install_*`` functions."""
         if IS_macOS:
             self.macOS_proxy_detection_workaround()
+        installers: list[Callable[[Worker], None]] = [
+            install_worker_int_handler,
+            install_worker_term_handler,
+            install_worker_term_hard_handler,
+        ]
         if not isatty(sys.__stdout__):  # closing a terminal must not restart the worker
-            install_worker_restart_handler(worker)
-        install_worker_term_handler(worker)
-        install_worker_term_hard_handler(worker)
-        install_worker_int_handler(worker)
+            installers.append(install_worker_restart_handler)
+        for install in installers:
+            install(worker)
         install_cry_handler()
         install_rdb_handler()
 
