@@ -76,7 +76,8 @@ def _signal(processes: Collection[Process], number: int) -> set[Process]:
     table = list(_process_table())
     alive = [entry for entry in table if entry.process in processes]
     targets = {entry.process for entry in alive} | _descendants(alive, table)
-    for process in targets:
+    # Parents first: a shell that sees its command die may exit before its own signal arrives.
+    for process in sorted(targets, key=lambda target: (target.start_time, target.pid)):
         with contextlib.suppress(OSError):  # it has exited, or belongs to another user
             os.kill(process.pid, number)
     return targets
