@@ -164,7 +164,7 @@ def test_what_runs_for_too_long_after_sigterm_runs_elsewhere_at_once(ground: Gro
     assert time.monotonic() - began < 10.0  # its lease has 50 s to go
     (ground.folder / "a-may-end").touch()
     out, _ = first.communicate(timeout=PATIENCE)
-    assert "1 cut short" in out
+    assert "1 interrupted" in out
     assert second.poll() is None
     assert job.get(PATIENCE) == "a"
     assert (job.record.reclaims, job.record.attempt) == (0, 1)

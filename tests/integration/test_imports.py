@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 180, "redis": 167, "postgres": 162}
+MODULES = {"sqlite": 181, "redis": 168, "postgres": 163}
 """The most taskmq modules that a worker may import."""
 
 

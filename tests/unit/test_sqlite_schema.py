@@ -106,7 +106,7 @@ def test_history_keeps_the_newest_twenty_and_short_details() -> None:
     row = a_row(JobState.RUNNING)
     for attempt in range(25):
         row.attempt = attempt
-        row.note(Event.RETRY, NOW, "x" * 600)
+        row.add_history(Event.RETRY, NOW, "x" * 600)
     assert row.history is not None
     assert row.history.count('"event"') == 20
     assert row.history.startswith('[{"at":1000.0,"event":"retry","attempt":5,')
