@@ -30,62 +30,65 @@ Rules that all stores follow:
   end after a reclaim, or now if that is earlier; unchanged by `Release`. A job is reservable from
   ``visible_at`` on, expired from ``expires_at`` on, and a lease is over from ``lease_until`` on:
   each instant included.
-* *Maintenance.* It reclaims expired leases first and drops expired jobs then. Jobs that
-  expire in one step, or are revoked in one call, all end so, although one may wait for another.
+* *Maintenance.* It first reclaims expired leases, then drops expired jobs. Jobs that expire in one
+  step all become EXPIRED, and jobs revoked in one call all become REVOKED, even if one depends on
+  another.
 * *Stopping.* A running job that was revoked never goes back to its queue: a retry, nack, defer,
   release or reclaim makes it REVOKED. A success stays a success.
-* *Repeating.* A settlement of the kind that took effect, with its token, is ``REPEATED`` until
-  the job is reserved again; another kind is ``LEASE_LOST``, as is any for a deleted job. Tokens
-  of a job are never used twice, not after a replay either.
+* *Repeating.* Repeating the settlement that took effect, with the same token, returns ``REPEATED``
+  until the job is reserved again. Another kind returns ``LEASE_LOST``, as does any settlement of a
+  deleted job. A job's tokens are never reused, even after a replay.
 * *Parking.* ``parked_reason`` and ``parked_at`` stay from the first park until the delivery ends
   in any other way than a further park, or the job ends.
-* *Failure.* ``JobRecord.failure`` is that of the last attempt that reported one; a success and a
-  replay clear it; a dead letter that nobody reported (worker_lost, parked too long) leaves it.
-* *History.* One entry each for a retry, nack, reclaim, death and replay; ``event`` is the value of
-  the `taskmq.states.Event`, ``attempt`` the one that ended, ``detail`` a description (the
-  reason, for a death). A nack or reclaim that reaches the limit is entered only as ``dead``;
-  one that ends a job asked to stop is not entered, nor is any other revocation or expiry.
-* *Dependencies.* ``pending`` counts distinct jobs. A job whose dependency has failed already is
-  stored SKIPPED. A dependency that is unknown is refused (`UnknownDependency`). Deleting a job
-  that others wait for (`purge`) skips them. What dependencies hand over belongs to the dependent:
-  it outlives them and any retention, until the dependent succeeded or is deleted, so that it is
-  there for a reclaim, a replay, and a dependent that waits again. After a replay, one waits again
-  only if none of its other dependencies is lost.
-* *Conditions.* `Envelope.run_if` says when a job with dependencies runs. It decides when the last
-  of them has ended; with ``succeeded``, at the first one that is lost. A replayed dead letter is
-  awaited again by waiting dependents, and by those that were skipped because of it.
-* *Failing fast.* Where a job with ``Envelope.fail_fast`` becomes FAILED or EXPIRED, all others of
-  its workflow are revoked in the same step (``revoked_by`` ``workflow``), except those whose
-  ``run_if`` is not ``succeeded``. Those that wait for it are SKIPPED.
+* *Failure.* ``JobRecord.failure`` comes from the last attempt that reported one. A success or a
+  replay clears it. A dead letter that the store creates (worker_lost, parked too long) leaves it
+  unchanged.
+* *History.* Each retry, nack, reclaim, dead-lettering and replay adds one entry. ``event`` is the
+  value of the `taskmq.states.Event`, ``attempt`` is the attempt that ended, and ``detail`` is a
+  description (the reason, for a dead letter). A nack or reclaim that reaches the limit is recorded
+  only as ``dead``. Revocations and expiries are not recorded, nor is a nack or reclaim that ends a
+  revoked job.
+* *Dependencies.* ``pending`` counts distinct jobs. A job whose dependency has already failed is
+  stored SKIPPED. An unknown dependency is refused (`UnknownDependency`). Deleting a job (`purge`)
+  skips its dependents. The results of dependencies belong to the dependent: regardless of their
+  jobs' retention, they are kept until the dependent succeeds or is deleted, so they survive a
+  reclaim, a replay and waiting again. After a replay, a skipped dependent waits again only if none
+  of its other dependencies is lost (has ended without success).
+* *Conditions.* `Envelope.run_if` says when a job with dependencies runs. It is evaluated when the
+  last dependency has ended or, for ``succeeded``, as soon as one is lost. When a dead letter is
+  replayed, its waiting dependents and those skipped because of it wait for it again.
+* *Failing fast.* When a job with ``Envelope.fail_fast`` becomes FAILED or EXPIRED, the other jobs
+  of its workflow are revoked in the same step (``revoked_by`` is ``workflow``), except those whose
+  ``run_if`` is not ``succeeded``. Its dependents are SKIPPED.
 * *Spawning.* The jobs of `Ack.spawn` and `Delegate.jobs` are stored as by an enqueue, before the
-  job itself ends, whatever the capacity of their queue; an id that is stored already stays as it
-  is.
-* *Delegating.* A job that delegates is WAITING for one job, as if it depended on it, without an
-  expiry. If that succeeds, it has succeeded with the same result, and does not run; if that is
-  lost, or not there, it is SKIPPED, and waits again if that is replayed. Asked to stop, it is
-  REVOKED and nothing is stored. What the other one spawns is awaited by those that wait for this
-  one (and not by this one itself), through any number of jobs that have delegated.
-* *Keys.* A key stands for its job for ``key_ttl`` seconds from the enqueue, whatever becomes of
-  the job; only `purge` frees keys early. What counts as the same is `taskmq.envelope.fingerprint`.
-* *Limits.* A job that one of its limits keeps from running is held, in its state: it spends no
-  delivery, and whatever is not under that limit is reserved in the same exchange. What counts for
-  a concurrency limit are leases; for a rate, reservations, less those released. Whoever follows
-  (by priority, turn and place) does so in the step that makes room, in every queue where jobs are
-  held. `Envelope.limits` are asked in order; a job that one refuses takes nothing from another.
-* *Pauses.* A paused queue is like one whose quota is 0: nothing of it is reserved, and it leaves
-  nothing waiting. All else goes on: jobs are stored, settled, extended, revoked, reclaimed and
-  expire.
-* *Pausing workflows.* From the step that pauses one, none of its jobs is reserved, whenever and by
-  whomever they are stored: those that are ready are held, as if behind a limit, once they are
-  about to be reserved, and until then count as ready. What leases them goes on. The step that ends
-  the pause gives them their places back. A pause is forgotten with the last job of its workflow.
-* *Fairness.* In a queue and priority with an `Envelope.fair`, jobs are reserved by start-time fair
-  queueing over its keys; those without one are a key of their own, and those that were there
-  before the first come first. A job that moves to the end gets a new turn of its key; one that
-  never ran costs its key nothing.
-* *Replacing.* A replacement envelope brings its task, queue, priority, expiry, ack policy,
-  ceiling, limits and result settings (in another queue or priority it has no turn); id, key,
-  dependencies and visibility stay as they are.
+  job itself ends and regardless of queue capacity. An id that is already stored is left unchanged.
+* *Delegating.* A job that delegates is WAITING for its replacement, as for a dependency, and does
+  not expire. If the replacement succeeds, the job succeeds with the same result without running
+  again. If the replacement is lost or unknown, the job is SKIPPED, and waits again if the
+  replacement is replayed. A job that was asked to stop is REVOKED instead, and no new job is
+  stored. Jobs that the replacement spawns are awaited by the job's dependents (not by the job
+  itself), through any depth of delegation.
+* *Keys.* An idempotency key maps to its job for ``key_ttl`` seconds from the enqueue, whatever
+  happens to the job; only `purge` frees keys early. `taskmq.envelope.fingerprint` defines which
+  calls are the same.
+* *Limits.* A job that one of its limits blocks is held without changing state. It uses no delivery,
+  and jobs that are not under that limit are reserved in the same exchange. A concurrency limit
+  counts leases; a rate limit counts reservations minus releases. The step that frees capacity also
+  unblocks the next job (by priority, turn and place) in every queue where jobs are held.
+  `Envelope.limits` are checked in order; a job that one limit blocks uses none of the others.
+* *Pauses.* A paused queue acts as if its quota were 0: none of its jobs is reserved or reported as
+  waiting. Its jobs are still stored, settled, extended, revoked, reclaimed and expired.
+* *Pausing workflows.* Once a workflow is paused, none of its jobs is reserved, including jobs
+  stored later. A ready job counts as ready until it is next to be reserved, and is then held as if
+  by a limit. Running jobs continue. Resuming gives the held jobs their places back in the same
+  step. A pause is deleted with the last job of its workflow.
+* *Fairness.* In a queue and priority that has a job with `Envelope.fair`, jobs are reserved by
+  start-time fair queueing over the keys. Jobs without a key share one implicit key, and jobs stored
+  before the first keyed job come first. A job that moves to the end gets a new turn of its key. A
+  key is not charged for a job that never ran.
+* *Replacing.* A replacement envelope sets the job's task, queue, priority, expiry, ack policy,
+  ``max_deliveries``, limits and result settings. In another queue or priority the job loses its
+  turn. Its id, key, dependencies and visibility are unchanged.
 """
 
 from __future__ import annotations
@@ -218,7 +221,7 @@ class Listener(Protocol):
     """
 
     def clear(self) -> None:
-        """Forget what was signalled so far."""
+        """Discard the signals received so far."""
 
     def wait(self, timeout: float | None) -> bool:
         """Block until something may have changed (true) or ``timeout`` seconds passed (false)."""
@@ -231,7 +234,7 @@ class Listener(Protocol):
         """
 
     def wake(self) -> None:
-        """End a wait, now or the next one. Safe from any thread and from a signal handler."""
+        """End the current or next wait. Safe from any thread and from a signal handler."""
 
     def close(self) -> None: ...
 
@@ -300,7 +303,7 @@ class Reserver(Protocol):
         """The outcomes of an exchange without a reservation."""
 
     def extend(self, deliveries: Sequence[Delivery], lease: float) -> list[LeaseStatus]:
-        """Let each lease end ``lease`` seconds from now, where it is still current."""
+        """Set each lease that is still current to expire ``lease`` seconds from now."""
 
     def check(self, deliveries: Sequence[Delivery]) -> list[LeaseStatus]:
         """Return the status that `extend` would, without extending. Read-only."""
@@ -332,15 +335,15 @@ class JobStore(Protocol):
         """
 
     def forget(self, job_ids: Sequence[str]) -> int:
-        """Delete finished jobs (not dead letters) with their results; how many there were."""
+        """Delete finished jobs (not dead letters) with their results. Return the count."""
 
     def stats(self, queues: Sequence[str] | None = None) -> list[QueueStats]:
         """Depths, by queue name. ``None``: every queue with a job that is unfinished or dead."""
 
     def purge(self, queue: str) -> int:
-        """Delete what waits in a queue (ready, delayed, parked) and free its keys; how many
-        there were. Running jobs and those that wait for dependencies stay, except that jobs
-        which wait for a deleted one are skipped."""
+        """Delete a queue's ready, delayed and parked jobs, free their keys, and return the count.
+        Running jobs and jobs that wait for dependencies stay, but the dependents of a deleted job
+        are skipped."""
 
 
 @runtime_checkable
@@ -349,8 +352,8 @@ class DeadLetters(Protocol):
         """Queue dead letters again under their own id: attempt 1, counters 0, history kept.
 
         ``envelopes`` replaces the envelope of some, and with it queue, priority and expiry (edit
-        and replay). False for an id that is
-        no dead letter. Dependents that were skipped because of it wait again.
+        and replay). Returns false for an id that is not a dead letter. Dependents that were
+        skipped because of a replayed job wait again.
         """
 
     def bury(self, job_ids: Sequence[str]) -> int:
@@ -383,7 +386,7 @@ class WorkerRegistry(Protocol):
         `maintain` drops those that have been silent for a day."""
 
     def unpark(self, tasks: Sequence[str]) -> int:
-        """Make parked jobs of these tasks visible at once; how many there were."""
+        """Make parked jobs of these tasks visible at once. Return the count."""
 
 
 @runtime_checkable
@@ -457,8 +460,8 @@ class Transport(
     def capabilities(self) -> Capabilities: ...
 
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
-        """Maintenance, at most ``limit`` jobs of each kind: take back ended leases, drop
-        expired jobs, dead-letter jobs parked for too long, delete what is past its retention,
+        """Maintenance, at most ``limit`` jobs of each kind: reclaim expired leases, drop
+        expired jobs, dead-letter jobs parked for too long, delete jobs past their retention,
         drop the entries of workers that were silent for a day.
         Any process may call it at any time, several at once too."""
 
@@ -470,7 +473,7 @@ def known_capabilities(transport: Transport) -> Capabilities:
     """The capabilities without a connection to the store, for callers that must not block.
 
     A transport that has to ask its server offers an optional attribute of this name. Until it has
-    asked, that may promise too much; `Producer.enqueue` then refuses what it cannot do.
+    asked, the value may be too optimistic; `Producer.enqueue` then refuses unsupported jobs.
     """
     return getattr(transport, "known_capabilities", None) or transport.capabilities
 
@@ -482,7 +485,7 @@ ReopenSpec = tuple[str, Any]
 def reopen_specs(transport: object) -> list[ReopenSpec]:
     """How another process opens the stores that hold this transport's leases.
 
-    A transport says so with an optional method of this name. Without it the list is empty.
+    A transport provides them with an optional method of this name. Without it the list is empty.
     """
     specs = getattr(transport, "reopen_specs", None)
     return [] if specs is None else list(specs())

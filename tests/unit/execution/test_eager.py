@@ -217,8 +217,8 @@ def test_a_leap_moves_both_hands_and_never_back() -> None:
     inner = FakeClock()
     clock = SkippingClock(inner)
     now, monotonic = clock.now(), clock.monotonic()
-    clock.leap_to(now + 5)
-    clock.leap_to(now + 1)
+    clock.skip_to(now + 5)
+    clock.skip_to(now + 1)
     assert (clock.now() - now, clock.monotonic() - monotonic) == (5, 5)
     inner.advance(1)
     assert clock.now() - now == 6

@@ -45,7 +45,7 @@ def collect(results: list[Any], **_from_middleware: Any) -> list[Any]:
 def map_items(
     items: Sequence[Any], task: str, options: dict[str, Any], **_from_middleware: Any
 ) -> Any:
-    """Replaces itself by a job of a task for each item; gives the list of their results."""
+    """Replace this job with one ``task`` job per item; its result is the list of their results."""
     context = current_task()
     app, workflow = context.app, context.envelope.workflow or context.id
     mapped = app.tasks[task]
@@ -55,8 +55,8 @@ def map_items(
         )
     calls: list[Call[Any]] = []
     ids = sorted(new_id() for _ in items)
-    for item, own in zip(items, ids, strict=True):
-        job_id = child_id(context.id, own)
+    for item, item_id in zip(items, ids, strict=True):
+        job_id = child_id(context.id, item_id)
         call = mapped.call(item)
         call = call.options(**options) if options else call
         calls.append(replace(call, workflow=workflow, feeds=True, id=job_id))

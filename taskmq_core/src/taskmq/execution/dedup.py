@@ -47,14 +47,14 @@ class LeaseOwner(Protocol):
 
 
 class Running(Protocol):
-    """A job that runs."""
+    """A running job."""
 
     @property
     def delivery(self) -> Delivery: ...
 
 
 class Ended(Protocol):
-    """How a run ended: as much of a `taskmq.execution.executor.Outcome` as is needed here."""
+    """The part of a `taskmq.execution.executor.Outcome` that deduplication needs."""
 
     @property
     def settlement(self) -> Settlement: ...
@@ -64,13 +64,14 @@ class Ended(Protocol):
 
 
 def skipped(envelope: Envelope) -> Payload:
-    """The result of a job that did not run since another one did the work."""
+    """The result of a job that was skipped as a duplicate."""
     return Payload(SKIPPED, msgspec.json.encode({"dedup": envelope.dedup}))
 
 
 class Dedup:
-    """Claims of the jobs of one app. Only jobs with a key cost anything: a call to the store before
-    and another one after each run. Safe to use from several threads.
+    """The dedup claims of one app's jobs. Thread-safe.
+
+    Only jobs with a key have a cost: one call to the store before each run, and one after.
 
     ``hold`` is how long a claim lasts without being renewed, in seconds.
     """
@@ -116,7 +117,7 @@ class Dedup:
         return close_and_notify
 
     def renew(self, running: Mapping[str, Running]) -> None:
-        """Keep the claims of what runs. A job leaves ``running`` before it is closed."""
+        """Renew the claims of running jobs. A job leaves ``running`` before its claim is closed."""
         for job in list(running.values()):
             envelope = _load(job.delivery)
             if envelope is None:
@@ -161,7 +162,7 @@ class Dedup:
 
 
 def _is_final(settlement: Settlement, envelope: Envelope) -> bool:
-    """Whether the job ends so, without a success."""
+    """Whether the settlement ends the job without success."""
     if isinstance(settlement, Nack):  # the store dead-letters it at max_deliveries
         reclaims = settlement.delivery.reclaims + 1
         return envelope.ack == "on_receipt" or reclaims >= envelope.max_deliveries
@@ -173,7 +174,7 @@ def _name(envelope: Envelope) -> str:
 
 
 def _load(delivery: Delivery) -> Envelope | None:
-    """The envelope of a job with a key."""
+    """The envelope of a job with a dedup key, otherwise ``None``."""
     if KEY_MARKER not in delivery.envelope:
         return None
     try:

@@ -39,7 +39,7 @@ class SkippingClock:
     def monotonic(self) -> float:
         return self._clock.monotonic() + self._ahead
 
-    def leap_to(self, at: float) -> None:
+    def skip_to(self, at: float) -> None:
         """Skip ahead to ``at``, if that is in the future."""
         self._ahead += max(0.0, at - self.now())
 
@@ -55,7 +55,7 @@ class _Failures(Middleware, threading.local):
 
 
 class EagerRunner:
-    """Runs whatever is in the store until nothing is left, delayed jobs included.
+    """Runs all jobs in the store, including delayed ones.
 
     Every thread that submits runs jobs, its own and those of others.
     """
@@ -73,7 +73,7 @@ class EagerRunner:
                 app.add_middleware(self._failures)
 
     def open(self) -> Transport:
-        """A private memory transport on the leaping clock."""
+        """A private memory transport on the skipping clock."""
         return open_transport("memory://", clock=self._clock)
 
     def run(self, transport: Transport) -> None:
@@ -96,7 +96,7 @@ class EagerRunner:
             raise error
 
     def finish(self, transport: Transport, job_id: str) -> None:
-        """Run until that job is finished or nothing is left: a task waits for another's result."""
+        """Run jobs until this one finishes or none is left, for a task that awaits a result."""
         while self._unfinished(transport, job_id) and self._step(transport):
             pass
 
@@ -105,16 +105,16 @@ class EagerRunner:
         return record is not None and record.state not in TERMINAL
 
     def _step(self, transport: Transport) -> bool:
-        """Run one job, or jump to when there is one; whether there was any."""
+        """Run one job, or skip ahead to the next due one. Returns false if there is none."""
         queues = {stats.queue: 1 for stats in transport.stats()}
-        wanted = Reservation(queues=queues, worker="eager", lease=LEASE, limit=1)
-        exchange = transport.exchange((), wanted)
+        reservation = Reservation(queues=queues, worker="eager", lease=LEASE, limit=1)
+        exchange = transport.exchange((), reservation)
         for delivery in exchange.deliveries:
             transport.settle([self._executor.execute(delivery).settlement])
         if exchange.deliveries:
             return True
         unfinished = any(s.delayed > s.parked for s in transport.stats())
         if unfinished and exchange.next_due_at is not None:
-            self._clock.leap_to(exchange.next_due_at)
+            self._clock.skip_to(exchange.next_due_at)
             return True
         return False

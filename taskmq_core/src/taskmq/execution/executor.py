@@ -82,6 +82,8 @@ UNRUNNABLE: dict[str, Exception] = {
     "arguments_do_not_fit": TypeError("its arguments fit the task of no worker here"),
 }
 """The reasons for parking a job, and the failure that is stored if it stays parked too long."""
+MIN_PARK_DELAY, MAX_PARK_DELAY = 1.0, 30.0
+PARK_DELAY_DIVISOR = 10
 
 
 class Outcome(msgspec.Struct, frozen=True, gc=False):
@@ -117,13 +119,13 @@ class Interrupter(Protocol):
 class Executor:
     """Runs deliveries of one app on behalf of one worker. Safe to use from several threads.
 
-    `execute` is `admit` and then `run`. Where an event loop runs already, the task of an attempt
-    that is ``async def`` is awaited there, with `run_async`; by `run`, on `App.host_loop` or in
-    an event loop of its own. Nothing else differs.
+    `execute` is `admit` followed by `run`. Inside an event loop, use `run_async` for an ``async
+    def`` task. `run` executes such a task on `App.host_loop`, or in a new event loop. The two are
+    otherwise equivalent.
 
-    ``extend`` renews one lease on request of a task. ``running`` maps job ids to the contexts of
-    what runs now, so that the worker can tell a task that it was cancelled. ``interrupt`` wraps
-    the body of a task that has a ``timeout`` (seconds), to raise an exception in it after that.
+    ``extend`` renews one lease at a task's request. ``running`` maps job ids to the contexts of
+    running jobs, so that the worker can cancel them. ``interrupt`` wraps the body of a task that
+    has a ``timeout`` (seconds), and raises an exception in it when that expires.
     """
 
     def __init__(
@@ -152,9 +154,12 @@ class Executor:
         self._park_ttl = app.config.park_ttl
 
     def execute(self, delivery: Delivery) -> Outcome:
-        """Run one delivery to its end. Never raises on account of a task or a message; only a
-        ``KeyboardInterrupt`` passes. Context variables that the job sets end with it, unless its
-        task has `Task.shares_context`."""
+        """Run one delivery to completion.
+
+        Errors of the task or the message are never raised, except ``KeyboardInterrupt``. Context
+        variables that the job sets are discarded afterwards, unless its task has
+        `Task.shares_context`.
+        """
         return self._admit(delivery, self._run)
 
     def admit(self, delivery: Delivery) -> Attempt | Outcome:
@@ -429,7 +434,7 @@ class Executor:
             self._report(settlement, delivery, envelope, runtime, reason=reason)
 
     def _offload_result(self, settlement: Settlement, envelope: Envelope) -> Settlement:
-        """With a large result put into the payload store, if there is one."""
+        """Move a large result to the payload store, if one is configured."""
         if self._offload is None or not isinstance(settlement, Ack) or settlement.result is None:
             return settlement
         job_id = settlement.delivery.job_id
@@ -481,7 +486,7 @@ class Executor:
         *,
         reason: str,
     ) -> None:
-        """``reason``: why it stopped, if it stopped because it was asked to."""
+        """Emit a settlement's events. ``reason`` is reported if the job was cancelled."""
         attempt = delivery.attempt
         if isinstance(settlement, Ack):
             self._emit(JobSucceeded, delivery, envelope, attempt=attempt, runtime=runtime)
@@ -544,14 +549,17 @@ def never_ran(letter: DeadLetter) -> bool:
 
 def park_delay(parked_at: float | None, now: float) -> float:
     """Seconds until a parked job is retried: a tenth of its time parked, from 1 to 30."""
-    return 1.0 if parked_at is None else min(30.0, max(1.0, (now - parked_at) / 10))
+    if parked_at is None:
+        return MIN_PARK_DELAY
+    return min(MAX_PARK_DELAY, max(MIN_PARK_DELAY, (now - parked_at) / PARK_DELAY_DIVISOR))
 
 
 def _is_signature_mismatch(
     error: BaseException, task: Task[..., Any], args: Sequence[Any], kwargs: dict[str, Any]
 ) -> bool:
-    """Whether the call itself failed, not the body: checked only when a TypeError came without
-    any frame of the body, so that a call that fits costs nothing."""
+    """Whether the arguments did not match the task's signature. This is checked only after a
+    ``TypeError`` with no frame of the body, so a valid call costs nothing.
+    """
     if not isinstance(error, TypeError) or error.__traceback__ is None:
         return False
     if error.__traceback__.tb_next is not None:

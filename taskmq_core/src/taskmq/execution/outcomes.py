@@ -244,12 +244,12 @@ class OutcomeResolver:
     def _seal_accepted(self, calls: Sequence[Call[Any]]) -> list[Sealed]:
         now, app = self._clock.now(), self._app
         try:
-            has = app.capabilities
-            if has is not None:
-                check_dynamic_workflows(app.store_name, has)
+            capabilities = app.capabilities
+            if capabilities is not None:
+                check_dynamic_workflows(app.store_name, capabilities)
             sealed = [app.seal(call, now) for call in calls]
-            if has is not None:
-                check_jobs(sealed, app.store_name, has)
+            if capabilities is not None:
+                check_jobs(sealed, app.store_name, capabilities)
             return [Sealed(each.envelope, each.data) for each in sealed]
         except PayloadUnavailable:
             raise

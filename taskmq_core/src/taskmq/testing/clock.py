@@ -17,10 +17,10 @@ START = 1_700_000_000.0
 
 
 class FakeClock:
-    """A `taskmq.clock.Clock` under control. Safe to use from several threads.
+    """A `taskmq.clock.Clock` that the test controls. Thread-safe.
 
-    ``advance`` moves both hands, as time does. ``set`` moves the wall clock alone, as an
-    administrator or NTP does, and may go back.
+    ``advance`` moves the wall clock and the monotonic clock together. ``set`` moves only the wall
+    clock, as an administrator or NTP does, and may move it backwards.
 
     >>> clock = FakeClock()
     >>> before = clock.now()
@@ -40,7 +40,7 @@ class FakeClock:
             return self._now
 
     def monotonic(self) -> float:
-        """Seconds since the clock was made."""
+        """Seconds advanced since the clock was created."""
         with self._lock:
             return self._monotonic
 
@@ -82,6 +82,6 @@ def freeze_time(at: float | str | datetime | None = None) -> Iterator[FakeClock]
 
 
 def fake_clock_of(clock: Clock) -> FakeClock | None:
-    """The fake clock that ``clock`` is, or that `freeze_time` has put behind it."""
+    """The `FakeClock` that drives ``clock``, directly or through `freeze_time`."""
     owner = getattr(clock.now, "__self__", None)
     return owner if isinstance(owner, FakeClock) else None

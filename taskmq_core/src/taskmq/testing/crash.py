@@ -22,7 +22,7 @@ class WorkerCrashed(KeyboardInterrupt):
 
 
 CrashPoints = Mapping[str, Collection[int]]
-"""By task name: the deliveries of a job, from 1, that end with the death of the worker."""
+"""By task name: the delivery numbers (from 1) at which the worker crashes."""
 
 
 class CrashingTransport(TransportWrapper):
@@ -40,18 +40,18 @@ class CrashingTransport(TransportWrapper):
         self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
     ) -> Exchange:
         for settlement in settlements:
-            if self._is_doomed(settlement.delivery) or _died(settlement):
+            if self._is_crash_point(settlement.delivery) or _task_crashed(settlement):
                 raise WorkerCrashed(f"with job {settlement.delivery.job_id}")
         return super().exchange(settlements, reservation)
 
-    def _is_doomed(self, delivery: Delivery) -> bool:
+    def _is_crash_point(self, delivery: Delivery) -> bool:
         return bool(self._points) and (
             delivery.deliveries in self._points.get(_task_of(delivery), ())
         )
 
 
-def _died(settlement: Settlement) -> bool:
-    """Whether the task raised `WorkerCrashed` in a thread: there, a pool makes it a nack."""
+def _task_crashed(settlement: Settlement) -> bool:
+    """Whether the task raised `WorkerCrashed` in a pool's thread, which turns it into a nack."""
     return isinstance(settlement, Nack) and settlement.detail.startswith(WorkerCrashed.__name__)
 
 
@@ -59,4 +59,4 @@ def _task_of(delivery: Delivery) -> str:
     try:
         return load(delivery.envelope).task
     except MessageError:
-        return ""  # nobody can run it, so nobody dies of it
+        return ""  # a malformed job never runs, so it cannot crash the worker

@@ -3,8 +3,8 @@
     plan = FaultPlan(FailAfter("enqueue"), FailBefore("exchange", nth=3))
     transport = FaultyTransport(store, plan)
 
-The first ``enqueue`` happens and its caller is told that it did not; the third ``exchange`` does
-not happen. Everything else goes through.
+The first ``enqueue`` is committed, but its caller gets an error. The third ``exchange`` never
+reaches the store. All other calls succeed.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ R = TypeVar("R")
 
 EXTEND, WAIT = "extend", "wait"
 UNRELIABLE = ("enqueue", "exchange", "settle", "reserve", "extend", "register", "unpark")
-"""What `RandomFaults` breaks unless told otherwise: what producers and workers live on."""
+"""The default operations of `RandomFaults`: the calls that producers and workers depend on."""
 
 
 @dataclass(frozen=True)
@@ -130,7 +130,7 @@ class FaultPlan:
         return None
 
     def calls(self, operation: str) -> int:
-        """How often an operation was called so far."""
+        """The number of calls of an operation so far."""
         with self._lock:
             return self._calls[operation]
 
@@ -178,9 +178,9 @@ class FaultyTransport(TransportWrapper):
         self._lost: set[tuple[str, int]] = set()
 
     def around(self, operation: str, call: Callable[[], R]) -> R:
-        return self._suffer(self._plan.strike(operation), operation, call)
+        return self._inject(self._plan.strike(operation), operation, call)
 
-    def _suffer(self, fault: Fault | None, operation: str, call: Callable[[], R]) -> R:
+    def _inject(self, fault: Fault | None, operation: str, call: Callable[[], R]) -> R:
         if isinstance(fault, Delay):
             self._sleep(fault.seconds)
         elif isinstance(fault, FailBefore):
@@ -190,14 +190,14 @@ class FaultyTransport(TransportWrapper):
             raise TransportUnavailable(f"injected fault: the answer to {operation} was lost")
         return result
 
-    # -- leases that are lost ------------------------------------------------------------------
+    # -- lost leases ---------------------------------------------------------------------------
 
     def extend(self, deliveries: Sequence[Delivery], lease: float) -> list[LeaseStatus]:
         fault = self._plan.strike(EXTEND)
         if isinstance(fault, LoseLeases):
             self._lost.update(_key(delivery) for delivery in deliveries)
         held = [delivery for delivery in deliveries if _key(delivery) not in self._lost]
-        answers = self._suffer(fault, EXTEND, lambda: self.inner.extend(held, lease))
+        answers = self._inject(fault, EXTEND, lambda: self.inner.extend(held, lease))
         return self._fill_in(deliveries, answers, LeaseStatus.LOST)
 
     def check(self, deliveries: Sequence[Delivery]) -> list[LeaseStatus]:
@@ -209,13 +209,13 @@ class FaultyTransport(TransportWrapper):
     ) -> Exchange:
         if not self._lost:
             return super().exchange(settlements, reservation)
-        answer = super().exchange(self._current(settlements), reservation)
+        answer = super().exchange(self._not_lost(settlements), reservation)
         return msgspec.structs.replace(answer, settled=self._settled(settlements, answer.settled))
 
     def settle(self, settlements: Sequence[Settlement]) -> Sequence[Settled]:
-        return self._settled(settlements, super().settle(self._current(settlements)))
+        return self._settled(settlements, super().settle(self._not_lost(settlements)))
 
-    def _current(self, settlements: Sequence[Settlement]) -> list[Settlement]:
+    def _not_lost(self, settlements: Sequence[Settlement]) -> list[Settlement]:
         return [each for each in settlements if _key(each.delivery) not in self._lost]
 
     def _settled(
@@ -224,11 +224,11 @@ class FaultyTransport(TransportWrapper):
         return self._fill_in([each.delivery for each in settlements], answers, Settled.LEASE_LOST)
 
     def _fill_in(self, deliveries: Sequence[Delivery], answers: Sequence[R], lost: R) -> list[R]:
-        """Answers for all deliveries from those for the ones that are not lost."""
+        """Return an answer for each delivery: ``lost`` if it is lost, else the store's answer."""
         rest = iter(answers)
         return [lost if _key(each) in self._lost else next(rest) for each in deliveries]
 
-    # -- wake-ups that are lost ----------------------------------------------------------------
+    # -- lost wake-ups -------------------------------------------------------------------------
 
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
@@ -237,7 +237,7 @@ class FaultyTransport(TransportWrapper):
 
 
 class _FaultyListener:
-    """A listener that misses what the plan says. Its owner's own ``wake`` always gets through."""
+    """A listener that drops wake-ups as the plan says. An explicit ``wake`` is never dropped."""
 
     def __init__(self, inner: Listener, plan: Plan) -> None:
         self._inner = inner
@@ -254,12 +254,12 @@ class _FaultyListener:
             if self._woken or not isinstance(self._plan.strike(WAIT), LoseWakeup):
                 return True
             self._inner.clear()
-            if self._woken:  # by its owner, between the look above and the clear
+            if self._woken:  # `wake` was called between the check above and the clear
                 return True
         return False
 
     def call_back(self, on_change: Callable[[], None]) -> bool:
-        return False  # what is lost is lost on its way through a wait
+        return False  # force the caller to use `wait`, where wake-ups are dropped
 
     def wake(self) -> None:
         self._woken = True

@@ -5,8 +5,8 @@
         w.run_until_idle(timeout=5)
         assert handle.state == "SUCCEEDED"
 
-Everything is real: the app's own store, the pool, retries, leases. `isolated` gives an app a store
-of its own and a clock that stands still, for as long as a test wants.
+The worker uses the app's real store, pool, retries and leases. `isolated` temporarily gives an app
+a private store and a fake clock.
 """
 
 from __future__ import annotations
@@ -38,9 +38,10 @@ from .faults import FaultyTransport, Plan
 __all__ = ["CrashAt", "WorkerDriver", "eager", "isolated", "worker_for"]
 
 CrashAt = Mapping["str | Task[..., Any]", "int | Collection[int]"]
-"""Which deliveries of a job kill the worker, by its task: ``{"flaky": 2}``, ``{flaky: (1, 2)}``."""
+"""The delivery numbers that crash the worker, by task: ``{"flaky": 2}``, ``{flaky: (1, 2)}``."""
 
-NAMES = itertools.count(1)
+WORKER_NUMBERS = itertools.count(1)
+MAX_LISTED_JOBS = 1_000_000
 
 
 @contextmanager
@@ -55,13 +56,13 @@ def worker_for(
 ) -> Iterator[WorkerDriver]:
     """Create a test worker on the app's store. It runs jobs only when asked to.
 
-    With the ``solo`` pool, tasks run in the test's own thread, one after the other: breakpoints
-    work, and the order is always the same. ``concurrency`` counts threads; the app's if not given.
+    With the ``solo`` pool, tasks run one at a time in the test's own thread, so breakpoints work
+    and the order is deterministic. ``concurrency`` defaults to the app's.
 
-    ``crash_at={"flaky": 2}`` kills the worker the second time that a job of ``flaky`` has run,
-    before the store hears of it: the job is not settled, its lease has to end, and the next worker
-    gets it. ``fail_at`` is another name for it. ``faults`` is what happens to the worker's calls of
-    the store. Raises `ConfigError` for a task that the app does not have.
+    ``crash_at={"flaky": 2}`` crashes the worker after the second run of a ``flaky`` job, before it
+    is settled. The next worker gets the job once its lease expires. ``fail_at`` is an alias.
+    ``faults`` injects faults into the worker's calls to the store. Raises `ConfigError` for an
+    unknown task.
 
     >>> with worker_for(app, crash_at={"flaky": 2}) as w:
     ...     handle = flaky.delay()
@@ -72,11 +73,12 @@ def worker_for(
     config = app.config.replace(
         pool=pool,
         concurrency=concurrency or app.config.concurrency,
-        unsupported_limits="warn",  # a test of a task does not need it to be killed
+        # These pools cannot enforce hard limits, and tests do not need them.
+        unsupported_limits="warn",
     )
     points = _crash_points(app, {**(fail_at or {}), **(crash_at or {})})
     if points:
-        config = config.replace(prefetch=config.concurrency)  # so that few jobs die with it
+        config = config.replace(prefetch=config.concurrency)  # so that a crash loses few other jobs
     yield WorkerDriver(app, config, points, faults)
 
 
@@ -139,17 +141,17 @@ class WorkerDriver:
     def jobs(self, task: str | Task[..., Any] | None = None) -> list[JobRecord]:
         """Every stored job, or those of one task, oldest first."""
         name = None if task is None else _full_name(self._app, task)
-        return self._app.transport.find(JobFilter(task=name, limit=1_000_000))
+        return self._app.transport.find(JobFilter(task=name, limit=MAX_LISTED_JOBS))
 
     # -- one worker ----------------------------------------------------------------------------
 
     def _run_worker(self, deadline: float | None) -> WorkerReport:
         left = None if deadline is None else max(0.0, deadline - time.monotonic())
-        with _transport_of(self._app, self._way_to_the_store()):
+        with _transport_of(self._app, self._wrapped_transport()):
             worker = Worker(
                 self._app,
                 queues=sorted(self._queues()),
-                name=f"test-worker-{next(NAMES)}",
+                name=f"test-worker-{next(WORKER_NUMBERS)}",
                 config=self._config,
             )
             try:
@@ -158,30 +160,30 @@ class WorkerDriver:
                 self.crashes += 1
                 return WorkerReport()
 
-    def _way_to_the_store(self) -> Transport:
-        way = CrashingTransport(self._app.transport, self._points)
-        return way if self._faults is None else FaultyTransport(way, self._faults)
+    def _wrapped_transport(self) -> Transport:
+        wrapped = CrashingTransport(self._app.transport, self._points)
+        return wrapped if self._faults is None else FaultyTransport(wrapped, self._faults)
 
     def _queues(self) -> set[str]:
-        """All there are: a test should not have to say where its jobs are."""
+        """All known queues, so that a test need not list them."""
         declared = {self._config.default_queue, *self._config.queues}
         named = {task.policy.queue for task in self._app.tasks if task.policy.queue}
         return declared | named | {stats.queue for stats in self._app.transport.stats()}
 
-    # -- what is left --------------------------------------------------------------------------
+    # -- remaining jobs ------------------------------------------------------------------------
 
     def _is_anything_ready(self) -> bool:
-        """After a crash, or where a task has written to a queue that was new."""
+        """Jobs can remain ready after a crash, or if a task has submitted to a new queue."""
         paused = {each.queue for each in self._app.transport.paused()}
         return any(each.ready and each.queue not in paused for each in self._app.transport.stats())
 
     def _next_due_at(self) -> float | None:
         queues = dict.fromkeys(self._queues(), 1)
-        look = Reservation(queues=queues, worker="test", lease=self._config.lease, limit=0)
-        return self._app.transport.exchange((), look).next_due_at
+        probe = Reservation(queues=queues, worker="test", lease=self._config.lease, limit=0)
+        return self._app.transport.exchange((), probe).next_due_at
 
     def _wait_until_due(self, deadline: float | None) -> bool:
-        """Whether something is due now that was not."""
+        """Sleep until the next job is due, if that is before the deadline; return whether it is."""
         clock, due = self._app.clock, self._next_due_at()
         if deadline is None or due is None or fake_clock_of(clock):
             return False
@@ -189,15 +191,15 @@ class WorkerDriver:
         if due - before > deadline - time.monotonic():
             return False
         threading.Event().wait(max(0.0, due - before))
-        return clock.now() > before  # not if something else holds the clock still
+        return clock.now() > before  # false if something else has frozen the clock
 
 
 @contextmanager
 def isolated(app: App, *, clock: FakeClock | None = None) -> Iterator[FakeClock]:
     """Give an app an empty memory store and a fake clock for the duration of the block.
 
-    For tests of an application that is configured for production: neither its store nor its
-    settings are touched, and afterwards it is as it was.
+    Use it to test an application that is configured for production. The app's real store and its
+    settings are not touched, and the app is restored afterwards.
 
     >>> with isolated(app) as clock, worker_for(app) as w:
     ...     remind.submit("milk", eta=3600)
@@ -220,8 +222,8 @@ def eager(app: App) -> Iterator[App]:
     discarded afterwards.
     """
     clock, runner = app.clock, app._eager
-    app.clock = leaping = SkippingClock(clock)
-    app._eager = EagerRunner(app, leaping)
+    app.clock = skipping = SkippingClock(clock)
+    app._eager = EagerRunner(app, skipping)
     try:
         with _transport_of(app, None):
             yield app
@@ -245,7 +247,7 @@ def _private_outbox(app: App) -> Iterator[None]:
 
 @contextmanager
 def _transport_of(app: App, transport: Transport | None) -> Iterator[None]:
-    """Let an app use another store. Not through `App.transport`, which would open its own."""
+    """Swap an app's store. This bypasses `App.transport`, which would open the real one."""
     before, app._transport = app._transport, transport
     try:
         yield
@@ -261,7 +263,7 @@ def _crash_points(app: App, crash_at: CrashAt) -> CrashPoints:
 
 
 def _full_name(app: App, task: str | Task[..., Any]) -> str:
-    """The name of a task that is given as itself, by its name or by the last part of it."""
+    """Resolve a task, its full name or the last part of its name to the full name."""
     if isinstance(task, Task):
         return task.name
     try:

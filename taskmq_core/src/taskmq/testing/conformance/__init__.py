@@ -1,6 +1,6 @@
 """The conformance suite: test cases for the contract that every transport must meet.
 
-From a shell, against a URL or somebody else's transport::
+From a shell, against a URL or a third-party transport::
 
     python -m taskmq.testing.conformance sqlite:////tmp/check.db
     python -m taskmq.testing.conformance mypackage.tests:open_store
@@ -19,8 +19,8 @@ From pytest::
         if outcome.error:
             raise outcome.error
 
-A case is left out where the transport's `Capabilities` say that its promise does not apply,
-never because of the transport's name.
+A case is skipped if the transport's `Capabilities` say that it does not apply, never because of the
+transport's name.
 """
 
 from __future__ import annotations

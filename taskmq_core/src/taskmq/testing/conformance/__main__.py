@@ -1,4 +1,4 @@
-"""``python -m taskmq.testing.conformance TARGET``: one line a case, exit status 0 or 1."""
+"""``python -m taskmq.testing.conformance TARGET``: prints one line per case."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from .suite import Outcome, Report, Status, cases, run
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Exit status 0: every promise kept; 1: one was broken; 2: nothing could be tested."""
+    """Exit with 0 if all cases pass, 1 if any fails, and 2 if none could run."""
     parser = argparse.ArgumentParser(
         prog="python -m taskmq.testing.conformance",
         description="Check what a transport promises.",
@@ -27,28 +27,28 @@ def main(arguments: list[str] | None = None) -> int:
     if not chosen:
         parser.error(f"no case has {options.wanted!r} in its name")
     try:
-        report = run(options.target, only=chosen, on_outcome=_show)
+        report = run(options.target, only=chosen, on_outcome=_print_outcome)
     except ConfigError as error:
         parser.error(str(error))
-    _sum_up(report)
+    _print_summary(report)
     return 0 if report.ok else 1
 
 
-def _show(outcome: Outcome) -> None:
+def _print_outcome(outcome: Outcome) -> None:
     line = f"{outcome.status.value:8}{outcome.case}"
     if outcome.status is Status.FAILED:
         line += f"\n          promise: {outcome.case.promise}\n          {outcome.detail}"
     elif outcome.detail:
         line += f"  {outcome.detail}"
-    _say(line)
+    _print_line(line)
 
 
-def _sum_up(report: Report) -> None:
+def _print_summary(report: Report) -> None:
     counts = [f"{report.count(status)} {status.value}" for status in Status]
-    _say(f"{len(report.outcomes)} cases: {', '.join(counts)}")
+    _print_line(f"{len(report.outcomes)} cases: {', '.join(counts)}")
 
 
-def _say(line: str) -> None:
+def _print_line(line: str) -> None:
     sys.stdout.write(f"{line}\n")
     sys.stdout.flush()
 

@@ -16,7 +16,7 @@ __all__ = ["Case", "case"]
 class Case:
     """A function that checks a store, which is empty when it is called.
 
-    ``needs`` are the fields of `Capabilities` without which the promise does not apply.
+    ``needs`` names the fields of `Capabilities` that the case requires.
     """
 
     facet: str
@@ -25,12 +25,12 @@ class Case:
     body: Callable[[Subject], None]
 
     def missing(self, capabilities: Capabilities) -> list[str]:
-        """What the transport does not claim to do, of what the case needs."""
+        """The required capabilities that the transport lacks."""
         return [need for need in self.needs if not getattr(capabilities, need)]
 
     @property
     def promise(self) -> str:
-        """What is checked, in a sentence."""
+        """The guarantee that the case checks, in one sentence."""
         text = self.body.__doc__ or self.name.replace("_", " ")
         return " ".join(text.split())
 

@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 class BrokenPromise(AssertionError):
-    """A transport did not do what the port promises."""
+    """A transport violated the contract."""
 
 
 def equal(actual: object, expected: object, what: str) -> None:
@@ -22,13 +22,13 @@ def equal(actual: object, expected: object, what: str) -> None:
 
 
 def holds(condition: object, what: str) -> None:
-    """``condition`` is true; ``what`` says what that means."""
+    """``condition`` is true; ``what`` describes it for the failure message."""
     if not condition:
         raise BrokenPromise(f"expected: {what}")
 
 
 def near(actual: float | None, expected: float, what: str, *, within: float = 1e-6) -> None:
-    """Two numbers that a store may have rounded (instants: to a microsecond)."""
+    """Two numbers are equal, allowing for a store's rounding (by default, a microsecond)."""
     if actual is None or abs(actual - expected) > within:
         raise BrokenPromise(f"{what}: expected {expected!r} (within {within:g}), got {actual!r}")
 

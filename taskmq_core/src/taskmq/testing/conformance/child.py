@@ -25,19 +25,19 @@ LONGEST_WORK = 0.002  # long enough to let other processes in
 
 
 def main(spec: str, name: str, role: str, *arguments: str) -> None:
-    """Open the store and play the role."""
+    """Open the store and run the given role."""
     transport = resolve(spec)(name, SystemClock())
     ROLES[role](transport, *arguments)
     transport.close()
 
 
 def _drain(transport: Transport, number: str) -> None:
-    """Reserve, settle in various ways, until nothing is ready, held or due any more."""
+    """Reserve and settle in various ways, until no job is ready, held or due."""
     choose = random.Random(int(number))
     wanted = Reservation(queues={"q": 1}, worker=f"process-{number}", lease=LEASE, limit=16)
     listener = transport.listen(["q"])
     log: list[Hold] = []
-    _say("ready")
+    _print_line("ready")
     sys.stdin.readline()
     settlements: list[Settlement] = []
     while True:
@@ -52,7 +52,7 @@ def _drain(transport: Transport, number: str) -> None:
             if answer.next_due_at is None:
                 break
             listener.wait(0.1)
-    _say(msgspec.json.encode(log).decode())
+    _print_line(msgspec.json.encode(log).decode())
 
 
 def _decide(delivery: Delivery, chance: float) -> Settlement:
@@ -68,32 +68,32 @@ def _name(settlement: Settlement) -> str:
 
 
 def _hold(transport: Transport, limit: str, lease: str) -> None:
-    """Reserve, say so, and wait to be killed."""
+    """Reserve, report it, and wait to be killed."""
     wanted = Reservation(queues={"q": 1}, worker="doomed", lease=float(lease), limit=int(limit))
     held = transport.reserve(wanted)
-    _say(str(len(held)))
+    _print_line(str(len(held)))
     sys.stdin.read()
 
 
 def _ack(transport: Transport) -> None:
-    """Ack for ever, a few at a time, and say so after each exchange."""
+    """Ack small batches forever, and report each exchange."""
     wanted = Reservation(queues={"q": 1}, worker="doomed", lease=LEASE, limit=3)
     settlements: list[Settlement] = []
     while True:
         answer = transport.exchange(settlements, wanted)
         settlements = [Ack(held, text(held.job_id)) for held in answer.deliveries]
-        _say("exchanged")
+        _print_line("exchanged")
 
 
 def _produce(transport: Transport) -> None:
-    """Enqueue for ever, and say each id once it is stored."""
+    """Enqueue forever, and print each id once it is stored."""
     while True:
-        _say(transport.enqueue([_job()])[0].job_id)
+        _print_line(transport.enqueue([_job()])[0].job_id)
 
 
 def _produce_on_demand(transport: Transport) -> None:
-    """Enqueue one for every line read."""
-    _say("ready")
+    """Enqueue one job for each line of input."""
+    _print_line("ready")
     for _ in sys.stdin:
         transport.enqueue([_job()])
 
@@ -102,7 +102,7 @@ def _job() -> Sealed:
     return seal(Envelope(v=1, id=new_id(), task="demo.task", queue="q"), limit=10_000)
 
 
-def _say(line: str) -> None:
+def _print_line(line: str) -> None:
     # Under PYTHONUNBUFFERED, sys.stdout drops the rest of a write that a signal has interrupted.
     with open(sys.stdout.fileno(), "w", closefd=False) as output:
         output.write(f"{line}\n")

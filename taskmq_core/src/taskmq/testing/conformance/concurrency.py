@@ -18,7 +18,7 @@ from .threads import together
 
 @case()
 def threads_share_a_queue_without_sharing_a_job(subject: Subject) -> None:
-    """Threads that reserve and settle at once: nothing lost, nothing twice."""
+    """Threads that reserve and settle concurrently neither lose nor duplicate a job."""
     ids = subject.add_many(1_000)
     handles = [subject.open() for _ in range(4)]
     done: list[list[str]] = [[] for _ in handles]
@@ -82,7 +82,7 @@ def settlements_race_and_one_wins(subject: Subject) -> None:
 
 @case()
 def lost_job_goes_to_one_of_many(subject: Subject) -> None:
-    """When a lease ends and several ask at once, one of them gets the job, once counted."""
+    """When a lease expires and several workers reserve at once, exactly one gets the job."""
     for _ in range(20):
         job_id = subject.add()
         subject.take(job_id, lease=5.0)
@@ -102,8 +102,9 @@ def lost_job_goes_to_one_of_many(subject: Subject) -> None:
 
 @case("shared")
 def processes_share_a_queue_without_sharing_a_job(subject: Subject) -> None:
-    """Four processes drain 2,000 jobs, giving some back and retrying some: no job is held by two
-    at once, none is lost, none succeeds twice."""
+    """Four processes drain 2,000 jobs, releasing and retrying some. No job is held by two at once,
+    none is lost, and none succeeds twice.
+    """
     ids = subject.add_many(2_000)
     holds_by_job: defaultdict[str, list[processes.Hold]] = defaultdict(list)
     for log in processes.drain(subject, processes=4):
@@ -122,7 +123,7 @@ def processes_share_a_queue_without_sharing_a_job(subject: Subject) -> None:
 
 @case("shared")
 def killed_process_loses_no_job(subject: Subject) -> None:
-    """What a process held when it was killed is delivered to another once its lease is over."""
+    """The jobs of a killed process are redelivered once their leases expire."""
     ids = subject.add_many(20)
     processes.reserve_and_die(subject, limit=5, lease=0.5)
     live = processes.live(subject)
@@ -147,7 +148,7 @@ def killed_process_loses_no_job(subject: Subject) -> None:
 
 @case("shared", "wakeups")
 def enqueue_of_another_process_wakes(subject: Subject) -> None:
-    """A thread that waits is woken by what another process enqueues."""
+    """An enqueue in another process wakes a waiting thread."""
     live = processes.live(subject)
     listener = live.listen(["q"])
     with processes.enqueuer(subject) as enqueue_one:

@@ -16,7 +16,7 @@ PLENTY = 10.0
 
 @case()
 def paused_queue_gives_nothing_out(subject: Subject) -> None:
-    """Whoever asks; the other queues give what they have."""
+    """No worker gets a job from a paused queue; other queues are unaffected."""
     subject.add_many(3, priority=5)
     other = subject.add(queue="r")
     equal(subject.transport.pause("q", by="ann"), True, "paused")
@@ -29,7 +29,7 @@ def paused_queue_gives_nothing_out(subject: Subject) -> None:
 
 @case()
 def paused_queue_takes_jobs(subject: Subject) -> None:
-    """What is enqueued meanwhile waits, and is counted as ready."""
+    """Jobs enqueued to a paused queue wait, and count as ready."""
     subject.transport.pause("q", by="ann")
     subject.add_many(2)
     equal([stats.ready for stats in subject.transport.stats(["q"])], [2], "ready")
@@ -38,7 +38,7 @@ def paused_queue_takes_jobs(subject: Subject) -> None:
 
 @case()
 def delayed_jobs_of_a_paused_queue_wait(subject: Subject) -> None:
-    """Their time comes, and nothing else happens; they are not due any more after a look."""
+    """Delayed jobs of a paused queue become ready, are not delivered, and stop counting as due."""
     subject.add(eta=subject.clock.now() + 5)
     subject.transport.pause("q", by="ann")
     subject.clock.advance(6)
@@ -50,7 +50,7 @@ def delayed_jobs_of_a_paused_queue_wait(subject: Subject) -> None:
 
 @case("global_priority")
 def paused_queue_leaves_nothing_waiting(subject: Subject) -> None:
-    """``waiting_priority`` does not count what nobody may have."""
+    """``waiting_priority`` does not count the jobs of paused queues."""
     subject.add(priority=5)
     subject.add(queue="r", priority=1)
     subject.transport.pause("q", by="ann")
@@ -60,7 +60,7 @@ def paused_queue_leaves_nothing_waiting(subject: Subject) -> None:
 
 @case()
 def running_jobs_of_a_paused_queue_go_on(subject: Subject) -> None:
-    """They can be extended and settled; a settlement with a reservation reserves nothing."""
+    """Running jobs of a paused queue can be extended and settled; no more are reserved."""
     subject.add_many(2)
     delivery = subject.take()
     subject.transport.pause("q", by="ann")
@@ -72,7 +72,7 @@ def running_jobs_of_a_paused_queue_go_on(subject: Subject) -> None:
 
 @case()
 def housekeeping_of_a_paused_queue_goes_on(subject: Subject) -> None:
-    """Ended leases are taken back, and expired jobs end."""
+    """In a paused queue, expired leases are still reclaimed and jobs still expire."""
     lost = subject.add()
     subject.take(lost)
     expired = subject.add(expires_at=subject.clock.now() + 5)
@@ -85,7 +85,7 @@ def housekeeping_of_a_paused_queue_goes_on(subject: Subject) -> None:
 
 @case()
 def resumed_queue_goes_on_in_order(subject: Subject) -> None:
-    """After the pause everything has the place that it had."""
+    """Jobs keep their order across a pause."""
     job_ids = subject.add_many(3)
     subject.transport.pause("q", by="ann")
     subject.idle()
@@ -96,7 +96,7 @@ def resumed_queue_goes_on_in_order(subject: Subject) -> None:
 
 @case()
 def pause_says_who_when_and_why(subject: Subject) -> None:
-    """The list is by name; a pause of a paused queue changes nothing."""
+    """Pauses are listed by queue name; pausing a paused queue changes nothing."""
     transport, now = subject.transport, subject.clock.now()
     equal(transport.paused(), [], "paused before")
     transport.pause("r", by="bob@host")
@@ -114,7 +114,7 @@ def pause_says_who_when_and_why(subject: Subject) -> None:
 
 @case("durable")
 def pause_outlives_every_process(subject: Subject) -> None:
-    """It holds for whoever opens the store later."""
+    """A pause survives reopening the store."""
     subject.add()
     subject.transport.pause("q", by="ann", reason="tidying up")
     subject.reopen()
@@ -124,7 +124,7 @@ def pause_outlives_every_process(subject: Subject) -> None:
 
 @case("wakeups")
 def resume_wakes_who_listens(subject: Subject) -> None:
-    """Who found nothing because of the pause hears of its end."""
+    """Resuming a queue wakes its listeners."""
     subject.add()
     subject.transport.pause("q", by="ann")
     listener = subject.transport.listen(["q"])
@@ -140,7 +140,7 @@ def resume_wakes_who_listens(subject: Subject) -> None:
 
 @case("limits")
 def held_jobs_do_not_wait_for_a_paused_queue(subject: Subject) -> None:
-    """A limit that queues share lets those of the open one pass."""
+    """A paused queue does not block other queues that share a limit with it."""
     limits = (Limit("concurrency", "shared", 1),)
     subject.add_many(2, limits=limits)
     first, second = subject.add_many(2, queue="r", limits=limits)
@@ -154,7 +154,7 @@ def held_jobs_do_not_wait_for_a_paused_queue(subject: Subject) -> None:
 
 @case()
 def jobs_are_found_by_key_workflow_and_whether_they_stop(subject: Subject) -> None:
-    """All that is given has to match."""
+    """`find` matches all the given fields."""
     keyed = subject.add(key="k")
     node = subject.add(workflow="w")
     subject.take(keyed)
@@ -172,7 +172,7 @@ def jobs_are_found_by_key_workflow_and_whether_they_stop(subject: Subject) -> No
 
 @case()
 def jobs_are_found_by_whether_somebody_revoked_them(subject: Subject) -> None:
-    """Also those that still run, or that ended in another way after all."""
+    """The revoked filter includes jobs that are still running or ended in another state."""
     running, done, queued, other = subject.add_many(4)
     deliveries = subject.hold([running, done])
     subject.transport.revoke([queued, running, done], by="ann")

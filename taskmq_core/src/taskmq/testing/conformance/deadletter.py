@@ -11,7 +11,7 @@ from .checks import equal, holds, near
 from .subject import FAILURE, LEASE, Subject
 
 
-def _bury_alive(subject: Subject, job_id: str, *, queue: str = "q") -> None:
+def _make_dead_letter(subject: Subject, job_id: str, *, queue: str = "q") -> None:
     subject.done(DeadLetter(subject.take(job_id, queues=[queue]), "error", FAILURE))
 
 
@@ -37,7 +37,7 @@ def dead_letter_keeps_all_that_is_known(subject: Subject) -> None:
 
 @case()
 def malformed_envelope_is_kept_raw(subject: Subject) -> None:
-    """Bytes that are no envelope are delivered, and kept as a dead letter, as they are."""
+    """A malformed envelope is delivered, and kept as a dead letter, byte for byte."""
     sealed = subject.job()
     raw = sealed.__class__(sealed.envelope, b"\xff\x00 not json \x80")
     subject.transport.enqueue([raw])
@@ -55,7 +55,7 @@ def dead_letters_are_listed_by_filter_and_page(subject: Subject) -> None:
     held = {delivery.job_id: delivery for delivery in subject.reserve(limit=25)}
     subject.settle(*(DeadLetter(held[job_id], "error", FAILURE) for job_id in ids))
     other = subject.add("demo.other", "r")
-    _bury_alive(subject, other, queue="r")
+    _make_dead_letter(subject, other, queue="r")
     subject.add_many(5)
     find = subject.transport.find
     by_queue = [record.id for record in find(JobFilter(dead=True, queue="r"))]
@@ -77,7 +77,7 @@ def replayed_job_starts_anew(subject: Subject) -> None:
     subject.done(Nack(subject.take()))
     subject.done(RetryLater(subject.take(), 0.0, FAILURE))
     subject.done(Release(subject.take()))
-    _bury_alive(subject, job_id)
+    _make_dead_letter(subject, job_id)
     subject.clock.advance(100)
     equal(subject.transport.replay([job_id], {}), [True], "the answer")
     record = subject.expect(job_id, JobState.QUEUED, "after a replay")
@@ -96,7 +96,7 @@ def replayed_job_starts_anew(subject: Subject) -> None:
 
 @case()
 def replayed_job_has_its_whole_ceiling_again(subject: Subject) -> None:
-    """Reclaims of its former life do not count."""
+    """Reclaims from before a replay do not count."""
     job_id = subject.add(max_deliveries=2)
     for _ in range(2):
         for _ in range(2):
@@ -110,7 +110,7 @@ def replayed_job_has_its_whole_ceiling_again(subject: Subject) -> None:
 def edited_dead_letter_is_replayed_as_edited(subject: Subject) -> None:
     """A replay may bring another envelope, and with it arguments, queue, priority, expiry."""
     job_id = subject.add(args=[1], expires_at=subject.clock.now() + 10)
-    _bury_alive(subject, job_id)
+    _make_dead_letter(subject, job_id)
     subject.clock.advance(50)
     edited = subject.job(id=job_id, queue="other", args=[2], priority=7, max_deliveries=1)
     equal(subject.transport.replay([job_id], {job_id: edited}), [True], "the answer")
@@ -126,7 +126,7 @@ def edited_dead_letter_is_replayed_as_edited(subject: Subject) -> None:
 def only_dead_letters_are_replayed(subject: Subject) -> None:
     """An id that is no dead letter is answered with false and left alone."""
     dead, done, running, queued = subject.add_many(4)
-    _bury_alive(subject, dead)
+    _make_dead_letter(subject, dead)
     subject.done(Ack(subject.take(done)))
     subject.take(running)
     asked = [queued, running, done, dead, "01UNKNOWN", dead]
@@ -140,7 +140,7 @@ def only_dead_letters_are_replayed(subject: Subject) -> None:
 
 @case()
 def settlement_from_before_a_replay_is_refused(subject: Subject) -> None:
-    """A worker that comes back after its job was replayed cannot settle the new run."""
+    """A delivery from before a replay cannot settle the new run."""
     job_id = subject.add(max_deliveries=1)
     zombie = subject.take(lease=5.0)
     subject.clock.advance(5)
@@ -156,7 +156,7 @@ def settlement_from_before_a_replay_is_refused(subject: Subject) -> None:
 def buried_job_is_unknown(subject: Subject) -> None:
     """`bury` deletes dead letters, and only those; it counts them."""
     dead, queued = subject.add_many(2)
-    _bury_alive(subject, dead)
+    _make_dead_letter(subject, dead)
     equal(subject.transport.bury([dead, queued, "01UNKNOWN"]), 1, "buried")
     equal(subject.state(dead), JobState.UNKNOWN, "state of the buried job")
     subject.expect(queued, JobState.QUEUED, "after a refused bury")
@@ -179,7 +179,7 @@ def dead_letters_are_kept_until_buried(subject: Subject) -> None:
 
 @case("fifo")
 def thousand_dead_letters_are_replayed_in_one_call(subject: Subject) -> None:
-    """A replay of many is one step, and they come back in their order."""
+    """Many dead letters are replayed atomically, in their order."""
     ids = subject.add_many(1_000)
     held = subject.reserve(limit=1_000)
     subject.settle(*(DeadLetter(delivery, "error", FAILURE) for delivery in held))

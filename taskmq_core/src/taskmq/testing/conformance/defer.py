@@ -53,7 +53,7 @@ def released_job_is_visible_at_once(subject: Subject) -> None:
 
 @case("fifo")
 def released_jobs_keep_their_place(subject: Subject) -> None:
-    """Released jobs come back in their old order, before what was enqueued meanwhile."""
+    """Released jobs keep their order, ahead of jobs enqueued in the meantime."""
     ids = subject.add_many(4)
     held = subject.reserve(limit=3)
     newer = subject.add()
@@ -73,7 +73,7 @@ def deferred_job_keeps_its_place(subject: Subject) -> None:
 
 @case()
 def releases_are_counted_as_yields(subject: Subject) -> None:
-    """Each release counts a yield, so that a worker can see when to keep a job; a defer none."""
+    """A release increments ``yields``, so a worker knows when to keep a job; a defer does not."""
     subject.add()
     for yields in range(4):
         delivery = subject.take()
@@ -85,7 +85,7 @@ def releases_are_counted_as_yields(subject: Subject) -> None:
 
 @case("global_priority")
 def release_makes_way_for_the_urgent(subject: Subject) -> None:
-    """One exchange gives unstarted jobs back and takes the urgent one that has arrived."""
+    """One exchange releases unstarted jobs and reserves a more urgent one."""
     subject.add_many(2)
     held = subject.reserve(limit=2)
     urgent = subject.add(priority=9, queue="other")

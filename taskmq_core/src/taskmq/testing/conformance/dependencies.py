@@ -58,7 +58,7 @@ def ack_and_what_it_sets_free_are_one_step(subject: Subject) -> None:
 
 @case("dependencies")
 def exchange_names_what_it_made_ready(subject: Subject) -> None:
-    """What waits for nothing any more by its settlements, with its place; and nothing else."""
+    """An exchange reports exactly the jobs that its settlements made ready, with their places."""
     a, b, c = subject.add_many(3)
     join = subject.add(after=[a, b], queue="other", priority=3)
     late = subject.add(after=[a], eta=subject.clock.now() + 60)
@@ -124,7 +124,7 @@ def results_are_handed_over_though_they_are_not_kept(subject: Subject) -> None:
 
 @case("dependencies")
 def results_outlive_the_jobs_they_came_from(subject: Subject) -> None:
-    """What was handed over stays with the dependent when its dependency is deleted."""
+    """A dependent keeps its inputs when the dependency is deleted."""
     a, b = (subject.add(result_ttl=10.0) for _ in range(2))
     waiting = subject.add(after=[a, b])
     _succeed(subject, a, "one")
@@ -177,7 +177,7 @@ def chain_runs_in_order(subject: Subject) -> None:
 
 @case("dependencies")
 def fan_out_and_fan_in(subject: Subject) -> None:
-    """In a diamond the middle runs side by side, and the end once, with both results."""
+    """In a diamond, the middle jobs run in parallel and the last runs once, with both results."""
     top = subject.add()
     left, right = subject.add(after=[top]), subject.add(after=[top])
     bottom = subject.add(after=[left, right])
@@ -230,7 +230,7 @@ def dependency_that_has_succeeded_is_met(subject: Subject) -> None:
 
 @case("dependencies")
 def unknown_dependency_is_refused(subject: Subject) -> None:
-    """A job that waits for one which is not stored, or no longer, is refused."""
+    """A job that depends on an unknown or deleted job is refused."""
     gone = subject.add(result_ttl=0.0)
     _succeed(subject, gone)
     for unknown in ("01UNKNOWN", gone):
@@ -258,7 +258,7 @@ def eta_counts_after_the_dependencies(subject: Subject) -> None:
 
 @case("dependencies")
 def retried_dependency_keeps_its_dependents_waiting(subject: Subject) -> None:
-    """Retries, reclaims and releases of a dependency decide nothing."""
+    """Retries, reclaims and releases of a dependency leave its dependents waiting."""
     first = subject.add()
     waiting = subject.add(after=[first])
     subject.done(RetryLater(subject.take(first), 0.0, FAILURE))
@@ -272,7 +272,7 @@ def retried_dependency_keeps_its_dependents_waiting(subject: Subject) -> None:
 
 @case("dependencies")
 def same_job_named_twice_is_one_dependency(subject: Subject) -> None:
-    """A job may take one result at two places: that is one dependency to wait for."""
+    """A job that uses one result in two arguments has one dependency."""
     first = subject.add()
     waiting = subject.add(after=[Dependency(first, 0), Dependency(first, "again")])
     equal(subject.record(waiting).pending, 1, "pending")
@@ -282,7 +282,7 @@ def same_job_named_twice_is_one_dependency(subject: Subject) -> None:
 
 @case("dependencies")
 def replacement_envelope_keeps_dependents_and_inputs(subject: Subject) -> None:
-    """A retry with another envelope changes nothing about who waits for whom."""
+    """A retry with another envelope does not change any dependency."""
     first = subject.add()
     second = subject.add(after=[first])
     third = subject.add(after=[second])

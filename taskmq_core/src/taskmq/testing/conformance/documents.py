@@ -19,7 +19,7 @@ def change(
 
 @case()
 def documents_are_kept_by_kind_and_name(subject: Subject) -> None:
-    """Listed by name, or only those that are asked for; data are bytes, whatever they are."""
+    """Documents are listed by name, all or those requested; their data are arbitrary bytes."""
     changes = [
         change("b", b"\x00\xff"),
         change("a", b""),
@@ -42,7 +42,7 @@ def documents_are_kept_by_kind_and_name(subject: Subject) -> None:
 
 @case()
 def document_is_written_over_only_by_who_knows_it(subject: Subject) -> None:
-    """Each change stands for itself: one that is refused keeps no other from being made."""
+    """A write needs the current revision; a refused change does not block the others."""
     transport, first = subject.transport, change("a", b"1")
     transport.write([first])
     unknown = change("a", b"2", expected=new_id())
@@ -58,8 +58,9 @@ def document_is_written_over_only_by_who_knows_it(subject: Subject) -> None:
 
 @case()
 def document_is_deleted_only_by_who_knows_it(subject: Subject) -> None:
-    """A name that was deleted is free; to delete what is not there, and is known not to be, is
-    no failure."""
+    """A delete needs the current revision and frees the name. Deleting a document that is known to
+    be absent succeeds.
+    """
     transport, first = subject.transport, change("a", b"1")
     transport.write([first])
     equal(transport.write([change("a", None)]), [False], "deleted by who believes in none")
@@ -73,7 +74,7 @@ def document_is_deleted_only_by_who_knows_it(subject: Subject) -> None:
 
 @case()
 def changes_of_one_document_follow_each_other(subject: Subject) -> None:
-    """Within one call, in order."""
+    """Changes to one document in one call are applied in order."""
     first = change("a", b"1")
     second = change("a", b"2", first.revision)
     third = change("a", b"3", first.revision)
@@ -83,7 +84,7 @@ def changes_of_one_document_follow_each_other(subject: Subject) -> None:
 
 @case()
 def one_of_many_writers_wins(subject: Subject) -> None:
-    """Several that know the same revision: one of them writes, the others learn of it."""
+    """Of several writers with the same revision, one succeeds and the others are refused."""
     first = change("a", b"")
     subject.transport.write([first])
     handles = [subject.open() for _ in range(4)]
@@ -101,7 +102,7 @@ def one_of_many_writers_wins(subject: Subject) -> None:
 
 @case("durable")
 def documents_outlive_every_process(subject: Subject) -> None:
-    """Whoever opens the store later finds them."""
+    """Documents survive reopening the store."""
     subject.transport.write([change("a", b"1")])
     subject.reopen()
     equal([each.data for each in subject.transport.documents("k")], [b"1"], "data")
@@ -109,7 +110,7 @@ def documents_outlive_every_process(subject: Subject) -> None:
 
 @case("wakeups")
 def written_document_wakes_who_listens(subject: Subject) -> None:
-    """Whoever listens to its kind; also when it is deleted."""
+    """Writing or deleting a document wakes the listeners of its kind."""
     first = change("a", b"1")
     for wanted in (first, change("a", None, first.revision)):
         listener = subject.transport.listen(kinds=["k"])

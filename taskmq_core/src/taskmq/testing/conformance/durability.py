@@ -1,4 +1,4 @@
-"""Durability: what was acknowledged is there after every process has ended."""
+"""Durability: acknowledged writes survive the exit of every process."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .subject import FAILURE, Subject, text
 
 
 def _populate(subject: Subject) -> None:
-    """One job in every state that there is."""
+    """Store one job in each state."""
     done, retrying, parked, dead, revoked, running, _ = subject.add_many(7, priority=2)
     held = {delivery.job_id: delivery for delivery in subject.reserve(limit=6, lease=500.0)}
     subject.settle(
@@ -56,7 +56,7 @@ def deliveries_outlive_the_handle(subject: Subject) -> None:
 
 @case("durable")
 def order_goes_on_after_a_reopen(subject: Subject) -> None:
-    """Jobs enqueued after a reopen stand behind those from before."""
+    """Jobs enqueued after a reopen come after the older ones."""
     before = subject.add_many(3)
     subject.reopen()
     after = subject.add_many(3)
@@ -66,7 +66,7 @@ def order_goes_on_after_a_reopen(subject: Subject) -> None:
 
 @case("durable")
 def tokens_are_new_after_a_reopen(subject: Subject) -> None:
-    """A delivery from before cannot settle a reservation from after."""
+    """A delivery from before a reopen cannot settle a later reservation."""
     subject.add()
     old = subject.take(lease=5.0)
     subject.reopen()
@@ -101,7 +101,7 @@ def keys_leases_and_workers_survive(subject: Subject) -> None:
 
 @case("durable", "dependencies")
 def workflow_goes_on_after_a_reopen(subject: Subject) -> None:
-    """Who waits for whom, and what was handed over, is the same after a reopen."""
+    """Dependencies and their results survive a reopen."""
     a, b = subject.add_many(2)
     waiting = subject.add(after=[a, b])
     subject.done(Ack(subject.take(a), text("one")))
@@ -123,8 +123,9 @@ def closing_one_handle_leaves_the_others(subject: Subject) -> None:
 
 @case("durable", "shared", "dependencies")
 def settlement_is_whole_whenever_its_process_dies(subject: Subject) -> None:
-    """A process killed while it settles leaves no success without its result, and none whose
-    dependent does not know of it."""
+    """Killing a process while it settles never leaves a success without its result, or without
+    updating its dependent.
+    """
     pairs: list[tuple[str, str]] = []
     for _ in range(300):
         sealed = subject.job()
@@ -146,7 +147,7 @@ def settlement_is_whole_whenever_its_process_dies(subject: Subject) -> None:
 
 @case("durable", "shared")
 def acknowledged_enqueue_survives_the_death_of_its_process(subject: Subject) -> None:
-    """Every id that a producer got an answer for is stored, if it is killed right after."""
+    """Every acknowledged enqueue is stored, even if the producer is killed right after it."""
     acknowledged = processes.acknowledged_before_death(subject, count=50)
     records = subject.transport.get(acknowledged)
     states = {record.state if record else JobState.UNKNOWN for record in records}

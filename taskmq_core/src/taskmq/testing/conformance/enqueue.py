@@ -19,7 +19,7 @@ from .subject import Subject
 
 @case()
 def stored_job_says_what_its_envelope_says(subject: Subject) -> None:
-    """A new job is QUEUED, counted nowhere, and described by its envelope."""
+    """A new job is QUEUED, has no deliveries, and has the fields of its envelope."""
     sealed = subject.job(
         "demo.mail",
         "mail",
@@ -48,7 +48,7 @@ def stored_job_says_what_its_envelope_says(subject: Subject) -> None:
 
 @case()
 def envelope_bytes_are_kept_as_they_are(subject: Subject) -> None:
-    """Readers and workers get the very bytes that were stored."""
+    """Readers and workers get exactly the bytes that were stored."""
     sealed = subject.job(args=["é", 1, None], kwargs={"a": [1.5]}, headers={"x": {"y": "ü"}})
     subject.transport.enqueue([sealed])
     equal(subject.record(sealed.envelope.id).envelope, sealed.data, "the stored envelope")
@@ -57,7 +57,7 @@ def envelope_bytes_are_kept_as_they_are(subject: Subject) -> None:
 
 @case()
 def jobs_of_one_pattern_are_stored_like_any_others(subject: Subject) -> None:
-    """Jobs that share all but their own fields, in a batch with others and with known ones."""
+    """Jobs that share an envelope pattern are stored normally, also in a mixed batch."""
     now = subject.clock.now()
 
     def alike(count: int, **fields: Any) -> list[Sealed]:
@@ -107,7 +107,7 @@ def large_batch_is_stored_whole(subject: Subject) -> None:
 
 @case()
 def stored_id_is_left_as_it_is(subject: Subject) -> None:
-    """A second enqueue of an id stores nothing and says so: a repeated call is harmless."""
+    """A second enqueue of an id stores nothing and reports that, so retries are harmless."""
     sealed = subject.job(args=[1])
     other = subject.job("demo.other", "elsewhere", id=sealed.envelope.id)
     subject.transport.enqueue([sealed])

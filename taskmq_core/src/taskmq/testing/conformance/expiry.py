@@ -30,7 +30,7 @@ def expired_job_is_never_delivered(subject: Subject) -> None:
 
 @case()
 def expired_jobs_do_not_stand_in_the_way(subject: Subject) -> None:
-    """A reservation gets past any number of expired jobs to a live one."""
+    """A reservation skips any number of expired jobs to reach a live one."""
     expired = subject.add_many(300, priority=5, expires_at=subject.clock.now() + 1)
     alive = subject.add()
     subject.clock.advance(1)
@@ -90,7 +90,7 @@ def job_that_is_given_back_may_expire(subject: Subject) -> None:
 
 @case()
 def worker_may_find_a_job_expired(subject: Subject) -> None:
-    """The settlement Expire ends a delivery that was too late."""
+    """An `Expire` settlement ends a job that was delivered too late to start."""
     job_id = subject.add()
     subject.done(Expire(subject.take()))
     record = subject.expect(job_id, JobState.EXPIRED, "after Expire")
@@ -114,8 +114,9 @@ def job_that_waits_for_others_may_expire(subject: Subject) -> None:
 
 @case("dependencies")
 def expired_together_means_expired(subject: Subject) -> None:
-    """Of jobs that expire in one step, the dependent is EXPIRED, not skipped, in whichever queue
-    it is and however many stand between."""
+    """A dependent that expires in the same step as its dependency is EXPIRED, not skipped, in any
+    queue and at any depth.
+    """
     for turn in range(2):
         at = subject.clock.now() + 5
         first = subject.add(queue="ab"[turn], expires_at=at)

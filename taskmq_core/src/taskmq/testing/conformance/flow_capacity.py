@@ -58,7 +58,7 @@ def refused_batch_stores_nothing(subject: Subject) -> None:
 
 @case(NEEDS)
 def whatever_waits_takes_room(subject: Subject) -> None:
-    """Ready, delayed and held jobs count."""
+    """Ready, delayed and held jobs count toward the capacity."""
     now, one = subject.clock.now(), (Limit("concurrency", "k", 1),)
     subject.add()
     subject.add(eta=now + 50)
@@ -71,7 +71,7 @@ def whatever_waits_takes_room(subject: Subject) -> None:
 
 @case(NEEDS)
 def running_and_finished_jobs_take_no_room(subject: Subject) -> None:
-    """Room is free as soon as a job is handed out, and taken again when it comes back."""
+    """A job stops counting when it is delivered, and counts again when it is requeued."""
     subject.add()
     delivery = subject.take()
     _add(subject, [subject.job()], 1)
@@ -83,7 +83,7 @@ def running_and_finished_jobs_take_no_room(subject: Subject) -> None:
 
 @case(NEEDS)
 def stored_jobs_are_not_counted_twice(subject: Subject) -> None:
-    """A repeated call, or one with a key that stands for a job, needs no room."""
+    """A repeated enqueue, or one deduplicated by its key, needs no capacity."""
     batch = [subject.job(key="k")]
     _add(subject, batch, 1)
     (again,) = _add(subject, batch, 1)
@@ -113,8 +113,9 @@ def oldest_of_the_lowest_priority_makes_room(subject: Subject) -> None:
 
 @case(NEEDS)
 def only_ready_jobs_make_room(subject: Subject) -> None:
-    """Delayed jobs are not dropped, nor are those of the batch: it is refused if that is not
-    enough, and then nothing is dropped."""
+    """Delayed jobs and jobs of the new batch are never dropped. If dropping the others is not
+    enough, the batch is refused and nothing is dropped.
+    """
     delayed = subject.add(eta=subject.clock.now() + 50)
     ready = subject.add()
     with raises(QueueFull, "two, where one can go"):
@@ -127,7 +128,7 @@ def only_ready_jobs_make_room(subject: Subject) -> None:
 
 @case(NEEDS, "dependencies")
 def what_depends_on_a_dropped_job_is_skipped(subject: Subject) -> None:
-    """In the store and in the batch that made it go."""
+    """Dependents of a dropped job are skipped, both stored ones and those in the new batch."""
     parent = subject.add()
     child = subject.add(queue="other", after=[parent])
     late = subject.job(queue="other", after=[parent])
@@ -138,7 +139,7 @@ def what_depends_on_a_dropped_job_is_skipped(subject: Subject) -> None:
 
 @case(NEEDS, "fifo", "dependencies")
 def what_a_dropped_job_makes_ready_stays(subject: Subject) -> None:
-    """What makes room is what was ready before: not a job that runs because another was dropped."""
+    """Only jobs that were already ready are dropped, not those that a drop makes ready."""
     first = subject.add()
     late = subject.add(after=[first], run_if="failed")
     second = subject.add()
@@ -150,7 +151,7 @@ def what_a_dropped_job_makes_ready_stays(subject: Subject) -> None:
 
 @case(NEEDS, "fifo", "dependencies")
 def what_a_dropped_job_makes_ready_stays_whatever_its_line(subject: Subject) -> None:
-    """Not even if it is less urgent than what has to go with that, or in the next full queue."""
+    """A job that a drop makes ready stays, even at a lower priority or in another full queue."""
     first = subject.add(priority=-1)
     late = subject.add(priority=-5, after=[first], run_if="failed")
     elsewhere = subject.add(queue="other", priority=-5, after=[first], run_if="failed")
@@ -166,8 +167,9 @@ def what_a_dropped_job_makes_ready_stays_whatever_its_line(subject: Subject) -> 
 
 @case(NEEDS, "workflows")
 def jobs_that_are_dropped_together_fail_together(subject: Subject) -> None:
-    """One whose workflow fails at once does not revoke the others that have to go with it, in
-    another line or queue as well; it does revoke those that had room."""
+    """A dropped fail-fast job does not revoke the jobs dropped with it, in any line or queue. It
+    does revoke the rest of its workflow.
+    """
     fields: dict[str, Any] = {"workflow": "w", "fail_fast": True}
     dropped = [subject.add(priority=priority, **fields) for priority in (-1, -1, 0)]
     dropped.append(subject.add(queue="other", **fields))
@@ -181,7 +183,7 @@ def jobs_that_are_dropped_together_fail_together(subject: Subject) -> None:
 
 @case(NEEDS)
 def jobs_that_come_back_are_never_refused(subject: Subject) -> None:
-    """Capacity is for new jobs: what was handed out may return to a full queue."""
+    """Capacity applies to new jobs only: a delivered job may return to a full queue."""
     subject.add_many(2)
     first, second = subject.reserve(limit=2)
     _add(subject, [subject.job(), subject.job()], 2)

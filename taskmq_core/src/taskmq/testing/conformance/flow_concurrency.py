@@ -35,7 +35,7 @@ def _ids(deliveries: list[Delivery]) -> list[str]:
 
 @case(NEEDS)
 def no_more_run_at_once_than_the_limit(subject: Subject) -> None:
-    """Of jobs with one key only ``amount`` are handed out, whoever asks."""
+    """At most ``amount`` jobs with one key are delivered at once, across all workers."""
     subject.add_many(5, limits=TWO)
     equal(len(subject.reserve(limit=1, worker="a")), 1, "deliveries of one")
     equal(len(subject.reserve(limit=9, worker="b")), 1, "deliveries up to the limit")
@@ -45,7 +45,7 @@ def no_more_run_at_once_than_the_limit(subject: Subject) -> None:
 
 @case(NEEDS)
 def held_job_spends_nothing_and_says_why(subject: Subject) -> None:
-    """A held job is QUEUED, has no delivery, and its record names the limit and who runs."""
+    """A held job is QUEUED and has no delivery; its record names the limit and its holders."""
     ids = subject.add_many(4, limits=TWO)
     subject.reserve(limit=9)
     record = subject.expect(ids[3], JobState.QUEUED, "while held")
@@ -58,7 +58,7 @@ def held_job_spends_nothing_and_says_why(subject: Subject) -> None:
 
 @case(NEEDS)
 def held_jobs_do_not_hold_up_others(subject: Subject) -> None:
-    """What stands behind any number of held jobs is handed out by the same exchange."""
+    """Jobs behind any number of held jobs are delivered in the same exchange."""
     subject.add_many(500, limits=ONE, priority=3)
     other_key = subject.add(limits=(Limit("concurrency", "user:8", 1),))
     plain = subject.add()
@@ -103,7 +103,7 @@ def every_settlement_frees_the_share(subject: Subject) -> None:
 
 @case(NEEDS, "fifo")
 def released_job_keeps_its_turn(subject: Subject) -> None:
-    """A job given back unstarted is still the first of its key."""
+    """A job that is released unstarted is still the first of its key."""
     ids = subject.add_many(3, limits=ONE)
     subject.done(Release(subject.take(ids[0])))
     equal(_ids(subject.reserve(limit=9)), ids[:1], "deliveries")
@@ -111,7 +111,7 @@ def released_job_keeps_its_turn(subject: Subject) -> None:
 
 @case(NEEDS)
 def crashed_holder_frees_its_share_when_its_lease_ends(subject: Subject) -> None:
-    """A worker that fell silent holds its share as long as its lease, and no longer."""
+    """A crashed worker's job counts against the limit until its lease expires."""
     subject.add_many(3, limits=ONE)
     subject.take(lease=10.0)
     subject.clock.advance(9.9)
@@ -122,7 +122,7 @@ def crashed_holder_frees_its_share_when_its_lease_ends(subject: Subject) -> None
 
 @case(NEEDS)
 def share_is_freed_across_queues(subject: Subject) -> None:
-    """The limit counts jobs of all queues, and the end of one frees all that wait for it."""
+    """A limit spans all queues, and a finished job unblocks waiting jobs in any of them."""
     first = subject.add(queue="q", limits=ONE)
     second = subject.add(queue="r", limits=ONE)
     held = subject.take(first)
@@ -134,7 +134,7 @@ def share_is_freed_across_queues(subject: Subject) -> None:
 
 @case(NEEDS)
 def queue_that_nobody_serves_blocks_no_other(subject: Subject) -> None:
-    """Held jobs do not wait for one of their key that stands in a queue nobody asks for."""
+    """Held jobs do not wait for a job of their key in a queue that no worker consumes."""
     held = subject.take(subject.add(queue="q", limits=ONE))
     subject.add(queue="unserved", limits=ONE)
     wanted = subject.add(queue="q", limits=ONE)
@@ -156,7 +156,7 @@ def urgent_job_comes_before_older_ones_of_its_key(subject: Subject) -> None:
 
 @case(NEEDS)
 def revoking_whoever_is_next_lets_another_follow(subject: Subject) -> None:
-    """A job that was next and is revoked does not leave the others behind."""
+    """Revoking the next job of a key does not block the others."""
     ids = subject.add_many(4, limits=ONE)
     held = subject.take(ids[0])
     subject.idle()
@@ -182,7 +182,7 @@ def expiry_of_whoever_is_next_lets_another_follow(subject: Subject) -> None:
 
 @case(NEEDS)
 def held_jobs_can_be_revoked_and_purged(subject: Subject) -> None:
-    """Held jobs are there for everything that concerns waiting jobs."""
+    """Held jobs can be revoked and purged like other waiting jobs."""
     ids = subject.add_many(4, limits=ONE)
     subject.take(ids[0])
     subject.idle()
@@ -226,7 +226,7 @@ def replayed_job_is_limited_again(subject: Subject) -> None:
 
 @case(NEEDS, "durable")
 def limits_survive_a_restart(subject: Subject) -> None:
-    """Who runs and who is held is as durable as the jobs."""
+    """Running and held jobs keep their status across a reopen."""
     ids = subject.add_many(3, limits=ONE)
     subject.take(ids[0], lease=30.0)
     subject.idle()

@@ -20,7 +20,7 @@ def _fill(subject: Subject, count: int, fair: Fair | None, **fields: object) -> 
 
 
 def _owners(subject: Subject, groups: dict[str, list[str]], limit: int, **how: object) -> list[str]:
-    """Whose jobs are handed out next, in order."""
+    """The fairness keys of the next deliveries, in order."""
     owner = {job_id: name for name, ids in groups.items() for job_id in ids}
     deliveries = subject.reserve(limit=limit, **how)
     subject.transport.settle([Ack(delivery) for delivery in deliveries])
@@ -38,7 +38,7 @@ def few_jobs_do_not_wait_for_many(subject: Subject) -> None:
 
 @case(NEEDS, "fifo")
 def few_that_come_late_do_not_wait_either(subject: Subject) -> None:
-    """The same when many have been handed out before."""
+    """A small key that arrives after many deliveries does not wait for a large one."""
     many = _fill(subject, 300, A)
     groups = {"a": many}
     equal(_owners(subject, groups, 100).count("a"), 100, "jobs of the only key")
@@ -69,7 +69,7 @@ def weights_are_shares(subject: Subject) -> None:
 
 @case(NEEDS, "fifo")
 def jobs_without_a_key_are_a_key_of_their_own(subject: Subject) -> None:
-    """In a queue with keys, those without one take turns with the others."""
+    """In a queue with keys, the jobs without one take turns as a key of their own."""
     groups = {"a": _fill(subject, 50, A), "none": _fill(subject, 50, None)}
     count = Counter(_owners(subject, groups, 20))
     equal(count, Counter({"a": 10, "none": 10}), "turns")
@@ -77,7 +77,7 @@ def jobs_without_a_key_are_a_key_of_their_own(subject: Subject) -> None:
 
 @case(NEEDS, "fifo")
 def queue_without_keys_is_first_in_first_out(subject: Subject) -> None:
-    """Keys in one queue, or of one priority, leave all others as they are."""
+    """Fairness keys do not affect the order of other queues or priorities."""
     _fill(subject, 3, A)
     _fill(subject, 3, A, priority=1, queue="plain")
     ids = subject.add_many(5, queue="plain")
@@ -99,7 +99,7 @@ def submitting_one_by_one_gains_nothing(subject: Subject) -> None:
 
 @case(NEEDS, "fifo")
 def pause_saves_no_turns_up(subject: Subject) -> None:
-    """A key that had nothing for a while joins at the present."""
+    """A key that was idle rejoins at the current virtual time, without saved turns."""
     groups = {"a": _fill(subject, 1, A), "b": _fill(subject, 100, B)}
     _owners(subject, groups, 60)
     groups["a"] += _fill(subject, 40, A)
@@ -108,7 +108,7 @@ def pause_saves_no_turns_up(subject: Subject) -> None:
 
 @case(NEEDS, "fifo")
 def jobs_that_never_ran_are_not_paid_for(subject: Subject) -> None:
-    """A key whose jobs were revoked or purged begins at the present."""
+    """A key is not charged for jobs that were revoked or purged."""
     revoked = _fill(subject, 100, A)
     groups = {"b": _fill(subject, 100, B)}
     subject.transport.revoke(revoked)
@@ -138,7 +138,7 @@ def turns_and_limits_go_together(subject: Subject) -> None:
 
 @case(NEEDS, "fifo", "durable")
 def turns_survive_a_restart(subject: Subject) -> None:
-    """What was handed out before counts after it."""
+    """Turns that were used before a reopen still count after it."""
     groups = {"a": _fill(subject, 50, A)}
     _owners(subject, groups, 20)
     subject.reopen()

@@ -20,7 +20,9 @@ def _reserve(subject: Subject, limit: int) -> list[str]:
 
 @case("limits", "fifo")
 def job_refused_by_its_second_limit_lets_its_follower_pass(subject: Subject) -> None:
-    """Who stood behind it at its first limit comes before the less urgent, in the same exchange."""
+    """If a job's second limit blocks it, the next job under its first limit is delivered in the
+    same exchange, before less urgent jobs.
+    """
     subject.done(Ack(subject.take(subject.add(limits=(SLOW,)))))
     subject.add(limits=(ONE, SLOW))
     follower = subject.add(limits=(ONE,))
@@ -31,7 +33,7 @@ def job_refused_by_its_second_limit_lets_its_follower_pass(subject: Subject) -> 
 
 @case("limits", "global_priority")
 def job_refused_by_its_second_limit_lets_no_less_urgent_one_pass(subject: Subject) -> None:
-    """Nor where its follower is not ready yet, but held."""
+    """A held job behind one that its second limit blocks also precedes less urgent jobs."""
     running = subject.take(subject.add(limits=(ONE,)))
     subject.done(Ack(subject.take(subject.add(limits=(SLOW,)))))
     subject.add(limits=(ONE, SLOW))
@@ -43,7 +45,7 @@ def job_refused_by_its_second_limit_lets_no_less_urgent_one_pass(subject: Subjec
 
 @case("limits", "fifo")
 def job_that_comes_back_to_a_rate_is_before_later_ones(subject: Subject) -> None:
-    """Also if a later one has begun to wait for it meanwhile."""
+    """A requeued job precedes later jobs under its rate limit, even those already waiting."""
     first, second = subject.add_many(2, limits=(SLOW,))
     subject.done(Nack(subject.take(first), 1.0))
     subject.clock.advance(1)
@@ -55,7 +57,7 @@ def job_that_comes_back_to_a_rate_is_before_later_ones(subject: Subject) -> None
 
 @case("limits", "fifo")
 def job_that_comes_back_to_its_key_is_before_later_ones(subject: Subject) -> None:
-    """Also if a later one was to be next."""
+    """A requeued job precedes later jobs of its key, even the one that was next."""
     first = subject.add(limits=(ONE,))
     second = subject.add(limits=(ONE,))
     subject.done(Nack(subject.take(first), 1.0))
@@ -70,7 +72,7 @@ def job_that_comes_back_to_its_key_is_before_later_ones(subject: Subject) -> Non
 
 @case("limits")
 def start_that_was_given_back_is_anothers_at_once(subject: Subject) -> None:
-    """Who waits for a rate waits as long as it keeps him now, in whatever queue."""
+    """The rate budget of a released job is available immediately, in any queue."""
     first = subject.add(queue="a", limits=(SLOW,))
     second = subject.add(queue="b", limits=(SLOW,))
     delivery = subject.take(first, queues=["a"])
@@ -82,7 +84,7 @@ def start_that_was_given_back_is_anothers_at_once(subject: Subject) -> None:
 
 @case("limits", "global_priority", "fifo")
 def burst_goes_before_the_less_urgent(subject: Subject) -> None:
-    """All that a rate lets pass at once come before what is less urgent."""
+    """All jobs of a rate limit's burst are delivered before less urgent ones."""
     urgent = subject.add_many(5, limits=(BURST_OF_THREE,), priority=2)
     plain = subject.add_many(2)
     equal(_reserve(subject, 4), [*urgent[:3], plain[0]], "deliveries at first")
@@ -92,7 +94,7 @@ def burst_goes_before_the_less_urgent(subject: Subject) -> None:
 
 @case("limits", "fair_turns")
 def turn_comes_before_those_that_wait_for_a_rate(subject: Subject) -> None:
-    """A new job of another key does not wait until those have started that came before it."""
+    """A new job of another fairness key does not wait for older rate-limited jobs to start."""
     many = subject.add_many(4, limits=(SLOW,), fair=Fair("many"))
     subject.take(many[0])
     subject.idle()

@@ -24,7 +24,7 @@ def _queues(answer: Exchange) -> Counter[str]:
 
 @case()
 def no_more_of_a_queue_than_its_quota(subject: Subject) -> None:
-    """What a quota leaves is filled from the other queues, however urgent the jobs are."""
+    """Beyond a queue's quota, a reservation is filled from other queues, at any priority."""
     subject.add_many(10, priority=5)
     subject.add_many(10, queue="r")
     answer = _ask(subject, 6, ["q", "r"], q=2)
@@ -33,7 +33,7 @@ def no_more_of_a_queue_than_its_quota(subject: Subject) -> None:
 
 @case()
 def quota_holds_in_a_single_queue(subject: Subject) -> None:
-    """Also where no other queue is asked for, over all priorities."""
+    """A quota also applies to a reservation from a single queue, across all priorities."""
     subject.add_many(3, priority=1)
     subject.add_many(3)
     equal(len(_ask(subject, 6, ["q"], q=4).deliveries), 4, "deliveries")
@@ -54,7 +54,7 @@ def used_up_quota_leaves_nothing_waiting(subject: Subject) -> None:
 
 @case("weighted_turns", "fifo")
 def turns_go_on_within_the_quotas(subject: Subject) -> None:
-    """Queues of equal urgency take turns until one has all that it may."""
+    """Queues of equal priority take turns until one reaches its quota."""
     for queue in "qrs":
         subject.add_many(10, queue=queue)
     answer = _ask(subject, 9, ["q", "r", "s"], q=1)

@@ -21,7 +21,7 @@ def _ids(deliveries: list[Delivery]) -> list[str]:
 
 @case(NEEDS, "fifo")
 def jobs_start_evenly_spaced(subject: Subject) -> None:
-    """One job an interval, the oldest first, and `next_due_at` says when."""
+    """One job starts per interval, oldest first, and `next_due_at` gives the next start."""
     ids = subject.add_many(4, limits=TEN_A_MINUTE)
     for job_id in ids:
         answer = subject.exchange(limit=9)
@@ -35,7 +35,7 @@ def jobs_start_evenly_spaced(subject: Subject) -> None:
 
 @case(NEEDS)
 def moment_too_early_is_too_early(subject: Subject) -> None:
-    """A job starts from its instant on, not before."""
+    """A rate-limited job starts at its due time, not before."""
     subject.add_many(2, limits=TEN_A_MINUTE)
     subject.take()
     subject.clock.advance(5.999)
@@ -46,7 +46,7 @@ def moment_too_early_is_too_early(subject: Subject) -> None:
 
 @case(NEEDS)
 def pause_allows_no_more_than_the_burst(subject: Subject) -> None:
-    """However long nobody looked, ``burst`` jobs start at once, and then one an interval."""
+    """After any idle time, ``burst`` jobs start at once, and then one per interval."""
     subject.add_many(9, limits=BURST_OF_THREE)
     equal(len(subject.reserve(limit=9)), 3, "deliveries at first")
     subject.clock.advance(3_600)
@@ -59,7 +59,7 @@ def pause_allows_no_more_than_the_burst(subject: Subject) -> None:
 
 @case(NEEDS)
 def rate_is_that_of_the_fleet(subject: Subject) -> None:
-    """All workers on all handles share it."""
+    """A rate limit is shared by all workers and handles."""
     subject.add_many(3, limits=TEN_A_MINUTE)
     subject.take(worker="a")
     subject.transport = subject.open()
@@ -68,7 +68,7 @@ def rate_is_that_of_the_fleet(subject: Subject) -> None:
 
 @case(NEEDS)
 def limited_jobs_do_not_hold_up_others(subject: Subject) -> None:
-    """What stands behind any number of limited jobs is handed out by the same exchange."""
+    """Jobs behind any number of rate-limited jobs are delivered in the same exchange."""
     subject.add_many(500, limits=TEN_A_MINUTE, priority=3)
     plain = subject.add()
     got = _ids(subject.reserve(limit=3))
@@ -78,7 +78,7 @@ def limited_jobs_do_not_hold_up_others(subject: Subject) -> None:
 
 @case(NEEDS)
 def many_that_become_due_together_do_not_hold_up_others(subject: Subject) -> None:
-    """The same for jobs that were delayed and are all due now."""
+    """Many rate-limited jobs that become due together do not block other jobs."""
     subject.add_many(500, limits=TEN_A_MINUTE, eta=subject.clock.now() + 5, priority=3)
     plain = subject.add(eta=subject.clock.now() + 5)
     subject.clock.advance(5)
@@ -113,7 +113,7 @@ def every_start_counts(subject: Subject) -> None:
 
 @case(NEEDS)
 def released_job_has_not_started(subject: Subject) -> None:
-    """A job that is given back unstarted does not count."""
+    """A job that is released unstarted does not count against the rate."""
     subject.add(limits=TEN_A_MINUTE)
     subject.done(Release(subject.take()))
     subject.take()
@@ -122,7 +122,7 @@ def released_job_has_not_started(subject: Subject) -> None:
 
 @case(NEEDS)
 def all_limits_of_a_job_count(subject: Subject) -> None:
-    """A job starts when every one of its limits lets it, and takes nothing before."""
+    """A job starts when all its limits admit it, and uses up none of them before that."""
     slow, fast = Limit("rate", "slow", 1, 60.0), Limit("rate", "fast", 1, 6.0)
     one = Limit("concurrency", "one", 1)
     subject.add_many(2, limits=(one, slow, fast))
@@ -139,7 +139,7 @@ def all_limits_of_a_job_count(subject: Subject) -> None:
 
 @case(NEEDS)
 def purged_and_revoked_jobs_leave_no_gap(subject: Subject) -> None:
-    """Who goes without starting has not used anything up, and blocks nobody."""
+    """Purged and revoked jobs use no rate budget and block no other job."""
     ids = subject.add_many(50, limits=TEN_A_MINUTE)
     last = subject.add(limits=TEN_A_MINUTE)
     subject.take()
@@ -179,7 +179,7 @@ def expired_turn_is_taken_by_the_next(subject: Subject) -> None:
 
 @case(NEEDS)
 def maintenance_forgets_no_rate_too_early(subject: Subject) -> None:
-    """`maintain` may drop what a rate remembers only when that makes no difference."""
+    """`maintain` deletes a rate limit's state only when that has no effect on the limit."""
     subject.add_many(2, limits=TEN_A_MINUTE)
     subject.take()
     subject.clock.advance(5)

@@ -37,7 +37,7 @@ def same_call_with_same_key_is_one_job(subject: Subject) -> None:
 
 @case()
 def key_in_use_by_another_call_is_a_conflict(subject: Subject) -> None:
-    """The same key with another task or other arguments is refused, and says whose it is."""
+    """Reusing a key with another task or arguments is refused, naming the key's job."""
     first = _keyed(subject, args=[1])
     subject.transport.enqueue([first])
     others = [
@@ -84,7 +84,7 @@ def key_counts_inside_one_batch_too(subject: Subject) -> None:
 
 @case()
 def key_is_free_after_its_window(subject: Subject) -> None:
-    """A key stands for its job until ``key_ttl`` after the enqueue, and for no call after."""
+    """A key maps to its job until ``key_ttl`` after the enqueue, and is free afterwards."""
     first = _keyed(subject, args=[1])
     subject.transport.enqueue([first])
     start = subject.clock.now()
@@ -100,7 +100,7 @@ def key_is_free_after_its_window(subject: Subject) -> None:
 
 @case()
 def key_outlives_its_job(subject: Subject) -> None:
-    """Whatever became of the job, even if it was deleted, its key stands to its window's end."""
+    """A key stays in use for its whole window, even if its job has ended or was deleted."""
     for key, end in (("done", "ack"), ("dead", "bury"), ("gone", "forget")):
         sealed = _keyed(subject, key, queue=key, result_ttl=0.0 if end == "ack" else 9.0)
         subject.transport.enqueue([sealed])
@@ -150,7 +150,7 @@ def keys_are_seen_on_every_handle(subject: Subject) -> None:
 
 @case()
 def maintain_forgets_keys_past_their_window(subject: Subject) -> None:
-    """Keys do not pile up: `maintain` deletes those that stand for nothing, and counts them."""
+    """`maintain` deletes and counts expired keys."""
     subject.transport.enqueue([_keyed(subject, f"key-{number}") for number in range(5)])
     equal(subject.transport.maintain().keys_purged, 0, "keys purged inside the window")
     subject.clock.advance(WINDOW)

@@ -70,7 +70,7 @@ def names_are_independent(subject: Subject) -> None:
 
 @case()
 def race_for_a_name_has_one_winner(subject: Subject) -> None:
-    """Of many that ask at the same instant, one gets the name, term after term."""
+    """Of many concurrent candidates, exactly one acquires the name, in every term."""
     handles = [subject.open() for _ in range(4)]
     for _ in range(10):
         wins: list[int] = []

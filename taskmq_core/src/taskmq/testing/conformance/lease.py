@@ -21,14 +21,14 @@ from .subject import FAILURE, Subject
 
 
 def _lose(subject: Subject, lease: float = 10.0) -> None:
-    """Reserve one and let its lease run out."""
+    """Reserve one job and let its lease expire."""
     subject.take(lease=lease)
     subject.clock.advance(lease)
 
 
 @case()
 def ended_lease_makes_the_job_reservable(subject: Subject) -> None:
-    """A job is held until its lease has run out, and is somebody else's from then on."""
+    """A job is held until its lease expires, and can then be reserved by another worker."""
     job_id = subject.add()
     start = subject.clock.now()
     subject.take(lease=10.0)
@@ -57,7 +57,7 @@ def lease_is_extended_twice_in_one_call(subject: Subject) -> None:
 
 @case()
 def reclaimed_job_is_queued_and_its_loss_noted(subject: Subject) -> None:
-    """A lost delivery counts as a reclaim and stands in the history with its worker."""
+    """A lost delivery counts as a reclaim and is recorded in the history with its worker."""
     job_id = subject.add()
     start = subject.clock.now()
     subject.take(worker="lost-worker", lease=10.0)
@@ -97,7 +97,7 @@ def ceiling_of_reclaims_is_exact(subject: Subject) -> None:
 
 @case()
 def lost_worker_leaves_the_last_failure_and_a_history(subject: Subject) -> None:
-    """A dead letter by lost workers keeps what is known: failures before, every loss, payload."""
+    """A job dead-lettered by lost workers keeps its failures, every loss and its payload."""
     sealed = subject.job(max_deliveries=2)
     subject.transport.enqueue([sealed])
     subject.done(RetryLater(subject.take(), 0.0, FAILURE))
@@ -142,7 +142,7 @@ def on_receipt_job_is_never_redelivered(subject: Subject) -> None:
 
 @case()
 def on_receipt_job_may_be_given_back_unstarted(subject: Subject) -> None:
-    """Release, defer and retry are the worker's word, and hold for on_receipt too."""
+    """Release, defer and retry are explicit settlements, so they apply to on_receipt jobs too."""
     job_id = subject.add(ack="on_receipt")
     subject.done(Release(subject.take()))
     subject.done(Defer(subject.take(job_id), 0.0))
@@ -153,7 +153,7 @@ def on_receipt_job_may_be_given_back_unstarted(subject: Subject) -> None:
 
 @case()
 def extended_lease_holds_on(subject: Subject) -> None:
-    """`extend` lets a lease end that many seconds from now, longer or shorter."""
+    """`extend` sets a lease to expire that many seconds from now, whether later or earlier."""
     job_id = subject.add()
     delivery = subject.take(lease=10.0)
     subject.clock.advance(9)
@@ -169,7 +169,7 @@ def extended_lease_holds_on(subject: Subject) -> None:
 
 @case()
 def lease_over_but_not_taken_back_can_be_extended(subject: Subject) -> None:
-    """Nobody else has the job: its worker may go on."""
+    """An expired lease can be extended until the job is reclaimed."""
     job_id = subject.add()
     delivery = subject.take(lease=10.0)
     subject.clock.advance(100)
@@ -196,7 +196,7 @@ def lost_lease_is_reported_and_not_extended(subject: Subject) -> None:
 
 @case()
 def leases_end_one_by_one(subject: Subject) -> None:
-    """Only the leases that are over are taken back."""
+    """Only expired leases are reclaimed."""
     first, second = subject.add_many(2)
     subject.take(first, lease=5.0)
     subject.take(second, lease=50.0)
@@ -233,7 +233,7 @@ def check_tells_what_became_of_a_delivery(subject: Subject) -> None:
 
 @case()
 def check_extends_nothing(subject: Subject) -> None:
-    """A lease that is only looked at ends when it would have ended."""
+    """`check` does not extend a lease."""
     delivery = subject.take(subject.add(), lease=10.0)
     subject.clock.advance(9)
     equal(subject.transport.check([delivery]), [LeaseStatus.HELD], "shortly before the end")

@@ -26,7 +26,7 @@ def _wakes(subject: Subject, listener: Listener, change: Callable[[], object], w
 
 @case()
 def wait_without_news_times_out(subject: Subject) -> None:
-    """With nothing new, a wait is over after its timeout, and not before."""
+    """Without a change, a wait ends at its timeout and not before."""
     listener = subject.transport.listen(["q"])
     listener.clear()
     started = time.monotonic()
@@ -38,7 +38,7 @@ def wait_without_news_times_out(subject: Subject) -> None:
 
 @case()
 def change_after_the_clear_is_not_missed(subject: Subject) -> None:
-    """What happened between clear and wait ends the wait at once, until it is cleared."""
+    """A change between clear and wait ends every wait immediately, until the next clear."""
     listener = subject.transport.listen(["q"])
     listener.clear()
     subject.add()
@@ -50,8 +50,9 @@ def change_after_the_clear_is_not_missed(subject: Subject) -> None:
 
 @case()
 def call_back_comes_once_for_what_would_end_a_wait(subject: Subject) -> None:
-    """A listener that calls back does so once, for a change after the clear: at once if that came
-    before it was asked to, else when it comes. One that cannot says so."""
+    """A callback fires once for a change after the clear, immediately if the change has already
+    happened. A listener that does not support callbacks reports that.
+    """
     listener, other = subject.transport.listen(["q"]), subject.open()
     called = threading.Semaphore(0)
 
@@ -99,8 +100,9 @@ def enqueue_elsewhere_wakes_a_waiting_thread(subject: Subject) -> None:
 
 @case()
 def everything_that_brings_work_wakes(subject: Subject) -> None:
-    """A listener hears of jobs given back, retried, deferred, unparked, replayed and reclaimed;
-    and of delayed jobs and the reservations of others, since they change when to look next."""
+    """A listener is woken by released, retried, deferred, unparked, replayed and reclaimed jobs.
+    Delayed jobs and other workers' reservations wake it too, as they change the next due time.
+    """
     listener = subject.transport.listen(["q"])
     other = subject.transport = subject.open()
     now = subject.clock.now()
@@ -122,7 +124,7 @@ def everything_that_brings_work_wakes(subject: Subject) -> None:
 
 @case("dependencies")
 def job_set_free_by_its_dependency_wakes(subject: Subject) -> None:
-    """A listener on the dependent's queue hears when it is queued."""
+    """A listener on a dependent's queue is woken when the dependent is queued."""
     first = subject.add(queue="other")
     subject.add(after=[first])
     delivery = subject.take(first, queues=["other"])
@@ -142,7 +144,7 @@ def every_queue_listened_to_wakes(subject: Subject) -> None:
 
 @case()
 def end_of_a_job_wakes(subject: Subject) -> None:
-    """Whoever waits for a job hears of its end, whatever end it is, on another handle."""
+    """A listener on a job is woken when the job ends in any state, also on another handle."""
     other = subject.open()
     ends: dict[str, Callable[[str], object]] = {
         "success": lambda job_id: subject.done(Ack(subject.take(job_id))),
@@ -159,7 +161,7 @@ def end_of_a_job_wakes(subject: Subject) -> None:
 
 @case()
 def expiry_of_a_job_wakes(subject: Subject) -> None:
-    """Whoever waits for a job hears when it expires."""
+    """A listener on a job is woken when the job expires."""
     job_id = subject.add(expires_at=subject.clock.now() + 5)
     listener = subject.open().listen(jobs=[job_id])
     subject.clock.advance(5)
@@ -169,7 +171,7 @@ def expiry_of_a_job_wakes(subject: Subject) -> None:
 
 @case("dependencies")
 def skipping_of_a_job_wakes(subject: Subject) -> None:
-    """Whoever waits for a job hears when it is skipped."""
+    """A listener on a job is woken when the job is skipped."""
     first = subject.add()
     second = subject.add(after=[first])
     listener = subject.open().listen(jobs=[second])
@@ -215,15 +217,16 @@ def closing_one_listener_leaves_the_others(subject: Subject) -> None:
 
 @case("wakeups")
 def no_wake_up_is_lost(subject: Subject) -> None:
-    """In a thousand rounds of clear, look and wait against enqueues on another handle, no wait
-    sleeps through a job."""
+    """In 1,000 rounds of clear, poll and wait that race with enqueues on another handle, no wait
+    misses a job.
+    """
     listener = subject.transport.listen(["q"])
-    _meet(subject, listener, ROUNDS, lambda: listener.wait(TIMEOUT))
+    _race(subject, listener, ROUNDS, lambda: listener.wait(TIMEOUT))
 
 
 @case("wakeups")
 def no_call_back_is_lost(subject: Subject) -> None:
-    """The same where nobody waits, but is called back, if the listener does that."""
+    """No callback is lost in a race with enqueues, if the listener supports callbacks."""
     listener = subject.transport.listen(["q"])
     news = threading.Semaphore(0)
 
@@ -232,16 +235,16 @@ def no_call_back_is_lost(subject: Subject) -> None:
             return news.acquire(timeout=TIMEOUT)
         return listener.wait(TIMEOUT)
 
-    _meet(subject, listener, ROUNDS // 2, hears)
+    _race(subject, listener, ROUNDS // 2, hears)
 
 
-def _meet(subject: Subject, listener: Listener, rounds: int, hears: Callable[[], bool]) -> None:
+def _race(subject: Subject, listener: Listener, rounds: int, hears: Callable[[], bool]) -> None:
     other, taken = subject.open(), threading.Semaphore(0)
 
     def produce() -> None:
         for number in range(rounds):
             for _ in range(number % 7 * 200):
-                pass  # meet the consumer at another point in every round
+                pass  # vary the timing of the race in every round
             other.enqueue([subject.job()])
             holds(taken.acquire(timeout=TIMEOUT), "the consumer is alive")
 

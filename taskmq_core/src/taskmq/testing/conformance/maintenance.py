@@ -26,7 +26,7 @@ def nothing_to_do_is_nothing_done(subject: Subject) -> None:
 
 @case()
 def maintain_takes_back_ended_leases_of_every_queue(subject: Subject) -> None:
-    """Without any worker asking, lost jobs are queued again or become dead letters."""
+    """`maintain` requeues or dead-letters jobs with expired leases, without any reservation."""
     again = subject.add(queue="a")
     dead = subject.add(queue="b", max_deliveries=1)
     subject.reserve(limit=2, queues=["a", "b"], lease=10.0)
@@ -41,8 +41,9 @@ def maintain_takes_back_ended_leases_of_every_queue(subject: Subject) -> None:
 
 @case()
 def maintain_says_which_jobs_it_ended(subject: Subject) -> None:
-    """Expired, lost too often, stopped and lost, parked for too long: each job once, by whoever
-    ended it."""
+    """Each job that `maintain` ends is reported once: expired, lost too often, revoked and lost, or
+    parked for too long.
+    """
     now = subject.clock.now()
     lost, stopped, again = (
         subject.add("demo.lost", max_deliveries=1),
@@ -71,7 +72,7 @@ def maintain_says_which_jobs_it_ended(subject: Subject) -> None:
 
 @case()
 def job_that_is_taken_back_and_expires_is_told_of_once(subject: Subject) -> None:
-    """As expired, which is how it ended."""
+    """A job that is reclaimed and expires in one step is reported once, as expired."""
     job_id = subject.add(expires_at=subject.clock.now() + 10)
     subject.take(job_id)
     subject.clock.advance(LEASE)
@@ -81,7 +82,7 @@ def job_that_is_taken_back_and_expires_is_told_of_once(subject: Subject) -> None
 
 @case()
 def what_an_exchange_ended_is_not_told_again(subject: Subject) -> None:
-    """A job that was asked to stop, and whose worker is lost, is told of as ``revoked``."""
+    """A revoked running job whose worker is lost is reported once, as ``revoked``."""
     job_id = subject.add()
     subject.take(job_id)
     subject.transport.revoke([job_id])
@@ -120,7 +121,7 @@ def every_end_but_death_has_its_retention(subject: Subject) -> None:
 
 @case()
 def limit_bounds_one_maintain(subject: Subject) -> None:
-    """At most ``limit`` jobs of each kind at a time; the rest next time."""
+    """One call handles at most ``limit`` jobs of each kind, and the next call continues."""
     for number in range(7):
         subject.add(queue=f"late-{number % 2}", expires_at=subject.clock.now() + 10)
         subject.add(queue=f"lost-{number % 2}", max_deliveries=1)
@@ -172,8 +173,9 @@ def purge_deletes_what_waits_in_a_queue(subject: Subject) -> None:
 
 @case("workflows")
 def purge_leaves_what_it_makes_ready(subject: Subject) -> None:
-    """A job of the queue that runs although it has lost what it waited for was not waiting in the
-    queue before; that it is delayed makes no difference."""
+    """A purge keeps a job that it makes ready by deleting its dependency, even if that job is
+    delayed.
+    """
     first, second = subject.add_many(2)
     ready = subject.add(after=[first], run_if="finished")
     delayed = subject.add(after=[second], run_if="failed", eta=subject.clock.now() + 5)
@@ -199,7 +201,7 @@ def purge_skips_what_waits_for_a_purged_job(subject: Subject) -> None:
 
 @case()
 def concurrent_maintenance_counts_each_job_once(subject: Subject) -> None:
-    """Several that maintain at once take each lost and each expired job once between them."""
+    """Concurrent `maintain` calls count each lost or expired job exactly once in total."""
     ids = subject.add_many(100, max_deliveries=9)
     subject.reserve(limit=100, lease=10.0)
     for _ in range(100):
@@ -216,7 +218,7 @@ def concurrent_maintenance_counts_each_job_once(subject: Subject) -> None:
 
 @case()
 def maintenance_beside_workers_loses_nothing(subject: Subject) -> None:
-    """Workers that reserve, give back and settle while others maintain: each job once."""
+    """With maintenance running beside workers, each job is completed exactly once."""
     ids = subject.add_many(200)
     handles = [subject.open() for _ in range(4)]
     done: list[str] = []

@@ -22,7 +22,7 @@ def _named(subject: Subject, jobs: Sequence[str], **how: Any) -> list[str]:
 
 @case()
 def named_jobs_are_reserved_and_no_others(subject: Subject) -> None:
-    """Those that are named come in the order of the names, whatever is more urgent."""
+    """Named jobs are delivered in the order of their ids in the request, ignoring priority."""
     first, second, third = subject.add_many(3)
     urgent = subject.add(priority=9)
     equal(_named(subject, [third, first]), [third, first], "reserved")
@@ -33,7 +33,7 @@ def named_jobs_are_reserved_and_no_others(subject: Subject) -> None:
 
 @case()
 def naming_no_job_reserves_none(subject: Subject) -> None:
-    """Nor does a name that the store does not know; a job that is named twice comes once."""
+    """An empty list or an unknown id reserves nothing; a repeated id is delivered once."""
     job_id = subject.add()
     equal(_named(subject, []), [], "reserved without a name")
     equal(_named(subject, ["01UNKNOWN"]), [], "reserved of an unknown name")
@@ -42,7 +42,7 @@ def naming_no_job_reserves_none(subject: Subject) -> None:
 
 @case()
 def no_more_named_jobs_are_reserved_than_the_limit(subject: Subject) -> None:
-    """The first of them; ``limit`` 0 only looks."""
+    """Only the first ``limit`` named jobs are reserved; ``limit`` 0 reserves none."""
     ids = subject.add_many(4)
     equal(_named(subject, ids, limit=0), [], "reserved with a limit of 0")
     equal(_named(subject, ids[::-1], limit=2), ids[:1:-1], "reserved")
@@ -50,7 +50,7 @@ def no_more_named_jobs_are_reserved_than_the_limit(subject: Subject) -> None:
 
 @case()
 def named_job_that_cannot_be_had_is_left_alone(subject: Subject) -> None:
-    """One that is held, delayed, finished, in another queue, or of a paused queue."""
+    """A named job is skipped if it is held, delayed, finished, paused or in another queue."""
     held, done = subject.add_many(2)
     subject.take(held)
     subject.done(Ack(subject.reserve(jobs=[done])[0]))
@@ -68,7 +68,7 @@ def named_job_that_cannot_be_had_is_left_alone(subject: Subject) -> None:
 
 @case("dependencies")
 def named_job_waits_for_what_it_depends_on(subject: Subject) -> None:
-    """And gets what that handed over."""
+    """A named job waits for its dependencies, and receives their results."""
     first = subject.add()
     second = subject.add(after=[first])
     (delivery,) = subject.reserve(limit=10, jobs=[second, first])
@@ -80,7 +80,7 @@ def named_job_waits_for_what_it_depends_on(subject: Subject) -> None:
 
 @case()
 def named_job_of_a_lost_worker_is_taken_back_first(subject: Subject) -> None:
-    """Housekeeping is as always: ended leases, and what has expired."""
+    """A reservation by id also reclaims expired leases and drops expired jobs."""
     lost = subject.add()
     late = subject.add(expires_at=subject.clock.now() + LEASE)
     subject.take(lost)
@@ -92,7 +92,7 @@ def named_job_of_a_lost_worker_is_taken_back_first(subject: Subject) -> None:
 
 @case()
 def quotas_hold_for_named_jobs(subject: Subject) -> None:
-    """The others come all the same."""
+    """Quotas apply to named jobs; those of other queues are still delivered."""
     ids = subject.add_many(2)
     other = subject.add(queue="r")
     wanted = Reservation(
@@ -109,7 +109,7 @@ def quotas_hold_for_named_jobs(subject: Subject) -> None:
 
 @case("limits")
 def limits_hold_for_named_jobs(subject: Subject) -> None:
-    """One that its limit does not let run is held; whoever is next in line follows."""
+    """A named job that its limit blocks is held, and the limit's next job follows in order."""
     limits = (Limit("concurrency", "shared", 1),)
     ids = subject.add_many(3, limits=limits)
     free = subject.add()
@@ -122,7 +122,7 @@ def limits_hold_for_named_jobs(subject: Subject) -> None:
 
 @case("fair_turns")
 def named_jobs_do_not_wait_for_their_turn(subject: Subject) -> None:
-    """The others keep theirs."""
+    """Named jobs ignore fair turns, and the other jobs keep theirs."""
     many = subject.add_many(3, fair=Fair("a"))
     few = subject.add(fair=Fair("b"))
     equal(_named(subject, [many[1]]), [many[1]], "reserved")
@@ -131,7 +131,7 @@ def named_jobs_do_not_wait_for_their_turn(subject: Subject) -> None:
 
 @case()
 def settling_comes_before_reserving_by_name(subject: Subject) -> None:
-    """What is released in an exchange can be had in it."""
+    """A job that an exchange releases can be reserved by id in the same exchange."""
     job_id = subject.add()
     delivery = subject.take(job_id)
     answer = subject.exchange([Release(delivery)], jobs=[job_id])
@@ -141,7 +141,7 @@ def settling_comes_before_reserving_by_name(subject: Subject) -> None:
 
 @case()
 def named_job_has_one_holder(subject: Subject) -> None:
-    """Several that ask for the same names at once get each job once between them."""
+    """Concurrent reservations of the same ids deliver each job exactly once."""
     ids = subject.add_many(40)
     handles = [subject.open() for _ in range(4)]
     got: list[Delivery] = []

@@ -45,7 +45,7 @@ def parked_jobs_can_be_found(subject: Subject) -> None:
 
 @case()
 def parked_job_is_offered_again_after_its_delay(subject: Subject) -> None:
-    """Any worker may look at it when its delay has passed; it knows since when it waits."""
+    """A parked job is delivered again after its delay, with the time when it was parked."""
     job_id = subject.add()
     first_at = subject.clock.now()
     for _ in range(3):
@@ -58,7 +58,7 @@ def parked_job_is_offered_again_after_its_delay(subject: Subject) -> None:
 
 @case("workflows")
 def parked_jobs_of_a_workflow_die_together(subject: Subject) -> None:
-    """Those whose patience ends in one step become dead letters, though one of them fails fast."""
+    """Jobs whose ``park_ttl`` ends in one step all become dead letters, even if one fails fast."""
     for job_id in subject.add_many(2, workflow="w", fail_fast=True):
         _park(subject, subject.take(job_id))
     other = subject.add(workflow="w")
@@ -109,7 +109,7 @@ def unpark_leaves_other_jobs_alone(subject: Subject) -> None:
 
 @case()
 def settled_otherwise_it_is_parked_no_longer(subject: Subject) -> None:
-    """Once a worker could run it, the park is over; a later one starts afresh."""
+    """Any other settlement unparks a job; parking it again starts a new period."""
     job_id = subject.add()
     _park(subject, subject.take(), 0.0)
     subject.done(RetryLater(subject.take(), 10.0, FAILURE))
@@ -147,7 +147,7 @@ def job_parked_for_too_long_becomes_a_dead_letter(subject: Subject) -> None:
 
 @case()
 def held_job_is_not_parked_to_death(subject: Subject) -> None:
-    """A job that somebody holds when its threshold passes is left to him."""
+    """A parked job that is leased when its ``park_ttl`` ends is left to its worker."""
     job_id = subject.add()
     _park(subject, subject.take(), 0.0)
     delivery = subject.take(lease=2 * TTL)

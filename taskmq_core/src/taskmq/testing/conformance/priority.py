@@ -110,7 +110,7 @@ def equal_weights_take_turns(subject: Subject) -> None:
 
 @case("weighted_turns")
 def absent_queue_does_not_save_up_turns(subject: Subject) -> None:
-    """A queue that was empty for long does not get all turns when it fills."""
+    """A queue that was empty for a long time does not get all turns when it fills."""
     for others in (("a",), ("c", "d")):
         weights = dict.fromkeys((*others, "late"), 1)
         for queue in others:

@@ -34,7 +34,7 @@ TIMEOUT = 60.0
 
 
 class Hold(msgspec.Struct, frozen=True):
-    """One delivery as its holder saw it, in seconds of the machine's monotonic clock."""
+    """One delivery as its worker saw it, in seconds of the host's monotonic clock."""
 
     job_id: str
     began: float
@@ -52,18 +52,18 @@ class Deadline:
         holds(time.monotonic() < self._ends, f"{what}, in time")
 
     def until(self, at: float | None) -> float:
-        """Seconds until an instant, or a while, but not beyond the deadline."""
+        """Seconds to sleep until ``at`` (a short time if ``None``), capped at the deadline."""
         wanted = 1.0 if at is None else max(0.0, at - time.time())
         return min(wanted, max(0.0, self._ends - time.monotonic()))
 
 
 def live(subject: Subject) -> Transport:
-    """A handle on the store that goes by the real time, as other processes do."""
+    """A handle on the store that uses the real clock, as other processes do."""
     return subject.open_on(SystemClock())
 
 
 def drain(subject: Subject, *, processes: int) -> list[list[Hold]]:
-    """Let several processes empty queue ``q`` at the same time; what each of them held."""
+    """Drain queue ``q`` with several processes; return the deliveries that each held."""
     children = [_start(subject, "drain", str(number)) for number in range(processes)]
     for child in children:
         _next_line(child)
@@ -81,7 +81,7 @@ def reserve_and_die(subject: Subject, *, limit: int, lease: float) -> None:
 
 
 def acknowledged_before_death(subject: Subject, *, count: int) -> list[str]:
-    """Kill a process in the middle of enqueueing; the ids that were acknowledged to it."""
+    """Kill a process while it is enqueueing; return the ids that were acknowledged."""
     child = _start(subject, "produce")
     lines = [_next_line(child) for _ in range(count)]
     child.kill()
@@ -91,7 +91,7 @@ def acknowledged_before_death(subject: Subject, *, count: int) -> list[str]:
 
 
 def settle_and_die(subject: Subject, *, exchanges: int) -> None:
-    """Kill a process in the middle of acking what it reserves of queue ``q``."""
+    """Kill a process while it is acking jobs of queue ``q``."""
     child = _start(subject, "ack")
     for _ in range(exchanges):
         _next_line(child)
@@ -100,7 +100,7 @@ def settle_and_die(subject: Subject, *, exchanges: int) -> None:
 
 @contextmanager
 def enqueuer(subject: Subject) -> Iterator[Callable[[], None]]:
-    """A process that enqueues one job each time it is told."""
+    """Start a process, and yield a function that makes it enqueue one job."""
     child = _start(subject, "produce-on-demand")
     _next_line(child)
 

@@ -75,7 +75,7 @@ def find_pages_through_everything_once(subject: Subject) -> None:
 
 @case()
 def nothing_follows_an_unknown_id(subject: Subject) -> None:
-    """Paging behind an id that the store does not know ends."""
+    """Paging after an unknown id returns nothing."""
     subject.add()
     equal(subject.transport.find(JobFilter(after="01UNKNOWN")), [], "what follows")
 
@@ -139,7 +139,7 @@ def stats_tell_since_when_the_oldest_is_ready(subject: Subject) -> None:
 
 @case()
 def stats_name_every_queue_in_use(subject: Subject) -> None:
-    """Without names: the queues that hold unfinished or dead jobs, by name. With: those."""
+    """`stats` lists the given queues, or by default all with unfinished or dead jobs, by name."""
     equal(list(subject.transport.stats()), [], "an empty store")
     subject.add(queue="b")
     subject.add(queue="a")
@@ -166,7 +166,7 @@ def reading_changes_nothing(subject: Subject) -> None:
 
 @case()
 def what_is_missing_is_said_in_words(subject: Subject) -> None:
-    """A store that cannot do everything names its limitations, for people to read."""
+    """A store that lacks capabilities describes its limitations in text."""
     capabilities = subject.transport.capabilities
     names = [name for name in capabilities.__struct_fields__ if name != "limitations"]
     missing = [name for name in names if not getattr(capabilities, name)]

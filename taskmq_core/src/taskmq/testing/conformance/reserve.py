@@ -12,7 +12,7 @@ from .subject import FAILURE, LEASE, Subject
 
 @case()
 def delivery_describes_the_job(subject: Subject) -> None:
-    """A delivery has the job's identity, its counters as raised, and the end of its lease."""
+    """A delivery has the job's id, its incremented counters and its lease's expiry."""
     job_id = subject.add(priority=3)
     delivery = subject.take(job_id, lease=20.0)
     equal((delivery.queue, delivery.priority), ("q", 3), "queue and priority")
@@ -48,7 +48,7 @@ def reserved_job_has_one_holder(subject: Subject) -> None:
 
 @case()
 def no_more_than_the_limit_is_reserved(subject: Subject) -> None:
-    """A reservation yields at most ``limit`` deliveries, and all there are below it."""
+    """A reservation returns at most ``limit`` deliveries, and all ready jobs if there are fewer."""
     subject.add_many(5)
     equal(len(subject.reserve(limit=3)), 3, "deliveries")
     equal(len(subject.reserve(limit=3)), 2, "deliveries of what is left")
@@ -56,7 +56,7 @@ def no_more_than_the_limit_is_reserved(subject: Subject) -> None:
 
 @case()
 def limit_of_zero_only_looks(subject: Subject) -> None:
-    """With ``limit`` 0 nothing is reserved, and the answer tells what there is."""
+    """With ``limit`` 0 nothing is reserved, but the answer still describes the waiting jobs."""
     job_id = subject.add(priority=2)
     later = subject.add(eta=subject.clock.now() + 9)
     answer = subject.exchange(limit=0)
@@ -160,7 +160,7 @@ def waiting_priority_is_what_was_left(subject: Subject) -> None:
 
 @case()
 def exchange_settles_before_it_reserves(subject: Subject) -> None:
-    """What a settlement gives back can be reserved by the same exchange."""
+    """A job that a settlement requeues can be reserved by the same exchange."""
     first, second, third = subject.add_many(3)
     held = subject.reserve(limit=3)
     answer = subject.exchange(
@@ -173,7 +173,7 @@ def exchange_settles_before_it_reserves(subject: Subject) -> None:
 
 @case()
 def exchange_is_parallel_to_its_settlements(subject: Subject) -> None:
-    """``settled`` has one outcome a settlement, in order."""
+    """``settled`` has one outcome for each settlement, in order."""
     subject.add_many(2)
     good, lost = subject.reserve(limit=2, lease=LEASE)
     subject.done(Release(lost))
@@ -201,7 +201,7 @@ def repeated_reservations_of_nothing_are_harmless(subject: Subject) -> None:
 
 @case()
 def named_reservation_is_bounded_in_bytes(subject: Subject) -> None:
-    """Naming large jobs does not lift the bound."""
+    """The byte limit of a reservation also applies to named jobs."""
     names = [subject.add(args=["x" * (MAX_BATCH_BYTES // 8)]) for _ in range(24)]
     count = len(subject.reserve(limit=100, jobs=names))
     holds(0 < count <= 9, f"between 1 and 9 large jobs in one exchange, not {count}")
@@ -209,7 +209,7 @@ def named_reservation_is_bounded_in_bytes(subject: Subject) -> None:
 
 @case()
 def reservation_is_bounded_in_bytes(subject: Subject) -> None:
-    """Large jobs come a few at a time, and the answer says that more can be had at once."""
+    """Large jobs are delivered a few at a time, and the answer shows that more are ready."""
     size = MAX_BATCH_BYTES // 8
     waiting = {subject.add(args=["x" * size]) for _ in range(24)}
     while waiting:

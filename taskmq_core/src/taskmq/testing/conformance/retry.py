@@ -1,4 +1,4 @@
-"""Retries: a failed attempt runs again, later, behind the others, and is remembered."""
+"""Cases for retries: their delay, their place in the queue and their history."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def retried_job_gets_a_new_turn(subject: Subject) -> None:
 
 @case("dependencies")
 def retried_job_keeps_its_inputs_and_envelope(subject: Subject) -> None:
-    """Moving to the end leaves a job whole, whatever the store keeps apart from it."""
+    """A retry that moves a job to the end keeps its inputs and envelope."""
     parent = subject.add(feeds=True)
     child = subject.add(after=(Dependency(parent, 0),), args=["x" * 100_000], workflow="w")
     subject.done(Ack(subject.take(parent), Payload("json", b"7")))
@@ -110,7 +110,7 @@ def failure_of_the_last_attempt_is_kept(subject: Subject) -> None:
 
 @case()
 def history_tells_each_failed_attempt(subject: Subject) -> None:
-    """Each retry leaves an entry: when, which attempt, by whom, and what went wrong."""
+    """Each retry adds a history entry with its time, attempt, worker and error."""
     job_id = subject.add()
     for worker in ("w1", "w2"):
         delivery = subject.take(worker=worker)
@@ -127,7 +127,7 @@ def history_tells_each_failed_attempt(subject: Subject) -> None:
 
 @case()
 def history_keeps_the_newest_twenty(subject: Subject) -> None:
-    """A job's history holds 20 entries; the oldest give way."""
+    """A job's history keeps the newest 20 entries."""
     job_id = subject.add()
     for _ in range(25):
         subject.done(RetryLater(subject.take(), 0.0, FAILURE))
@@ -168,7 +168,7 @@ def replacement_envelope_takes_over(subject: Subject) -> None:
 
 @case()
 def replaced_envelope_leaves_no_trace(subject: Subject) -> None:
-    """What the former envelope said, its queue and its lease there, counts no longer."""
+    """After an envelope is replaced, its old queue and the lease there no longer count."""
     job_id = subject.add(expires_at=subject.clock.now() + 30)
     other = subject.job(id=job_id, queue="other")
     subject.done(RetryLater(subject.take(lease=20.0), 5.0, FAILURE, other))
@@ -185,7 +185,7 @@ def replaced_envelope_leaves_no_trace(subject: Subject) -> None:
 
 @case()
 def replacement_may_drop_the_expiry(subject: Subject) -> None:
-    """An envelope without expiry, put in the place of one with, never expires."""
+    """A job never expires after its envelope is replaced by one without an expiry."""
     job_id = subject.add(expires_at=subject.clock.now() + 10)
     subject.done(RetryLater(subject.take(), 0.0, FAILURE, subject.job(id=job_id)))
     subject.clock.advance(1_000)

@@ -41,7 +41,7 @@ def unstarted_job_is_revoked_at_once(subject: Subject) -> None:
 
 @case("dependencies")
 def waiting_job_is_revoked_and_its_dependents_skipped(subject: Subject) -> None:
-    """Revoking a job that waits for others ends it, and what waits for it."""
+    """Revoking a job that waits for dependencies ends it and skips its dependents."""
     first = subject.add()
     second = subject.add(after=[first])
     third = subject.add(after=[second])
@@ -84,7 +84,7 @@ def running_job_is_asked_to_stop(subject: Subject) -> None:
 
 @case()
 def running_job_can_be_asked_to_be_ended_by_force(subject: Subject) -> None:
-    """A revoke with ``terminate`` goes beyond one without, and is not taken back by it."""
+    """A revoke with ``terminate`` upgrades a plain revoke, and a later plain one keeps it."""
     job_id = subject.add()
     delivery = subject.take(job_id, lease=30.0)
     asked = [LeaseStatus.TERMINATE_REQUESTED]
@@ -104,7 +104,7 @@ def running_job_can_be_asked_to_be_ended_by_force(subject: Subject) -> None:
 
 @case()
 def finished_or_unknown_job_is_not_revoked(subject: Subject) -> None:
-    """The answer is false, and nothing changes."""
+    """Revoking a finished or unknown job returns false and changes nothing."""
     done, dead = subject.add_many(2)
     subject.done(Ack(subject.take(done), text("value")))
     subject.done(DeadLetter(subject.take(dead), "error", FAILURE))
@@ -185,7 +185,7 @@ def replayed_job_is_asked_to_stop_no_longer(subject: Subject) -> None:
 
 @case()
 def record_says_who_revoked_and_when(subject: Subject) -> None:
-    """Of the first revoke, while the job runs as well; not of one that changes nothing."""
+    """The record shows the author and time of the first effective revoke, even while running."""
     running, queued, other = subject.add_many(3)
     delivery = subject.take(running)
 
@@ -207,7 +207,7 @@ def record_says_who_revoked_and_when(subject: Subject) -> None:
 
 @case()
 def revoke_is_seen_on_every_handle(subject: Subject) -> None:
-    """Another handle may revoke what this one holds."""
+    """A job that one handle has reserved can be revoked through another."""
     job_id = subject.add()
     delivery = subject.take()
     equal(subject.open().revoke([job_id]), [True], "the answer on another handle")

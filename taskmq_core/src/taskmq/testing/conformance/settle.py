@@ -64,7 +64,7 @@ def success_keeps_the_result(subject: Subject) -> None:
 
 @case()
 def settled_job_is_never_delivered_again(subject: Subject) -> None:
-    """After an ack nobody gets the job, not when its lease would have ended either."""
+    """An acked job is never redelivered, even after its lease would have expired."""
     subject.add()
     delivery = subject.take(lease=10.0)
     subject.done(Ack(delivery))
@@ -128,7 +128,7 @@ def settling_twice_changes_nothing(subject: Subject) -> None:
 
 @case()
 def settling_twice_in_one_batch_counts_once(subject: Subject) -> None:
-    """A settlement that stands twice in a batch takes effect once."""
+    """A settlement that occurs twice in a batch takes effect once."""
     job_id = subject.add()
     delivery = subject.take()
     retry = RetryLater(delivery, 5.0, FAILURE)
@@ -160,8 +160,9 @@ def _refused(subject: Subject, delivery: Delivery, when: str) -> None:
 
 @case()
 def late_settlement_is_refused(subject: Subject) -> None:
-    """Once the job was taken back, its old holder's settlements are LEASE_LOST and change
-    nothing: while it waits, while another holds it, and when that one has settled it."""
+    """After a reclaim, the old worker's settlements return LEASE_LOST and change nothing, whether
+    the job is waiting, held by another worker or settled.
+    """
     subject.add()
     late = subject.take(lease=5.0)
     subject.clock.advance(5)
@@ -192,7 +193,7 @@ def lost_delivery_is_not_taken_for_a_settled_one(subject: Subject) -> None:
 
 @case()
 def settlement_before_anyone_took_the_job_back_counts(subject: Subject) -> None:
-    """A lease that is over in time only, because nobody took the job back, still settles."""
+    """A delivery with an expired lease can be settled until the job is reclaimed."""
     job_id = subject.add()
     delivery = subject.take(lease=5.0)
     subject.clock.advance(500)

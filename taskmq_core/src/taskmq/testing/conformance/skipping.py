@@ -28,7 +28,7 @@ def _states(subject: Subject, *job_ids: str) -> list[JobState]:
 
 @case("dependencies")
 def dependency_that_is_lost_skips_at_once(subject: Subject) -> None:
-    """A job whose dependency has failed already is stored SKIPPED, and so is what it feeds."""
+    """A job whose dependency has already failed is stored as SKIPPED, as are its dependents."""
     dead, revoked = subject.add_many(2)
     _die(subject, dead)
     subject.transport.revoke([revoked])
@@ -76,7 +76,7 @@ def one_loss_is_enough(subject: Subject) -> None:
 
 @case("dependencies")
 def long_chain_is_skipped_whole(subject: Subject) -> None:
-    """The loss of the first of 2,000 skips all the others, however deep."""
+    """A failure of the first job in a chain of 2,000 skips all the others."""
     batch = [subject.job()]
     for _ in range(1_999):
         batch.append(subject.job(after=[batch[-1].envelope.id]))
@@ -157,7 +157,7 @@ def success_before_the_skip_is_not_lost(subject: Subject) -> None:
 
 @case("dependencies")
 def buried_dependency_leaves_its_dependents_skipped(subject: Subject) -> None:
-    """What waited for a dead letter stays SKIPPED when that is deleted."""
+    """The dependents of a dead letter stay SKIPPED when it is deleted."""
     first, second = subject.add_many(2)
     waiting = subject.add(after=[first, second])
     _die(subject, first)
@@ -180,8 +180,9 @@ def replay_of_a_dependent_needs_no_dependency(subject: Subject) -> None:
 
 @case("dependencies")
 def success_before_a_skip_at_once_is_not_lost(subject: Subject) -> None:
-    """A job that is skipped when it is stored, because of one that is dead, knows of the others
-    that had succeeded; when that is replayed, it waits for nothing else."""
+    """A job that is skipped on enqueue records the dependencies that have succeeded, so after a
+    replay it waits only for the replayed job.
+    """
     for first_is_dead in (True, False):
         dead, other = subject.add_many(2)
         _die(subject, dead)

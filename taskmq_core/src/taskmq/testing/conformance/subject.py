@@ -39,16 +39,15 @@ FAILURE = Failure(
 
 
 def text(value: str) -> Payload:
-    """A result."""
+    """Build a text result."""
     return Payload("json", msgspec.json.encode(value))
 
 
 class Subject:
     """A store under test.
 
-    ``transport`` is the first handle on it; `open` gives further ones on the same store. Where a
-    store is not ``shared``, there is one handle only and all of them are it. ``spec`` is what
-    another process opens the store with, if there is one.
+    ``transport`` is the first handle, and `open` returns more. A store that is not ``shared`` has
+    only that one handle. ``spec`` lets another process open the store, if that is possible.
     """
 
     def __init__(self, open_store: OpenStore, name: str, *, spec: str | None = None) -> None:
@@ -66,7 +65,7 @@ class Subject:
         return self._new_handle() if self.transport.capabilities.shared else self.transport
 
     def open_on(self, clock: Clock) -> Transport:
-        """A handle on a shared store that goes by another clock; the caller closes it."""
+        """A handle on a shared store that uses another clock; the caller closes it."""
         return self._open_store(self.name, clock)
 
     def reopen(self) -> Transport:
@@ -102,17 +101,17 @@ class Subject:
         return seal(Envelope(v=1, task=task, queue=queue, **fields), limit=1 << 20)
 
     def add(self, task: str = "demo.task", queue: str = "q", **fields: Any) -> str:
-        """Enqueue one job; its id."""
+        """Enqueue one job and return its id."""
         (answer,) = self.transport.enqueue([self.job(task, queue, **fields)])
         return answer.job_id
 
     def add_many(self, count: int, **fields: Any) -> list[str]:
-        """Enqueue several alike in one batch; their ids, in order."""
+        """Enqueue a batch of similar jobs and return their ids, in order."""
         batch = [self.job(**fields) for _ in range(count)]
         return [answer.job_id for answer in self.transport.enqueue(batch)]
 
     def record(self, job_id: str) -> JobRecord:
-        """What the store knows of a job, which must be known."""
+        """The record of a job, which must exist."""
         return present(self.transport.get([job_id])[0], f"a record of job {job_id}")
 
     def state(self, job_id: str) -> JobState:
@@ -121,7 +120,7 @@ class Subject:
         return record.state if record else JobState.UNKNOWN
 
     def expect(self, job_id: str, state: JobState, when: str) -> JobRecord:
-        """A job is in a state; its record."""
+        """Assert that a job is in a state, and return its record."""
         record = self.record(job_id)
         equal(record.state, state, f"state of {record.task} {when}")
         return record
@@ -168,14 +167,14 @@ class Subject:
         return [got[job_id] for job_id in job_ids]
 
     def idle(self, **how: Any) -> None:
-        """There is nothing to reserve."""
+        """Assert that no job can be reserved."""
         got = [delivery.job_id for delivery in self.reserve(limit=10, **how)]
         equal(got, [], "reservable jobs")
 
     def settle(self, *settlements: Settlement) -> list[Settled]:
-        """The outcomes of settlements."""
+        """Settle, and return the store's answers."""
         return list(self.transport.settle(settlements))
 
     def done(self, settlement: Settlement) -> None:
-        """Settle, which must take effect."""
+        """Settle, and assert that it took effect."""
         equal(self.settle(settlement), [Settled.DONE], f"{type(settlement).__name__} is accepted")

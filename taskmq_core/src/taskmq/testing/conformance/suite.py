@@ -99,7 +99,7 @@ class Status(Enum):
 
 @dataclass(frozen=True)
 class Outcome:
-    """What became of a case. ``detail`` is the failure, or what the transport cannot do."""
+    """The result of a case. ``detail`` is the failure, or the reason for skipping it."""
 
     case: Case
     status: Status
@@ -110,7 +110,7 @@ class Outcome:
 
 @dataclass
 class Report:
-    """What became of all of them."""
+    """The results of all cases."""
 
     outcomes: list[Outcome] = field(default_factory=list)
 
@@ -120,7 +120,7 @@ class Report:
 
     @property
     def ok(self) -> bool:
-        """Whether every promise that applies was kept."""
+        """Whether every applicable case passed."""
         return not self.failures
 
     def count(self, status: Status) -> int:
@@ -141,11 +141,11 @@ def run(
 ) -> Report:
     """Check a transport, each case on a new store.
 
-    Raises `ConfigError` where the target names no store; whatever else goes wrong is in the report.
+    Raises `ConfigError` if the target is invalid. All other errors are in the report.
 
-    ``target`` is a URL, ``"module:factory"`` (see `resolve`) or the factory itself:
-    ``factory(name, clock)`` opens the store of that name, which is empty if the name is new. The
-    cases that use several processes need one of the first two, so that a process can be told.
+    ``target`` is a URL, ``"module:factory"`` (see `resolve`) or the factory itself: ``factory(name,
+    clock)`` opens the store of that name, which is empty if the name is new. Multi-process cases
+    need one of the first two forms, which can be passed to a subprocess.
 
     >>> from taskmq.testing.conformance import run
     >>> run("memory://").ok
@@ -160,7 +160,7 @@ def run(
 
 
 def run_case(case: Case, target: str | OpenStore) -> Outcome:
-    """Check one promise on a new store."""
+    """Run one case on a new store."""
     open_store, spec = (resolve(target), target) if isinstance(target, str) else (target, None)
     started = time.perf_counter()
     try:
@@ -168,7 +168,7 @@ def run_case(case: Case, target: str | OpenStore) -> Outcome:
         try:
             missing = case.missing(subject.transport.capabilities)
             if missing:
-                return Outcome(case, Status.SKIPPED, _cannot(subject, missing))
+                return Outcome(case, Status.SKIPPED, _skip_reason(subject, missing))
             case.body(subject)
         finally:
             subject.close()
@@ -180,6 +180,6 @@ def run_case(case: Case, target: str | OpenStore) -> Outcome:
     return Outcome(case, Status.PASSED, seconds=time.perf_counter() - started)
 
 
-def _cannot(subject: Subject, missing: list[str]) -> str:
+def _skip_reason(subject: Subject, missing: list[str]) -> str:
     limitations = subject.transport.capabilities.limitations
     return f"not {', '.join(missing)}" + (f" ({'; '.join(limitations)})" if limitations else "")

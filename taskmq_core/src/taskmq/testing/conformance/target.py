@@ -1,4 +1,4 @@
-"""Which store to test: a URL, or a factory of somebody else's transport."""
+"""Resolve the store to test from a URL or a third-party factory."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ PLACEHOLDER = "{case}"
 
 
 def resolve(spec: str) -> OpenStore:
-    """What opens the stores of a target. Raises `ConfigError`.
+    """Return the function that opens a target's stores. Raises `ConfigError`.
 
     ``spec`` is a URL, in which ``{case}`` stands for the name of one case's store (a file URL may
     leave it out: the name is put before the suffix), or ``module:factory``, where
@@ -41,7 +41,7 @@ def _by_url(url: str) -> OpenStore:
     template = url if PLACEHOLDER in url else _with_placeholder(url)
 
     def open_store(name: str, clock: Clock) -> Transport:
-        if url.startswith("postgres"):  # what a schema may be called
+        if url.startswith("postgres"):  # the name must be a valid schema name
             name = f"case_{hashlib.sha256(name.encode()).hexdigest()[:16]}"
         return open_transport(template.replace(PLACEHOLDER, name), clock=clock)
 

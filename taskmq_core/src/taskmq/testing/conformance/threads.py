@@ -1,4 +1,4 @@
-"""Several threads at once, with a deadline and without lost exceptions."""
+"""Run threads concurrently, with a deadline, and propagate their exceptions."""
 
 from __future__ import annotations
 

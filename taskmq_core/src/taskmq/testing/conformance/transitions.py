@@ -25,14 +25,14 @@ from .subject import FAILURE, LEASE, Subject
 
 LIFE = 10 * LEASE
 UNREACHABLE = {(JobState.QUEUED, Event.DEAD), (JobState.RETRYING, Event.DEAD)}
-"""What becomes of parked jobs is a facet of its own."""
+"""Dead-lettering parked jobs is covered by the `park` cases."""
 ELSEWHERE = {Event.DELEGATE, Event.FORWARD}
-"""So is delegation."""
+"""Delegation is covered by the `workflows` cases."""
 
 
 @dataclass(frozen=True)
-class Specimen:
-    """A job in some state, alone in its queue, with what is needed to do things to it."""
+class JobUnderTest:
+    """A job in a given state, alone in its queue, with the data needed to act on it."""
 
     job_id: str
     queue: str
@@ -59,7 +59,7 @@ SETTLEMENTS: dict[Event, Callable[[Delivery], Settlement]] = {
 }
 
 
-def _specimen(subject: Subject, state: JobState, queue: str) -> Specimen:
+def _job_in_state(subject: Subject, state: JobState, queue: str) -> JobUnderTest:
     expires_at = subject.clock.now() + LIFE
     if state in (JobState.WAITING, JobState.SKIPPED):
         dependency = subject.add(queue=f"before {queue}")
@@ -67,18 +67,18 @@ def _specimen(subject: Subject, state: JobState, queue: str) -> Specimen:
         if state is JobState.SKIPPED:
             held = subject.take(dependency, queues=[f"before {queue}"])
             subject.done(DeadLetter(held, "error", FAILURE))
-        return Specimen(job_id, queue, dependency=dependency)
+        return JobUnderTest(job_id, queue, dependency=dependency)
     job_id = subject.add(queue=queue, expires_at=expires_at)
     if state is JobState.QUEUED:
-        return Specimen(job_id, queue)
+        return JobUnderTest(job_id, queue)
     delivery = subject.take(job_id, queues=[queue])
     if state in ENDINGS:
         subject.done(ENDINGS[state](delivery))
-    return Specimen(job_id, queue, delivery)
+    return JobUnderTest(job_id, queue, delivery)
 
 
-def _happen(subject: Subject, event: Event, to: Specimen) -> None:
-    """Do what brings an event about, as far as anybody can in the state that the job is in."""
+def _trigger(subject: Subject, event: Event, to: JobUnderTest) -> None:
+    """Trigger an event, as far as the job's current state allows."""
     transport = subject.transport
     if event is Event.RESERVE:
         subject.reserve(queues=[to.queue])
@@ -102,13 +102,13 @@ def _happen(subject: Subject, event: Event, to: Specimen) -> None:
 
 @case("dependencies")
 def every_event_leads_where_the_table_says(subject: Subject) -> None:
-    """What the table does not name has no effect; what it names leads to that state."""
+    """Each event leads to the state in the table; an event without an entry has no effect."""
     for state in JobState:
         for event in Event:
             if state is JobState.UNKNOWN or (state, event) in UNREACHABLE or event in ELSEWHERE:
                 continue
-            specimen = _specimen(subject, state, f"{state} {event.value}")
+            specimen = _job_in_state(subject, state, f"{state} {event.value}")
             equal(subject.state(specimen.job_id), state, "state of the specimen")
-            _happen(subject, event, specimen)
+            _trigger(subject, event, specimen)
             expected = next_state(state, event) or state
             equal(subject.state(specimen.job_id), expected, f"state after {event.value} in {state}")

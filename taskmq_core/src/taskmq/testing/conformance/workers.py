@@ -45,7 +45,7 @@ def registered_worker_is_listed_as_it_described_itself(subject: Subject) -> None
 
 @case()
 def newest_description_replaces_the_last(subject: Subject) -> None:
-    """A heartbeat is a registration: one entry a worker, the newest."""
+    """A heartbeat is a registration: it replaces the worker's entry."""
     worker = _worker(subject, "a")
     subject.transport.register(worker)
     subject.clock.advance(10)
@@ -58,8 +58,9 @@ def newest_description_replaces_the_last(subject: Subject) -> None:
 
 @case()
 def late_word_of_a_predecessor_is_dropped(subject: Subject) -> None:
-    """A heartbeat that arrives when its worker was started anew does not replace the entry of
-    the successor; one of a namesake that goes on does."""
+    """A late heartbeat from an earlier run does not replace the restarted worker's entry. A
+    heartbeat from a live worker with the same name does.
+    """
     first = _worker(subject, "a")
     subject.transport.register(first)
     subject.clock.advance(10)
@@ -88,7 +89,7 @@ def worker_that_left_is_listed_no_longer(subject: Subject) -> None:
 
 @case()
 def silent_worker_stays_listed(subject: Subject) -> None:
-    """A worker that fell silent is for people to see: it is listed, and known as stale."""
+    """A worker without recent heartbeats stays listed, marked as stale."""
     subject.transport.register(_worker(subject, "a"))
     subject.clock.advance(3_600)
     subject.transport.maintain()
@@ -98,7 +99,7 @@ def silent_worker_stays_listed(subject: Subject) -> None:
 
 @case()
 def worker_that_was_silent_for_a_day_is_forgotten(subject: Subject) -> None:
-    """`maintain` drops entries that nobody renewed for a day, and no others."""
+    """`maintain` deletes exactly the entries that were not renewed for a day."""
     subject.transport.register(_worker(subject, "a"))
     subject.clock.advance(40_000)
     alive = _worker(subject, "b")
@@ -110,8 +111,9 @@ def worker_that_was_silent_for_a_day_is_forgotten(subject: Subject) -> None:
 
 @case()
 def jobs_of_a_worker_that_is_gone_are_taken_back_at_once(subject: Subject) -> None:
-    """`reclaim` takes every running job of one worker back, long before its leases end, in the
-    place that it had, and the entry goes."""
+    """`reclaim` requeues all running jobs of a worker in their old places, without waiting for
+    their leases, and deletes its entry.
+    """
     ids = subject.add_many(3)
     worker = _worker(subject, "worker-1")
     subject.transport.register(worker)
@@ -127,7 +129,7 @@ def jobs_of_a_worker_that_is_gone_are_taken_back_at_once(subject: Subject) -> No
 
 @case()
 def job_taken_back_from_a_worker_is_visible_now(subject: Subject) -> None:
-    """What `reclaim` took back is visible from that moment on, and its history says why."""
+    """A reclaimed job is visible immediately, and its history gives the reason."""
     job_id = subject.add()
     worker = _worker(subject, "worker-1")
     subject.transport.register(worker)

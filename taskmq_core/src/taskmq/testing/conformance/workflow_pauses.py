@@ -43,7 +43,7 @@ def _reserved(subject: Subject, limit: int = 50, **how: Any) -> list[str]:
 
 @case("workflow_pauses")
 def paused_workflow_gives_nothing_out(subject: Subject) -> None:
-    """Whoever asks; jobs of other workflows and of none pass it, in their order."""
+    """No worker gets a job of a paused workflow; other jobs are delivered in order."""
     subject.add_many(3, workflow="w", priority=5)
     others = [subject.add(workflow="v"), subject.add()]
     _pause(subject)
@@ -59,7 +59,7 @@ def paused_workflow_gives_nothing_out(subject: Subject) -> None:
 
 @case("workflow_pauses", "weighted_turns")
 def paused_workflow_takes_no_turn_of_a_queue(subject: Subject) -> None:
-    """In no queue, of no priority, however many of its jobs stand first."""
+    """A paused workflow blocks no queue or priority, however many of its jobs are in front."""
     subject.add_many(300, workflow="w", queue="q")
     subject.add_many(300, workflow="w", queue="r", priority=3)
     wanted = [subject.add(queue="r"), *subject.add_many(2, queue="q")]
@@ -71,7 +71,7 @@ def paused_workflow_takes_no_turn_of_a_queue(subject: Subject) -> None:
 
 @case("workflow_pauses")
 def named_jobs_of_a_paused_workflow_are_not_had(subject: Subject) -> None:
-    """Not by their names either."""
+    """Jobs of a paused workflow cannot be reserved by id."""
     first, second, other = subject.add(workflow="w"), subject.add(workflow="w"), subject.add()
     _pause(subject)
     named = [second, other, first]
@@ -82,7 +82,7 @@ def named_jobs_of_a_paused_workflow_are_not_had(subject: Subject) -> None:
 
 @case("workflow_pauses")
 def what_runs_of_a_paused_workflow_goes_on(subject: Subject) -> None:
-    """It can be extended and settled; an exchange that settles it reserves nothing of it."""
+    """Running jobs of a paused workflow can be extended and settled; no more are reserved."""
     first, _ = subject.add_many(2, workflow="w")
     delivery = subject.take(first)
     _pause(subject)
@@ -93,7 +93,7 @@ def what_runs_of_a_paused_workflow_goes_on(subject: Subject) -> None:
 
 @case("workflow_pauses", "dependencies")
 def dependents_of_a_paused_workflow_wait(subject: Subject) -> None:
-    """They become ready, have what was handed to them, and are not reserved until it goes on."""
+    """Dependents in a paused workflow become ready with their inputs, but are not reserved."""
     first = subject.add(workflow="w")
     second = subject.add(workflow="w", after=[first])
     delivery = subject.take(first)
@@ -107,7 +107,7 @@ def dependents_of_a_paused_workflow_wait(subject: Subject) -> None:
 
 @case("workflow_pauses", "workflows")
 def what_a_paused_workflow_grows_waits(subject: Subject) -> None:
-    """Jobs that a running one spawns, and those that it delegates to."""
+    """Jobs spawned or delegated to in a paused workflow wait for the resume."""
     spawner, delegator = subject.add_many(2, workflow="w")
     spawning, delegating = subject.hold([spawner, delegator])
     _pause(subject)
@@ -123,7 +123,7 @@ def what_a_paused_workflow_grows_waits(subject: Subject) -> None:
 
 @case("workflow_pauses")
 def no_way_back_into_the_queue_passes_a_pause(subject: Subject) -> None:
-    """A retry, a deferral, a release, an ended lease, a replay, an instant that comes."""
+    """A pause also holds retried, deferred, released, reclaimed, replayed and delayed jobs."""
     ids = subject.add_many(5, workflow="w", max_deliveries=9)
     retried, deferred, released, lost, dead = subject.hold(ids)
     delayed = subject.add(workflow="w", eta=subject.clock.now() + 5)
@@ -146,8 +146,9 @@ def no_way_back_into_the_queue_passes_a_pause(subject: Subject) -> None:
 
 @case("workflow_pauses", "fifo", "global_priority")
 def resumed_workflow_goes_on_in_order(subject: Subject) -> None:
-    """Everything has the place that it had, among all others too, whether a look came across it
-    or not; a second end of the pause is none."""
+    """After a resume every job has its old place, whether or not a reservation passed over it. A
+    second resume does nothing.
+    """
     low = subject.add_many(2, workflow="w")
     between = subject.add()
     last = subject.add(workflow="w")
@@ -165,7 +166,7 @@ def resumed_workflow_goes_on_in_order(subject: Subject) -> None:
 
 @case("workflow_pauses")
 def workflows_are_paused_and_resumed_apart(subject: Subject) -> None:
-    """Each waits for its own end of a pause, and may be paused again."""
+    """Workflows are resumed independently, and can be paused again."""
     first, second = subject.add(workflow="v"), subject.add(workflow="w")
     _pause(subject, "v")
     _pause(subject, "w")
@@ -180,8 +181,7 @@ def workflows_are_paused_and_resumed_apart(subject: Subject) -> None:
 
 @case("workflow_pauses")
 def workflow_pause_says_who_when_and_why(subject: Subject) -> None:
-    """The list is by id; a second pause changes nothing, nor does one of a workflow of which the
-    store has no job."""
+    """Pauses are listed by workflow id. Pausing a paused or unknown workflow changes nothing."""
     transport, now = subject.transport, subject.clock.now()
     for workflow in ("w", "v"):
         subject.add(workflow=workflow)
@@ -202,7 +202,7 @@ def workflow_pause_says_who_when_and_why(subject: Subject) -> None:
 
 @case("workflow_pauses", "durable")
 def workflow_pause_outlives_every_process(subject: Subject) -> None:
-    """So does what it holds."""
+    """A workflow's pause and its held jobs survive a reopen."""
     job_id = subject.add(workflow="w")
     _pause(subject)
     subject.idle()
@@ -215,7 +215,7 @@ def workflow_pause_outlives_every_process(subject: Subject) -> None:
 
 @case("workflow_pauses", "wakeups")
 def resume_of_a_workflow_wakes_who_listens(subject: Subject) -> None:
-    """Who found nothing because of the pause hears of its end."""
+    """Resuming a workflow wakes the listeners of its queues."""
     subject.add(workflow="w")
     _pause(subject)
     listener = subject.transport.listen(["q"])
@@ -232,7 +232,7 @@ def resume_of_a_workflow_wakes_who_listens(subject: Subject) -> None:
 
 @case("workflow_pauses")
 def what_a_pause_holds_is_counted_and_found(subject: Subject) -> None:
-    """As ready or held, and in its state; no limit is named."""
+    """Paused jobs count as ready or held and keep their state; their records name no limit."""
     job_id = subject.add(workflow="w")
     _pause(subject)
     subject.idle()
@@ -244,7 +244,7 @@ def what_a_pause_holds_is_counted_and_found(subject: Subject) -> None:
 
 @case("workflow_pauses")
 def what_a_pause_holds_can_be_revoked(subject: Subject) -> None:
-    """Expires, too, and is purged; it does not come back with the end of the pause."""
+    """Paused jobs can be revoked, expired and purged; a resume does not bring them back."""
     revoked = subject.add(workflow="w")
     expired = subject.add(workflow="w", expires_at=subject.clock.now() + 5)
     key = subject.add(workflow="w", key="k")
@@ -265,7 +265,7 @@ def what_a_pause_holds_can_be_revoked(subject: Subject) -> None:
 
 @case("workflow_pauses", "workflows")
 def paused_workflow_fails_fast(subject: Subject) -> None:
-    """What is held is revoked with the rest."""
+    """Failing fast also revokes the jobs that a pause holds."""
     bad, ready = (subject.add(workflow="w", fail_fast=True) for _ in range(2))
     delivery = subject.take(bad)
     _pause(subject)
@@ -278,7 +278,7 @@ def paused_workflow_fails_fast(subject: Subject) -> None:
 
 @case("workflow_pauses", "limits")
 def paused_workflow_takes_no_room_of_a_limit(subject: Subject) -> None:
-    """Others behind it run meanwhile; after the pause it keeps to it as before."""
+    """Paused jobs do not count against a concurrency limit, which applies again on resume."""
     limits = (Limit("concurrency", "shared", 1),)
     stopped = subject.add_many(3, workflow="w", limits=limits)
     others = subject.add_many(2, limits=limits)
@@ -299,7 +299,7 @@ def paused_workflow_takes_no_room_of_a_limit(subject: Subject) -> None:
 
 @case("workflow_pauses", "limits")
 def paused_workflow_uses_up_no_rate(subject: Subject) -> None:
-    """What it does not start costs nothing."""
+    """Paused jobs use no rate budget."""
     limits = (Limit("rate", "shared", 1, per=10.0),)
     stopped = subject.add(workflow="w", limits=limits)
     other = subject.add(limits=limits)
@@ -313,7 +313,7 @@ def paused_workflow_uses_up_no_rate(subject: Subject) -> None:
 
 @case("workflow_pauses", "fair_turns", "fifo")
 def paused_workflow_keeps_its_turns(subject: Subject) -> None:
-    """The others take turns among themselves; afterwards it has the turn that it had."""
+    """Other keys take turns during a pause; the workflow's jobs keep their turns."""
     ann = subject.add_many(2, workflow="w", fair=Fair("ann"))
     bob = subject.add_many(2, fair=Fair("bob"))
     _pause(subject)
@@ -325,7 +325,7 @@ def paused_workflow_keeps_its_turns(subject: Subject) -> None:
 
 @case("workflow_pauses")
 def pause_is_forgotten_with_its_workflow(subject: Subject) -> None:
-    """Once no job of it is stored, by maintenance at the latest."""
+    """A pause is deleted once its workflow has no jobs, at the latest by maintenance."""
     job_id = subject.add(workflow="w")
     _pause(subject)
     subject.transport.revoke([job_id])
@@ -339,8 +339,9 @@ def pause_is_forgotten_with_its_workflow(subject: Subject) -> None:
 
 @case("workflow_pauses")
 def nothing_is_reserved_once_the_pause_is_there(subject: Subject) -> None:
-    """However many ask at the time: who asks after the pause has returned gets nothing of it, and
-    when it is over all that is left is there, once."""
+    """With concurrent workers, no reservation that starts after the pause gets a job of the
+    workflow. After the resume, each remaining job is delivered once.
+    """
     ids = subject.add_many(300, workflow="w")
     handles = [subject.open() for _ in range(3)]
     begun, paused = threading.Barrier(4), threading.Event()

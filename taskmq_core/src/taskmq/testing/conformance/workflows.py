@@ -34,7 +34,7 @@ def _states(subject: Subject, *job_ids: str) -> list[JobState]:
 
 @case("workflows")
 def finished_runs_however_they_ended(subject: Subject) -> None:
-    """Once all of them have; it hears what the successful ones gave, and how the others ended."""
+    """``run_if="finished"`` runs after all dependencies, with their results and failures."""
     good, bad, revoked = subject.add_many(3)
     late = subject.add(queue="late", expires_at=subject.clock.now() + 5)
     skipped = subject.add(after=[bad])
@@ -58,7 +58,7 @@ def finished_runs_however_they_ended(subject: Subject) -> None:
 
 @case("workflows")
 def failed_runs_if_one_was_lost(subject: Subject) -> None:
-    """And waits for the others all the same."""
+    """``run_if="failed"`` runs if a dependency failed, after all the others have ended."""
     good, bad = subject.add_many(2)
     handler = subject.add(after=[good, bad], run_if="failed")
     deliveries = subject.hold([good, bad])
@@ -72,7 +72,7 @@ def failed_runs_if_one_was_lost(subject: Subject) -> None:
 
 @case("workflows")
 def failed_is_skipped_if_all_succeed(subject: Subject) -> None:
-    """So is what waits for it, unless that runs anyhow."""
+    """``run_if="failed"`` is skipped if all succeed, as are its unconditional dependents."""
     first = subject.add()
     handler = subject.add(after=[first], run_if="failed")
     behind = subject.add(after=[handler])
@@ -84,7 +84,7 @@ def failed_is_skipped_if_all_succeed(subject: Subject) -> None:
 
 @case("workflows")
 def conditions_hold_for_what_has_ended_before(subject: Subject) -> None:
-    """A job may be stored after those that it waits for have ended."""
+    """Conditions also apply to dependencies that ended before the job was stored."""
     good, bad = subject.add_many(2)
     _succeed(subject, good)
     _die(subject, bad)
@@ -97,7 +97,7 @@ def conditions_hold_for_what_has_ended_before(subject: Subject) -> None:
 
 @case("workflows")
 def batch_may_hold_what_is_lost_at_once(subject: Subject) -> None:
-    """A job that is skipped when it is stored counts as ended for those that wait for it."""
+    """A job that is skipped on enqueue counts as ended for its dependents."""
     bad = subject.add()
     _die(subject, bad)
     skipped = subject.job(after=[bad])
@@ -110,7 +110,7 @@ def batch_may_hold_what_is_lost_at_once(subject: Subject) -> None:
 
 @case("workflows")
 def what_it_heard_is_kept_for_a_second_run(subject: Subject) -> None:
-    """A retry gets inputs and losses again, although the others are gone."""
+    """A retry gets its inputs and losses again, even if the dependencies were deleted."""
     good, bad = subject.add_many(2)
     last = subject.add(after=[good, bad], run_if="finished")
     _succeed(subject, good)
@@ -125,7 +125,7 @@ def what_it_heard_is_kept_for_a_second_run(subject: Subject) -> None:
 
 @case("workflows")
 def deleted_job_is_lost(subject: Subject) -> None:
-    """A purge ends the wait of those that run anyhow."""
+    """Purging a dependency counts as a loss, which unblocks conditional dependents."""
     first = subject.add()
     last = subject.add(after=[first], run_if="finished", queue="r")
     subject.transport.purge("q")
@@ -135,7 +135,7 @@ def deleted_job_is_lost(subject: Subject) -> None:
 
 @case("workflows")
 def replayed_job_is_awaited_again(subject: Subject) -> None:
-    """By whoever still waits, with what was skipped in between."""
+    """Waiting dependents wait again for a replayed job and the skipped jobs between them."""
     bad, other = subject.add_many(2)
     middle = subject.add(after=[bad])
     last = subject.add(after=[middle, other], run_if="finished")
@@ -152,7 +152,7 @@ def replayed_job_is_awaited_again(subject: Subject) -> None:
 
 @case("workflows")
 def what_ran_is_not_awaited_again(subject: Subject) -> None:
-    """A replay leaves alone what has run because of the loss."""
+    """A replay does not affect jobs that already ran because of the failure."""
     bad = subject.add()
     handler = subject.add(after=[bad], run_if="failed")
     _die(subject, bad)
@@ -168,7 +168,7 @@ def what_ran_is_not_awaited_again(subject: Subject) -> None:
 
 @case("workflows")
 def failing_fast_revokes_the_workflow(subject: Subject) -> None:
-    """What waits or is ready is taken out, what runs is asked to stop, handlers run."""
+    """Failing fast revokes unstarted jobs, asks running ones to stop, and lets handlers run."""
     bad, ready, running = (subject.add(workflow="w", fail_fast=True) for _ in range(3))
     behind = subject.add(after=[bad], workflow="w")
     later = subject.add(after=[ready], workflow="w")
@@ -189,7 +189,7 @@ def failing_fast_revokes_the_workflow(subject: Subject) -> None:
 
 @case("workflows")
 def failing_fast_keeps_the_order_of_an_exchange(subject: Subject) -> None:
-    """A success that is settled behind the failure was asked to stop; one before it was not."""
+    """In one exchange, only successes that follow the failure are marked as asked to stop."""
     first, bad, last = (subject.add(workflow="w", fail_fast=True) for _ in range(3))
     early, failing, late = subject.hold([first, bad, last])
     subject.settle(Ack(early), DeadLetter(failing, "error", FAILURE), Ack(late))
@@ -199,7 +199,7 @@ def failing_fast_keeps_the_order_of_an_exchange(subject: Subject) -> None:
 
 @case("workflows")
 def lost_worker_fails_fast_too(subject: Subject) -> None:
-    """Any way into the dead letters, and an expiry; not a revocation."""
+    """Every kind of dead letter and an expiry trigger fail-fast; a revocation does not."""
     for ending in ("lost", "expired", "revoked"):
         fields: dict[str, Any] = {}
         if ending == "expired":
@@ -221,7 +221,7 @@ def lost_worker_fails_fast_too(subject: Subject) -> None:
 
 @case("workflows")
 def spawned_jobs_are_awaited_too(subject: Subject) -> None:
-    """By whoever waits for the one that spawned them, with all that they give."""
+    """A job's dependents also wait for the jobs that it spawns, and get their results."""
     first, second = subject.add_many(2)
     last = subject.add(after=[first, second])
     more = [subject.job() for _ in range(2)]
@@ -240,7 +240,7 @@ def spawned_jobs_are_awaited_too(subject: Subject) -> None:
 
 @case("workflows")
 def spawned_job_may_spawn(subject: Subject) -> None:
-    """Its jobs are awaited by the same ones."""
+    """Dependents also wait for the jobs that a spawned job spawns."""
     first = subject.add()
     last = subject.add(after=[first])
     for _ in range(3):
@@ -254,7 +254,7 @@ def spawned_job_may_spawn(subject: Subject) -> None:
 
 @case("workflows")
 def refused_ack_spawns_nothing(subject: Subject) -> None:
-    """Nor does it change who waits for whom."""
+    """A refused ack spawns no job and changes no dependency."""
     first = subject.add()
     last = subject.add(after=[first])
     late = subject.take(first, lease=5.0)
@@ -268,7 +268,7 @@ def refused_ack_spawns_nothing(subject: Subject) -> None:
 
 @case("workflows")
 def spawned_job_that_is_skipped_at_once_is_heard_of(subject: Subject) -> None:
-    """Whoever waits for the one that spawned it does not wait for ever."""
+    """A spawned job that is skipped immediately does not leave dependents waiting forever."""
     dead = subject.add()
     _die(subject, dead)
     first = subject.add()
@@ -280,7 +280,7 @@ def spawned_job_that_is_skipped_at_once_is_heard_of(subject: Subject) -> None:
 
 @case("workflows")
 def exchange_with_jobs_that_cannot_be_stored_changes_nothing(subject: Subject) -> None:
-    """None of its settlements counts; each of them may be made again."""
+    """An exchange whose new jobs are refused applies no settlement, so each can be retried."""
     first, second = subject.add_many(2)
     held = subject.hold([first, second])
     bad = subject.job(after=["01UNKNOWN"])
@@ -295,7 +295,7 @@ def exchange_with_jobs_that_cannot_be_stored_changes_nothing(subject: Subject) -
 
 
 def _delegate(subject: Subject, job_id: str, count: int = 1) -> list[str]:
-    """A job hands over to a chain of others; their ids."""
+    """Make a job delegate to a chain of new jobs, and return their ids."""
     chain = [subject.job()]
     for _ in range(count - 1):
         chain.append(subject.job(after=[chain[-1].envelope.id]))
@@ -306,7 +306,7 @@ def _delegate(subject: Subject, job_id: str, count: int = 1) -> list[str]:
 
 @case("workflows")
 def delegate_gives_the_result_of_another(subject: Subject) -> None:
-    """It waits without a lease, and does not run again."""
+    """A job that has delegated waits without a lease, and does not run again."""
     first = subject.add(expires_at=subject.clock.now() + 5)
     behind = subject.add(after=[first])
     ids = _delegate(subject, first, 2)
@@ -324,7 +324,7 @@ def delegate_gives_the_result_of_another(subject: Subject) -> None:
 
 @case("workflows")
 def delegates_may_delegate(subject: Subject) -> None:
-    """However deep, the end of the last one ends all of them."""
+    """Delegation can nest: the last job's result completes all of them."""
     first = subject.add(result_ttl=0.0)
     behind = subject.add(after=[first])
     ids = [first]
@@ -338,8 +338,9 @@ def delegates_may_delegate(subject: Subject) -> None:
 
 @case("workflows")
 def delegate_that_spawns_is_a_member_like_any_other(subject: Subject) -> None:
-    """Whoever waits for the job that delegated waits for what the other one spawned; that job
-    itself has the other one's result, and does not."""
+    """Dependents of a delegating job also wait for the jobs that its replacement spawns. The
+    delegating job itself completes with the replacement's result, without waiting for them.
+    """
     first = subject.add()
     behind = subject.add(after=[first])
     (second,) = _delegate(subject, first)
@@ -356,7 +357,7 @@ def delegate_that_spawns_is_a_member_like_any_other(subject: Subject) -> None:
 
 @case("workflows")
 def delegate_of_a_lost_job_is_skipped(subject: Subject) -> None:
-    """And waits again when that is replayed."""
+    """A job is skipped if its replacement fails, and waits again when that is replayed."""
     first = subject.add()
     behind = subject.add(after=[first])
     (to,) = _delegate(subject, first)
@@ -370,7 +371,7 @@ def delegate_of_a_lost_job_is_skipped(subject: Subject) -> None:
 
 @case("workflows")
 def delegate_of_a_job_that_is_not_there_is_skipped(subject: Subject) -> None:
-    """At once, with everybody who waits for it: nothing is left that could give its result."""
+    """A job that delegates to an unknown job is skipped immediately, with its dependents."""
     first = subject.add()
     behind = subject.add(after=[first])
     finally_ = subject.add(after=[first], run_if="finished")
@@ -405,7 +406,9 @@ def delegate_to_what_has_succeeded_is_done(subject: Subject) -> None:
 
 @case("workflows")
 def revoked_job_does_not_delegate(subject: Subject) -> None:
-    """Asked to stop, it stops; revoked while it waits, it ends and the others go on."""
+    """A job that was asked to stop does not delegate. If it is revoked after delegating, it ends
+    and its replacements continue.
+    """
     first, second = subject.add_many(2)
     (to,) = _delegate(subject, first)
     held, other = subject.take(second), subject.job()
@@ -419,7 +422,7 @@ def revoked_job_does_not_delegate(subject: Subject) -> None:
 
 @case("workflows", "limits")
 def delegate_makes_room(subject: Subject) -> None:
-    """While it waits it does not count for its limits."""
+    """A job that has delegated does not count against its limits."""
     limits = (Limit("concurrency", "k", 1),)
     first, second = subject.add_many(2, limits=limits)
     (to,) = _delegate(subject, first)
@@ -428,8 +431,9 @@ def delegate_makes_room(subject: Subject) -> None:
 
 @case("workflows")
 def exchange_names_who_sees_to_the_end(subject: Subject) -> None:
-    """What runs after a loss: of one that failed, of those that it took along, and through jobs
-    that have delegated."""
+    """An exchange reports the handlers that a failure makes ready: those of the failed job, of the
+    jobs that it ended, and of jobs that delegated to them.
+    """
     failing, other = subject.add_many(2, workflow="w", fail_fast=True)
     handler = subject.add(after=[failing], run_if="failed")
     finally_ = subject.add(after=[failing, other], run_if="finished")

@@ -1,10 +1,9 @@
-"""Random but repeatable schedules over the real worker and a real store, checked at every step.
+"""Run the real worker and a real store through seeded random schedules, checking every step.
 
 >>> report = simulate(seed=7, steps=400, transport="memory")
 >>> assert not report.violations, report
 
-``docs/explanation/simulation.md`` says what is simulated, what is checked, and what cannot be seen
-in this way.
+``docs/explanation/simulation.md`` describes what is simulated and checked, and what is not covered.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@
     python -m taskmq.testing.simulation --seed 17 --transport sqlite --steps 400 --shrink
     python -m taskmq.testing.simulation --replay failing.json --verbose
 
-The exit status is 1 if anything was wrong, and the first such seed is told in full, with the
-schedule that repeats it. ``--jobs`` spreads the seeds over processes.
+The exit status is 1 if a rule was violated. The first failing seed is reported in full, with a
+schedule that reproduces it. ``--jobs`` spreads the seeds over several processes.
 """
 
 from __future__ import annotations
@@ -27,18 +27,18 @@ from .shrink import SECONDS, shrink
 
 __all__ = ["main"]
 
-MANY = 1000
-"""Seeds of which it is said how far they are."""
+MIN_SEEDS_FOR_PROGRESS = 1000
+"""Progress is printed for runs of at least this many seeds."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run what the command line says; the exit status."""
+    """Run the command and return its exit status."""
     options = _parser().parse_args(arguments)
     try:
         if options.replay is not None:
-            return _tell(replay(_schedule(options.replay)), options)
+            return _print_report(replay(_load_schedule(options.replay)), options)
         if options.seed is not None:
-            return _tell(simulate(options.seed, options.steps, options.transport), options)
+            return _print_report(simulate(options.seed, options.steps, options.transport), options)
         return _run_many(options)
     except TaskmqError as error:
         print(f"simulation: {error}", file=sys.stderr)
@@ -49,31 +49,31 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m taskmq.testing.simulation", description="Simulate workers on a store."
     )
-    parser.add_argument("--seed", type=int, help="run this one alone")
-    parser.add_argument("--replay", metavar="FILE", help="run a schedule: a file, or its line")
-    parser.add_argument("--seeds", type=int, default=100, help="how many to run (%(default)s)")
-    parser.add_argument("--first", type=int, default=0, help="the first of them (%(default)s)")
-    parser.add_argument("--steps", type=int, default=400, help="steps of each (%(default)s)")
+    parser.add_argument("--seed", type=int, help="run only this seed")
+    parser.add_argument("--replay", metavar="FILE", help="replay a schedule: a file or its JSON")
+    parser.add_argument("--seeds", type=int, default=100, help="number of seeds (%(default)s)")
+    parser.add_argument("--first", type=int, default=0, help="first seed (%(default)s)")
+    parser.add_argument("--steps", type=int, default=400, help="steps per seed (%(default)s)")
     parser.add_argument(
         "--transport",
         default="memory",
         help="memory, sqlite, the URL of an empty store, or module:factory (%(default)s)",
     )
     parser.add_argument("--jobs", type=int, default=1, help="processes (%(default)s)")
-    parser.add_argument("--verbose", action="store_true", help="tell one seed in full")
+    parser.add_argument("--verbose", action="store_true", help="print one seed's full journal")
     parser.add_argument(
         "--shrink",
         nargs="?",
         type=float,
         const=SECONDS,
         metavar="SECONDS",
-        help=f"make a schedule that fails short, in at most so many seconds ({SECONDS:g})",
+        help=f"minimize a failing schedule, within this many seconds ({SECONDS:g})",
     )
-    parser.add_argument("--save", metavar="FILE", help="write the schedule that fails to a file")
+    parser.add_argument("--save", metavar="FILE", help="write the failing schedule to a file")
     return parser
 
 
-def _schedule(text: str) -> Schedule:
+def _load_schedule(text: str) -> Schedule:
     if text.lstrip().startswith("{"):
         return Schedule.load(text)
     try:
@@ -83,16 +83,18 @@ def _schedule(text: str) -> Schedule:
 
 
 def _run_many(options: argparse.Namespace) -> int:
-    progress = Progress(options.seeds, sys.stderr if options.seeds >= MANY else None)
+    progress = Progress(
+        options.seeds, sys.stderr if options.seeds >= MIN_SEEDS_FOR_PROGRESS else None
+    )
     campaign = Campaign(options.steps, options.transport, options.jobs)
     failed = campaign.run(range(options.first, options.first + options.seeds), progress)
     if failed is not None:
-        return _tell(replay(failed), options)
+        return _print_report(replay(failed), options)
     print(f"{options.transport}: {progress.summary()}: nothing wrong")
     return 0
 
 
-def _tell(report: Report, options: argparse.Namespace) -> int:
+def _print_report(report: Report, options: argparse.Namespace) -> int:
     started = time.monotonic()
     if report.violations and options.shrink is not None:
         before = report.steps

@@ -15,6 +15,8 @@ from .model import Model
 
 __all__ = ["Audit"]
 
+MAX_LISTED_JOBS = 100_000
+
 
 class Audit:
     """Compares a store with the model."""
@@ -26,34 +28,36 @@ class Audit:
         self._verified: dict[str, JobRecord] = {}
 
     def verify_changed(self, store: Transport) -> None:
-        """What changed in the model changed in the store."""
+        """Verify the jobs that have changed in the model."""
         changed = [job.id for job in self._model.jobs.values() if job.changed]
         if changed:
             self._verify(store, changed)
 
     def verify_all(self, store: Transport) -> None:
-        """Every job is stored as it should be, and nothing else has changed."""
+        """Verify that every job of the model is stored correctly."""
         self._verify(store, list(self._model.jobs))
 
     def _verify(self, store: Transport, ids: Sequence[str]) -> None:
         for job_id, record in zip(ids, store.get(ids), strict=True):
             job = self._model.jobs[job_id]
             if record is None:
-                self._findings.complain("lost", f"({job.state}) is gone", job.id)
+                self._findings.add("lost", f"({job.state}) is gone", job.id)
             elif job.changed or record != self._verified.get(job.id):
                 job.changed = False
                 self._verified[job.id] = record
                 for rule, text in job.differences(record):
-                    self._findings.complain(rule, text, job.id)
+                    self._findings.add(rule, text, job.id)
 
-    def verify_reports(self, store: Transport, queues: Sequence[str], unclear: set[str]) -> None:
-        """Nothing else is stored, and queues, workers and pauses are reported as they are. Of
-        queues that are ``unclear``, nothing is demanded."""
-        found = [record.id for record in store.find(JobFilter(limit=100_000))]
+    def verify_reports(self, store: Transport, queues: Sequence[str], ambiguous: set[str]) -> None:
+        """Verify the store's lists of jobs, workers and pauses, and its queue statistics.
+
+        The statistics of ``ambiguous`` queues are not checked.
+        """
+        found = [record.id for record in store.find(JobFilter(limit=MAX_LISTED_JOBS))]
         if found != list(self._model.jobs):
-            self._findings.complain("lost", f"find lists {found}, not {list(self._model.jobs)}")
+            self._findings.add("lost", f"find lists {found}, not {list(self._model.jobs)}")
         for stats in store.stats(queues):
-            if stats.queue not in unclear:
+            if stats.queue not in ambiguous:
                 self._verify_stats(stats)
         workers = [worker.id for worker in store.workers()]
         self._findings.expect("workers", workers, sorted(self._model.workers))
@@ -64,7 +68,7 @@ class Audit:
         expected = self._stats(stats.queue)
         jobs = self._model.jobs.values()
         if any(job.envelope.limits for job in jobs if job.envelope.queue == stats.queue):
-            # Who of them is held and who stands for the others is for the store to say.
+            # Each store decides which limited jobs count as held and which as ready.
             self._findings.expect("stats", _counts(stats), _counts(expected))
         else:
             self._findings.expect("stats", stats, expected)
@@ -90,10 +94,10 @@ class Audit:
         )
 
     def verify_ended(self) -> None:
-        """Every job came to an end."""
+        """Verify that every job has reached a terminal state."""
         for job in self._model.jobs.values():
             if job.state not in TERMINAL:
-                self._findings.complain("drain", f"is still {job.state}", job.id)
+                self._findings.add("drain", f"is still {job.state}", job.id)
 
 
 def _counts(stats: QueueStats) -> dict[str, int]:

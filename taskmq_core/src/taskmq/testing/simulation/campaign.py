@@ -1,4 +1,4 @@
-"""Many simulations, in one process or several."""
+"""Run many simulations, in one process or several."""
 
 from __future__ import annotations
 
@@ -15,40 +15,40 @@ from .schedule import Schedule
 __all__ = ["Campaign", "Progress"]
 
 CHUNK = 20
-"""Seeds that a process gets at once."""
-TELL_EVERY = 10.0
+"""The number of seeds sent to a process at once."""
+PROGRESS_INTERVAL = 10.0
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """What is left of some reports when they come from another process."""
+    """A simulation's result, reduced to what another process has to send back."""
 
-    numbers: Counter[str]
+    counts: Counter[str]
     failed: Schedule | None
 
 
 class Progress:
-    """Counts, and now and then says so."""
+    """Sums the counters of finished simulations, and prints the progress periodically."""
 
-    def __init__(self, wanted: int, stream: TextIO | None = None) -> None:
-        self._wanted = wanted
+    def __init__(self, total: int, stream: TextIO | None = None) -> None:
+        self._total = total
         self._stream = stream
-        self._numbers: Counter[str] = Counter()
-        self._began = self._told = time.monotonic()
+        self._counts: Counter[str] = Counter()
+        self._began = self._printed_at = time.monotonic()
 
-    def add(self, numbers: Counter[str]) -> None:
-        """Some more are done."""
-        self._numbers += numbers
-        if self._stream is not None and time.monotonic() - self._told > TELL_EVERY:
-            self._told = time.monotonic()
-            share = self._numbers["seeds"] / self._wanted
+    def add(self, counts: Counter[str]) -> None:
+        """Add the counters of a finished simulation."""
+        self._counts += counts
+        if self._stream is not None and time.monotonic() - self._printed_at > PROGRESS_INTERVAL:
+            self._printed_at = time.monotonic()
+            share = self._counts["seeds"] / self._total
             print(f"{share:4.0%}  {self.summary()}", file=self._stream, flush=True)
 
     def summary(self) -> str:
-        """In words."""
+        """The totals and the elapsed time, in one line."""
         seconds = time.monotonic() - self._began
-        numbers = ", ".join(f"{count:,} {name}" for name, count in self._numbers.items())
-        return f"{numbers} in {seconds:.1f} s"
+        counts = ", ".join(f"{count:,} {name}" for name, count in self._counts.items())
+        return f"{counts} in {seconds:.1f} s"
 
 
 class Campaign:
@@ -60,9 +60,9 @@ class Campaign:
         self._jobs = jobs
 
     def run(self, seeds: Iterable[int], progress: Progress) -> Schedule | None:
-        """Up to the first schedule that breaks a rule, which is returned. Raises `ConfigError`."""
+        """Run until a schedule violates a rule, and return that schedule. Raises `ConfigError`."""
         for outcome in self._outcomes(seeds):
-            progress.add(outcome.numbers)
+            progress.add(outcome.counts)
             if outcome.failed is not None:
                 return outcome.failed
         return None
@@ -79,7 +79,7 @@ class Campaign:
 
     def _run_one(self, seed: int) -> Outcome:
         report = simulate(seed, self._steps, self._transport)
-        numbers = Counter(
+        counts = Counter(
             seeds=1,
             steps=report.steps,
             jobs=report.jobs,
@@ -87,4 +87,4 @@ class Campaign:
             crashes=report.crashes,
             faults=report.faults,
         )
-        return Outcome(numbers, report.schedule if report.violations else None)
+        return Outcome(counts, report.schedule if report.violations else None)

@@ -12,11 +12,11 @@ __all__ = ["Overfull", "to_drop"]
 
 
 class Overfull(Exception):
-    """There is no room for a batch."""
+    """A batch exceeds a queue's capacity."""
 
 
 def to_drop(jobs: Collection[Job], batch: Iterable[Sealed], now: float) -> list[Job]:
-    """Which jobs have to make room for a batch. Raises `Overfull`."""
+    """Return the jobs to drop to make room for a batch. Raises `Overfull`."""
     batch = list(batch)
     dropped: list[Job] = []
     for queue in dict.fromkeys(sealed.envelope.queue for sealed in batch):

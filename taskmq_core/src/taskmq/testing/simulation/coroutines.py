@@ -20,14 +20,14 @@ __all__ = ["CoroutinePool", "Suspended"]
 
 
 class Suspended:
-    """Await it, and nothing goes on until the simulation says so."""
+    """Suspends the awaiting coroutine until the simulation resumes it."""
 
     def __await__(self) -> Generator[None, None, None]:
         yield
 
 
 class Timer:
-    """One call to come."""
+    """A scheduled call."""
 
     def __init__(self, at: float, call: Callable[[], None]) -> None:
         self.at = at
@@ -38,7 +38,7 @@ class Timer:
 
 
 class SteppedLoop:
-    """As much of an event loop as a canceller needs, on the simulation's clock."""
+    """The part of an event loop that a canceller needs, on the simulation's clock."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -55,8 +55,8 @@ class SteppedLoop:
     def call_soon_threadsafe(self, call: Callable[[], None]) -> None:
         call()
 
-    def catch_up(self) -> None:
-        """Make the calls that are due."""
+    def run_due_timers(self) -> None:
+        """Run the timers that are due."""
         now = self._clock.monotonic()
         due = [timer for timer in self._timers if timer.at <= now]
         self._timers = [timer for timer in self._timers if timer.at > now]
@@ -65,14 +65,14 @@ class SteppedLoop:
                 timer.call()
 
 
-class Strand:
-    """One coroutine, with what an ``asyncio.Task`` would be to its canceller."""
+class SteppedTask:
+    """A stand-in for the ``asyncio.Task`` of one coroutine, as its canceller sees it."""
 
     def __init__(self, delivery: Delivery, canceller: CoroutineCanceller) -> None:
         self.delivery = delivery
         self.canceller = canceller
         self.at_most_once = False
-        self._to_cancel = False
+        self._cancel_requested = False
         self._variables = Context()
         self._coroutine: Coroutine[Any, Any, Outcome]
 
@@ -85,13 +85,13 @@ class Strand:
         return outcome
 
     def cancel(self) -> None:
-        self._to_cancel = True
+        self._cancel_requested = True
 
     def resume(self) -> Outcome | None:
-        """Up to where it stands still again, or to its outcome."""
+        """Run the coroutine until it suspends again; return its outcome if it finishes."""
         try:
-            if self._to_cancel:
-                self._to_cancel = False
+            if self._cancel_requested:
+                self._cancel_requested = False
                 self._variables.run(self._coroutine.throw, asyncio.CancelledError())
             else:
                 self._variables.run(self._coroutine.send, None)
@@ -104,7 +104,7 @@ class Strand:
 
 
 class CoroutinePool(SlotPool):
-    """Several coroutines at once, which can be cancelled where they stand still."""
+    """Runs several coroutines at once. Each can be cancelled while it is suspended."""
 
     runs_coroutines = True
 
@@ -112,18 +112,18 @@ class CoroutinePool(SlotPool):
         super().__init__(slots, script)
         self._executor = setting.executor or Executor(setting.app, worker=setting.worker)
         self._loop = SteppedLoop(setting.app.clock)
-        self._running: list[Strand] = []
+        self._running: list[SteppedTask] = []
 
     def running(self) -> list[Delivery]:
-        return [strand.delivery for strand in self._running]
+        return [task.delivery for task in self._running]
 
     def abort(self) -> list[Delivery]:
-        """Cancel all; those that do not let themselves be cancelled are left."""
-        given_back: list[Delivery] = []
-        for strand in list(self._running):
-            strand.canceller.cancel_for_shutdown(given_back)
-            self._resume(strand)
-        return given_back
+        """Cancel all coroutines. Those that suppress the cancellation keep running."""
+        released: list[Delivery] = []
+        for task in list(self._running):
+            task.canceller.cancel_for_shutdown(released)
+            self._resume(task)
+        return released
 
     def _start(self, delivery: Delivery) -> None:
         attempt = self._executor.admit(delivery)
@@ -131,39 +131,39 @@ class CoroutinePool(SlotPool):
             self._done(attempt)
             return
         canceller = CoroutineCanceller(cast(asyncio.AbstractEventLoop, self._loop))
-        strand = Strand(delivery, canceller)
-        outcome = strand.begin(self._executor, attempt)
+        task = SteppedTask(delivery, canceller)
+        outcome = task.begin(self._executor, attempt)
         if outcome is None:
-            self._running.append(strand)
+            self._running.append(task)
         else:
             self._done(outcome)
 
     def go_on(self, number: int) -> None:
-        self._loop.catch_up()
+        self._loop.run_due_timers()
         self._resume(self._running[number])
 
-    def _resume(self, strand: Strand) -> None:
-        outcome = strand.resume()
+    def _resume(self, task: SteppedTask) -> None:
+        outcome = task.resume()
         if outcome is None:
             return
-        self._running.remove(strand)
-        cause = strand.canceller.ended_by
+        self._running.remove(task)
+        cause = task.canceller.ended_by
         if cause is not None:
-            self._script.ended(strand.delivery, *_settlements(cause, strand))
-        if isinstance(cause, ReleaseJob) and strand.canceller.released is not None:
-            strand.canceller.released.append(strand.delivery)
+            self._script.ended(task.delivery, *_settlements(cause, task))
+        if isinstance(cause, ReleaseJob) and task.canceller.released is not None:
+            task.canceller.released.append(task.delivery)
         else:
             self._done(outcome)
 
     def discard(self) -> None:
-        for strand in self._running:
-            strand.close()
+        for task in self._running:
+            task.close()
         self._running.clear()
 
 
-def _settlements(cause: BaseException, strand: Strand) -> tuple[type[Settlement], ...]:
+def _settlements(cause: BaseException, task: SteppedTask) -> tuple[type[Settlement], ...]:
     if isinstance(cause, ReleaseJob):
         return Defer, Nack
     if isinstance(cause, JobCancelled):
         return (Revoke,)
-    return (DeadLetter,) if strand.at_most_once else (RetryLater, DeadLetter)
+    return (DeadLetter,) if task.at_most_once else (RetryLater, DeadLetter)

@@ -15,17 +15,17 @@ class Findings:
         self.journal = journal
         self.violations: list[Violation] = []
 
-    def complain(self, rule: Rule, text: str, job_id: str | None = None) -> None:
-        about = f"job {job_id} {text}" if job_id else text
-        self.violations.append(Violation(rule, self.journal.step, about, job_id))
-        self.journal.add("!", f"{rule}: {about}")
+    def add(self, rule: Rule, text: str, job_id: str | None = None) -> None:
+        message = f"job {job_id} {text}" if job_id else text
+        self.violations.append(Violation(rule, self.journal.step, message, job_id))
+        self.journal.add("!", f"{rule}: {message}")
 
     def expect(
         self, operation: str, found: object, expected: object, rule: Rule = "answer"
     ) -> None:
         if found != expected:
-            self.complain(rule, f"{operation} answered {found}, not {expected}")
+            self.add(rule, f"{operation} answered {found}, not {expected}")
 
     def failed(self, operation: str, error: Exception) -> None:
-        """Something was raised that nobody provoked."""
-        self.complain("error", f"{operation}: {type(error).__name__}: {error}")
+        """Record an error that no injected fault explains."""
+        self.add("error", f"{operation}: {type(error).__name__}: {error}")

@@ -1,6 +1,7 @@
 """The model's rules for limits and delivery order.
 
-Limits, pauses and turns, from the words of the port alone: every question goes over all jobs.
+Limits, pauses and fair turns are written from the transport contract alone. Every query scans all
+jobs.
 """
 
 from __future__ import annotations
@@ -15,37 +16,37 @@ from .job import Job, Turn
 __all__ = ["Flow"]
 
 UNIT = 1 << 20
-"""The length of a turn of weight 1. A number that stores may choose; it decides ties alone."""
-NOBODY = Fair("")
+"""The length of a turn of weight 1. Stores may choose another value; it only affects ties."""
+NO_KEY = Fair("")
 
 Line = tuple[str, int]
 
 
 class Flow:
-    """Of a store with these jobs."""
+    """The flow-control state of a store with these jobs."""
 
     def __init__(self, jobs: Mapping[str, Job]) -> None:
         self._jobs = jobs
         self.paused: set[str] = set()
-        self._next: dict[str, float] = {}
-        """By rate: when the next job would be due if all came evenly spaced."""
-        self._present: dict[Line, int] = {}
+        self._next_due: dict[str, float] = {}
+        """By rate limit key: when the next job would be due if jobs were evenly spaced."""
+        self._virtual_time: dict[Line, int] = {}
         self._served: dict[tuple[Line, str], int] = {}
 
     # -- limits --------------------------------------------------------------------------------
 
-    def refusing(self, job: Job, now: float) -> Limit | None:
-        """The first of its limits that keeps it from running now."""
+    def blocking_limit(self, job: Job, now: float) -> Limit | None:
+        """The first of the job's limits that blocks it now, if any."""
         return next((limit for limit in job.envelope.limits if now < self.opens(limit)), None)
 
     def opens(self, limit: Limit) -> float:
-        """From when on it lets a job pass: at any time, never by itself, or at an instant."""
+        """When the limit next admits a job: ``-inf`` for always, ``inf`` until a job finishes."""
         if limit.kind == "concurrency":
             return -math.inf if self._running(limit) < limit.amount else math.inf
-        return _early(limit, self._next.get(limit.key, -math.inf))
+        return _earliest_with_burst(limit, self._next_due.get(limit.key, -math.inf))
 
     def opens_for(self, job: Job) -> float:
-        """From when on all its limits let it pass."""
+        """When all of the job's limits admit it."""
         return max(map(self.opens, job.envelope.limits), default=-math.inf)
 
     def _running(self, limit: Limit) -> int:
@@ -53,25 +54,25 @@ class Flow:
         return sum(limit.key in _concurrency_keys(job) for job in running)
 
     def refund(self, job: Job) -> None:
-        """It was let pass, and has not started."""
+        """Return the rate budget of a job that was delivered but not started."""
         for limit in job.envelope.limits:
             if limit.kind == "rate":
-                self._next[limit.key] -= limit.per / limit.amount
+                self._next_due[limit.key] -= limit.per / limit.amount
 
     # -- turns ---------------------------------------------------------------------------------
 
     def enter(self, job: Job) -> None:
-        """A new job gets its turn, in a line that has turns."""
+        """Assign a turn to a new job, if its line uses fair scheduling."""
         line, fair = job.line, job.envelope.fair
         if fair is not None:
-            self._present.setdefault(line, UNIT)
-        if line not in self._present:
+            self._virtual_time.setdefault(line, UNIT)
+        if line not in self._virtual_time:
             return
-        fair = fair or NOBODY
+        fair = fair or NO_KEY
         self._give_turn(job, fair.key, max(1, round(UNIT / fair.weight)))
 
     def renew(self, job: Job) -> None:
-        """A job that has a turn gets the next one of its key."""
+        """Move a job that has a turn to the next turn of its key."""
         if job.turn is not None:
             self._give_turn(job, job.turn.key or "", job.turn.end - job.turn.rank)
 
@@ -79,31 +80,31 @@ class Flow:
         line = job.line
         turns = [each.turn for each in self._jobs.values() if each.line == line]
         before = [turn.end for turn in turns if turn is not None and turn.key == key]
-        rank = max([self._present[line], self._served.get((line, key), 0), *before])
+        rank = max([self._virtual_time[line], self._served.get((line, key), 0), *before])
         job.turn = Turn(rank, rank + length, key)
 
     def forfeit(self, job: Job) -> None:
-        """It will not run, and has not: its key has nothing to pay for."""
+        """Do not charge the job's key for its turn, because the job never ran."""
         if job.turn is not None:
             job.turn = Turn(job.turn.rank, job.turn.end, None)
 
-    # -- both ----------------------------------------------------------------------------------
+    # -- delivery ------------------------------------------------------------------------------
 
     def deliver(self, job: Job, now: float) -> None:
-        """A job passes its limits and takes its turn."""
+        """Charge a delivered job to its limits and its turn."""
         for limit in job.envelope.limits:
             if limit.kind == "rate":
-                due = max(now, self._next.get(limit.key, now))
-                self._next[limit.key] = due + limit.per / limit.amount
+                due = max(now, self._next_due.get(limit.key, now))
+                self._next_due[limit.key] = due + limit.per / limit.amount
         turn, line = job.turn, job.line
         if turn is not None:
-            self._present[line] = max(self._present[line], turn.rank)
+            self._virtual_time[line] = max(self._virtual_time[line], turn.rank)
             if turn.key is not None:
                 place = line, turn.key
                 self._served[place] = max(turn.end, self._served.get(place, 0))
 
 
-def _early(limit: Limit, until: float) -> float:
+def _earliest_with_burst(limit: Limit, until: float) -> float:
     return until - (limit.burst - 1) * (limit.per / limit.amount)
 
 

@@ -12,7 +12,7 @@ from .job import Edge, Job
 __all__ = ["Graph"]
 
 Succeed = Callable[[Job, Payload | None, float], None]
-LOST = TERMINAL - {JobState.SUCCEEDED}
+UNSUCCESSFUL = TERMINAL - {JobState.SUCCEEDED}
 
 
 class Graph:
@@ -21,64 +21,64 @@ class Graph:
     def __init__(self, jobs: Mapping[str, Job], succeed: Succeed) -> None:
         self._jobs = jobs
         self.succeed = succeed
-        """What to do with one whose result another one has given."""
+        """Completes a job with the result of the job that it delegated to."""
 
     def link(self, added: Collection[Job], now: float) -> None:
-        """New jobs find out what they have to wait for."""
+        """Resolve the dependencies of new jobs against the stored ones."""
         for job in added:
-            self._take(job, job.edges)
+            self._copy_results(job, job.edges)
         for job in added:
-            self._look(job, list(job.edges), now)
+            self._apply_failures(job, list(job.edges), now)
 
-    def _take(self, job: Job, names: Collection[str]) -> None:
-        """The results of those that have succeeded before."""
+    def _copy_results(self, job: Job, names: Collection[str]) -> None:
+        """Copy the results of the dependencies that have already succeeded."""
         for name in names:
             edge, other = job.edges[name], self._jobs[name]
             if other.state is JobState.SUCCEEDED:
                 edge.met, edge.result = True, other.result
                 edge.optional = not other.envelope.store_result
 
-    def _look(self, job: Job, names: Collection[str], now: float) -> None:
-        """Whether any of these is lost."""
+    def _apply_failures(self, job: Job, names: Collection[str], now: float) -> None:
+        """Apply the dependencies that have already ended without success."""
         for name in names:
-            if self._jobs[name].state in LOST and not job.edges[name].met:
-                self._lack(job, self._jobs[name], now)
-        self._decide(job, now)
+            if self._jobs[name].state in UNSUCCESSFUL and not job.edges[name].met:
+                self._on_dependency_failed(job, self._jobs[name], now)
+        self._resolve(job, now)
 
     def feed(self, job: Job, result: Payload | None, now: float) -> None:
-        """A job succeeded."""
+        """Pass a successful job's result to its dependents."""
         for edge in job.edges.values():
             edge.result = edge.loss = None
         for dependent, edge in self._dependents(job):
             if not edge.met:
                 edge.met, edge.result = True, result
                 dependent.changed = True
-                self._decide(dependent, now)
+                self._resolve(dependent, now)
 
     def lose(self, job: Job, now: float) -> None:
-        """A job will not succeed: whoever needs that will not run, and those that wait for them."""
+        """Propagate to its dependents that a job will not succeed."""
         for dependent, edge in self._dependents(job):
             if not edge.met:
-                self._lack(dependent, job, now)
+                self._on_dependency_failed(dependent, job, now)
 
-    def _lack(self, dependent: Job, job: Job, now: float) -> None:
-        """One of those that a job waits for is lost."""
+    def _on_dependency_failed(self, dependent: Job, job: Job, now: float) -> None:
+        """Handle the failure of one dependency of a waiting job."""
         if dependent.state is not JobState.WAITING:
             return
         if dependent.run_if == "succeeded":
             self._skip(dependent, now)
             return
         edge = dependent.edges[job.id]
-        edge.met, edge.loss = True, job.state if job.state in LOST else JobState.UNKNOWN
+        edge.met, edge.loss = True, job.state if job.state in UNSUCCESSFUL else JobState.UNKNOWN
         dependent.changed = True
-        self._decide(dependent, now)
+        self._resolve(dependent, now)
 
     def _skip(self, job: Job, now: float) -> None:
         job.move(Event.DEPENDENCY_FAILED, now)
         self.lose(job, now)
 
-    def _decide(self, job: Job, now: float) -> None:
-        """What becomes of one that waits, once all have ended that it waited for."""
+    def _resolve(self, job: Job, now: float) -> None:
+        """Queue, skip or complete a waiting job once all its dependencies have ended."""
         if job.state is not JobState.WAITING or job.pending:
             return
         if job.delegated_to is not None:
@@ -92,24 +92,25 @@ class Graph:
             job.move(Event.DEPENDENCIES_MET, now)
 
     def restore(self, job: Job, now: float) -> None:
-        """A dead job was replayed: whoever still waits waits for it again, and so may those that
-        were skipped."""
+        """After a dead letter is replayed, make its waiting dependents wait for it again, and
+        restore the skipped ones that can still run.
+        """
         restored = [job]
         while restored:
             for dependent, edge in self._dependents(restored.pop()):
                 if dependent.state is JobState.WAITING and edge.loss is not None:
                     edge.met, edge.loss = False, None
                     dependent.changed = True
-                if dependent.state is not JobState.SKIPPED or self._is_hopeless(dependent):
+                if dependent.state is not JobState.SKIPPED or self._must_stay_skipped(dependent):
                     continue
                 dependent.finished_at = None
                 dependent.move(Event.DEPENDENCY_REPLAYED, now)
                 restored.append(dependent)
 
-    # -- growing -------------------------------------------------------------------------------
+    # -- jobs added at run time ----------------------------------------------------------------
 
     def join(self, job: Job, spawned: Collection[Job], now: float) -> None:
-        """Whoever waits for a job waits for what it has spawned."""
+        """Make a job's dependents also wait for the jobs that it has spawned."""
         for dependent, edge in self._dependents(job):
             if dependent.state is not JobState.WAITING or edge.met:
                 continue
@@ -119,10 +120,10 @@ class Graph:
             new = [other.id for other in spawned if other.id not in dependent.edges]
             dependent.edges |= {name: Edge() for name in new}
             dependent.changed = True
-            self._look(dependent, new, now)
+            self._apply_failures(dependent, new, now)
 
     def delegate(self, job: Job, to: str, now: float) -> None:
-        """Another one is to give a job's result."""
+        """Make a job wait for the result of the job ``to``."""
         job.edges, job.delegated_to, job.run_if = {to: Edge()}, to, "succeeded"
         job.move(Event.DELEGATE, now)
         if to in self._jobs:
@@ -134,10 +135,11 @@ class Graph:
         others = self._jobs.values()
         return [(other, other.edges[job.id]) for other in others if job.id in other.edges]
 
-    def _is_hopeless(self, job: Job) -> bool:
-        """Whether something that a skipped job needs cannot come any more, or it was skipped
-        because nothing was lost."""
+    def _must_stay_skipped(self, job: Job) -> bool:
+        """Whether a skipped job must stay skipped: another dependency has failed or is missing, or
+        it has a ``run_if`` condition.
+        """
         return job.run_if != "succeeded" or any(
-            not edge.met and (name not in self._jobs or self._jobs[name].state in LOST)
+            not edge.met and (name not in self._jobs or self._jobs[name].state in UNSUCCESSFUL)
             for name, edge in job.edges.items()
         )

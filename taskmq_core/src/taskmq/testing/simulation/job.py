@@ -21,19 +21,19 @@ MAX_HISTORY = 20
 
 @dataclass(slots=True)
 class Edge:
-    """What one dependency has handed over."""
+    """The state and result of one dependency."""
 
     met: bool = False
     result: Payload | None = None
     loss: JobState | None = None
-    """How it ended without success, where that does not matter."""
+    """The state in which it ended without success, if the dependent's ``run_if`` allows that."""
     optional: bool = False
-    """A store need not have the result: it came too late for one that was not kept."""
+    """The store may lack the result: the dependency finished earlier and did not store it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Turn:
-    """From ``rank`` to ``end`` in virtual time. ``key`` is ``None`` once nobody pays for it."""
+    """From ``rank`` to ``end`` in virtual time. ``key`` is ``None`` if no key is charged for it."""
 
     rank: int
     end: int
@@ -42,10 +42,10 @@ class Turn:
 
 @dataclass(slots=True)
 class Job:
-    """What the port promises of one job. Written from the port's text, not from any store.
+    """The expected state of one job, written from the transport contract, not from any store.
 
-    ``changed`` becomes true with every change, so that what did not change need not be compared
-    field by field again.
+    Every assignment sets ``changed``, so that unchanged jobs need not be compared field by field
+    again.
     """
 
     sequence: int
@@ -73,12 +73,13 @@ class Job:
     finished_at: float | None = None
     dead_reason: str | None = None
     reported: bool = False
-    """Whether the last thing that went wrong left a failure to show."""
+    """Whether the stored record must have a ``failure``."""
     result: Payload | None = None
     history: int = 0
-    is_unwanted: bool = False
-    """Its workflow has failed fast. If that met an ended lease in one step, it may have been asked
-    to stop before or after it was taken back."""
+    failed_fast: bool = False
+    """Its workflow has failed fast. If its lease expired in the same step, the store may have
+    requested cancellation before or after reclaiming it.
+    """
     turn: Turn | None = None
     revoked_by: str | None = None
     revoked_at: float | None = None
@@ -95,12 +96,12 @@ class Job:
 
     @property
     def line(self) -> tuple[str, int]:
-        """In which it stands: queue and priority."""
+        """The queue and priority that it waits in."""
         return self.sealed.envelope.queue, self.sealed.envelope.priority
 
     @property
     def place(self) -> tuple[int, int]:
-        """Where it stands in its line."""
+        """Its sort key within its line."""
         return (0 if self.turn is None else self.turn.rank), self.sequence
 
     @property
@@ -109,7 +110,7 @@ class Job:
 
     @property
     def token(self) -> int | None:
-        """Of the newest delivery."""
+        """The token of the latest delivery."""
         return self.tokens[-1] if self.tokens else None
 
     @property
@@ -118,17 +119,17 @@ class Job:
 
     @property
     def losses(self) -> dict[str, str]:
-        """How those ended that it waited for and that are lost."""
+        """The final states of the dependencies that did not succeed, by job id."""
         return {name: edge.loss.value for name, edge in self.edges.items() if edge.loss}
 
     @property
     def expires_at(self) -> float | None:
-        """One that has delegated does not expire."""
+        """A job that has delegated does not expire."""
         return None if self.delegated_to else self.envelope.expires_at
 
     @property
     def kept(self) -> bool:
-        """Whether the store still has to know it after a success."""
+        """Whether the store must keep the job after it succeeds."""
         return self.envelope.result_ttl > 0
 
     def is_ready(self, now: float) -> bool:
@@ -138,13 +139,13 @@ class Job:
         return self.expires_at is not None and self.expires_at <= now
 
     def is_held(self, now: float) -> bool:
-        """Whether somebody has a lease on it that has not run out."""
+        """Whether it has an unexpired lease."""
         return self.state is JobState.RUNNING and (self.lease_until or 0.0) > now
 
-    # -- what happens to it --------------------------------------------------------------------
+    # -- transitions ---------------------------------------------------------------------------
 
     def move(self, event: Event, now: float) -> None:
-        """Change state by the one table."""
+        """Change state according to the transition table."""
         state = next_state(self.state, event)
         if state is None:
             raise AssertionError(f"the model moves {self.id} from {self.state} by {event.value}")
@@ -158,40 +159,40 @@ class Job:
     def unpark(self) -> None:
         self.parked_reason = self.parked_at = None
 
-    def note(self) -> None:
+    def add_history_entry(self) -> None:
         self.history = min(MAX_HISTORY, self.history + 1)
 
     def redirect(self, sealed: Sealed) -> None:
-        """Another envelope. In another line it has no turn."""
+        """Replace the envelope. Moving to another line clears the turn."""
         line = self.line
         self.sealed = sealed
         if self.line != line:
             self.turn = None
 
-    def revoke_noted(self, by: str, now: float) -> None:
-        """Who wanted that, if nobody did before."""
+    def record_revocation(self, by: str, now: float) -> None:
+        """Record who revoked the job, unless it was revoked before."""
         if self.revoked_at is None:
             self.revoked_by, self.revoked_at = by, now
 
-    # -- what is stored of it --------------------------------------------------------------------
+    # -- comparison with the store -------------------------------------------------------------
 
     def differences(self, record: JobRecord) -> Iterator[tuple[Rule, str]]:
-        """Where a store's record is not as promised."""
+        """Yield the differences between a stored record and the expected state."""
         if record.state is not self.state:
             yield "state", f"is {record.state}, should be {self.state}"
             return
         for name in ("attempt", "deliveries", "reclaims"):
             if getattr(record, name) != getattr(self, name):
-                yield "counters", _unlike(name, getattr(record, name), getattr(self, name))
+                yield "counters", _mismatch(name, getattr(record, name), getattr(self, name))
         for name, expected in self._columns().items():
             if getattr(record, name) != expected:
-                yield "answer", _unlike(name, getattr(record, name), expected)
+                yield "answer", _mismatch(name, getattr(record, name), expected)
         if record.held is not None:
-            yield from self._misheld(record.held)
+            yield from self._hold_differences(record.held)
         if self.state is JobState.FAILED:
-            yield from self._dead_letter(record)
-        elif abs(len(record.history) - self.history) > self.is_unwanted:
-            yield "answer", _unlike("entries of history", len(record.history), self.history)
+            yield from self._dead_letter_differences(record)
+        elif abs(len(record.history) - self.history) > self.failed_fast:
+            yield "answer", _mismatch("entries of history", len(record.history), self.history)
 
     def _columns(self) -> dict[str, object]:
         envelope = self.envelope
@@ -212,7 +213,7 @@ class Job:
             "revoked_by": self.revoked_by,
             "revoked_at": self.revoked_at,
         }
-        if not (self.is_unwanted and self.state is JobState.REVOKED):
+        if not (self.failed_fast and self.state is JobState.REVOKED):
             columns["cancel_requested"] = self.cancel_requested
         if not envelope.limits:
             columns["held"] = None
@@ -224,13 +225,13 @@ class Job:
             columns["pending"] = self.pending
         return columns
 
-    def _misheld(self, held: Held) -> Iterator[tuple[Rule, str]]:
+    def _hold_differences(self, held: Held) -> Iterator[tuple[Rule, str]]:
         if self.state not in UNSTARTED:
             yield "limit", f"is held while it is {self.state}"
         if held.limit not in self.envelope.limits:
             yield "limit", f"is held by {held.limit}, which it does not have"
 
-    def _dead_letter(self, record: JobRecord) -> Iterator[tuple[Rule, str]]:
+    def _dead_letter_differences(self, record: JobRecord) -> Iterator[tuple[Rule, str]]:
         if len(record.history) != self.history:
             expected = f"{self.history} entries of history"
             yield "dead-letter", f"has {len(record.history)} entries of history, not {expected}"
@@ -241,27 +242,28 @@ class Job:
         if self.reported and record.failure is None:
             yield "dead-letter", "has lost its failure"
 
-    def misdescribed(self, delivery: Delivery) -> Iterator[tuple[Rule, str]]:
-        """Where a delivery that was just made of it is not as promised."""
+    def delivery_differences(self, delivery: Delivery) -> Iterator[tuple[Rule, str]]:
+        """Yield the differences between a new delivery and the expected state."""
         for name in ("attempt", "deliveries", "reclaims", "yields"):
             if getattr(delivery, name) != getattr(self, name):
-                text = _unlike(name, getattr(delivery, name), getattr(self, name))
+                text = _mismatch(name, getattr(delivery, name), getattr(self, name))
                 yield "counters", f"was delivered with {text}"
-        told = (delivery.queue, delivery.priority, delivery.parked_at, delivery.lease_until)
-        true = (self.envelope.queue, self.envelope.priority, self.parked_at, self.lease_until)
-        if told != true:
-            yield "answer", f"was delivered with queue, priority, parked, lease {told}, not {true}"
+        found = (delivery.queue, delivery.priority, delivery.parked_at, delivery.lease_until)
+        expected = (self.envelope.queue, self.envelope.priority, self.parked_at, self.lease_until)
+        if found != expected:
+            fields = "queue, priority, parked, lease"
+            yield "answer", f"was delivered with {fields} {found}, not {expected}"
         if delivery.envelope != self.sealed.data:
             yield "lost", "was delivered with another envelope"
         inputs = delivery.inputs or {}
-        handed = {name: edge.result for name, edge in self.edges.items() if edge.result}
-        needed = {name for name in handed if not self.edges[name].optional}
-        if not inputs.items() <= handed.items() or not needed <= inputs.keys():
-            yield "dependencies", f"was delivered with {delivery.inputs}, not {handed}"
+        results = {name: edge.result for name, edge in self.edges.items() if edge.result}
+        needed = {name for name in results if not self.edges[name].optional}
+        if not inputs.items() <= results.items() or not needed <= inputs.keys():
+            yield "dependencies", f"was delivered with {delivery.inputs}, not {results}"
         losses = {name: loss.state for name, loss in (delivery.losses or {}).items()}
         if losses != self.losses:
             yield "dependencies", f"was delivered with losses {losses}, not {self.losses}"
 
 
-def _unlike(name: str, found: object, expected: object) -> str:
+def _mismatch(name: str, found: object, expected: object) -> str:
     return f"has {name} {found!r}, should have {expected!r}"

@@ -11,7 +11,7 @@ __all__ = ["Journal", "Line"]
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """``at`` is seconds since the start, ``depth`` how many tasks were running around it."""
+    """``at`` is seconds since the start; ``depth`` is the number of enclosing running tasks."""
 
     step: int
     at: float
@@ -24,7 +24,7 @@ class Line:
 
 
 class Journal:
-    """Collects lines. ``step`` and ``depth`` are set by the simulation as it goes on."""
+    """Collects lines. The simulation updates ``step`` and ``depth``."""
 
     def __init__(self, clock: Clock) -> None:
         self.lines: list[Line] = []

@@ -33,19 +33,19 @@ BY_WORKFLOW = "workflow"
 
 
 class Lifecycle:
-    """The jobs, and every step from a delivery to an end."""
+    """The jobs and their state transitions, from enqueue to a terminal state."""
 
     def __init__(self) -> None:
         self.jobs: dict[str, Job] = {}
         self.deleted: dict[str, str] = {}
-        """Ids that were stored once, and what deleted them."""
-        self.unwanted: set[str] = set()
+        """The ids of deleted jobs, each with the cause of its deletion."""
+        self.failed_fast_ids: set[str] = set()
         """Ids of jobs whose workflow has failed fast."""
         self.flow = Flow(self.jobs)
         self._graph = Graph(self.jobs, self._succeed)
         self._sequence = 0
 
-    # -- the ways in which it begins -----------------------------------------------------------
+    # -- adding jobs ---------------------------------------------------------------------------
 
     def _add(self, batch: Collection[Sealed], now: float) -> list[Job]:
         """Store new jobs."""
@@ -71,10 +71,10 @@ class Lifecycle:
             run_if=envelope.run_if,
         )
 
-    # -- the ways in which a job ends ----------------------------------------------------------
+    # -- ending jobs ---------------------------------------------------------------------------
 
     def _end(self, jobs: Iterable[Job], event: Event, now: float) -> None:
-        """The same end for several: one that waits for another of them is not skipped."""
+        """End jobs together, so that one that depends on another of them is not skipped."""
         ended = list(jobs)
         for job in ended:
             if event is not Event.DEAD and not job.is_running:
@@ -88,7 +88,7 @@ class Lifecycle:
                     self._fail_fast(job.envelope.workflow, now)
 
     def _fail_fast(self, workflow: str, now: float) -> None:
-        """The others of a workflow are not wanted any more, but for those that see to its end."""
+        """Revoke a workflow's unfinished jobs, except those with a ``run_if`` condition."""
         others = [
             job
             for job in self.jobs.values()
@@ -96,15 +96,17 @@ class Lifecycle:
         ]
         others = [job for job in others if job.state not in TERMINAL]
         for job in others:
-            job.is_unwanted = True
-            self.unwanted.add(job.id)
-        self._stop(others, now, by=BY_WORKFLOW)
+            job.failed_fast = True
+            self.failed_fast_ids.add(job.id)
+        self._request_revoke(others, now, by=BY_WORKFLOW)
 
-    def _stop(self, jobs: Iterable[Job], now: float, *, by: str, terminate: bool = False) -> None:
-        """Somebody wants none of these to run."""
+    def _request_revoke(
+        self, jobs: Iterable[Job], now: float, *, by: str, terminate: bool = False
+    ) -> None:
+        """Revoke these jobs. Running ones are asked to cancel."""
         stopped = list(jobs)
         for job in stopped:
-            job.revoke_noted(by, now)
+            job.record_revocation(by, now)
             job.cancel_requested = job.is_running
             job.terminate_requested = job.cancel_requested and (
                 terminate or job.terminate_requested
@@ -112,18 +114,18 @@ class Lifecycle:
         self._end([job for job in stopped if not job.cancel_requested], Event.REVOKE, now)
 
     def _die(self, jobs: Iterable[Job], reason: str, now: float, failure: Failure | None) -> None:
-        """Several at once, each for the reason for which it was parked if that is empty."""
+        """Dead-letter jobs together. An empty ``reason`` means each job's parking reason."""
         dead = list(jobs)
         for job in dead:
-            job.note()
+            job.add_history_entry()
             job.dead_reason = reason or job.parked_reason or ""
             job.reported = job.reported or failure is not None
         self._end(dead, Event.DEAD, now)
 
-    def _delete(self, job: Job, why: str, now: float) -> None:
+    def _delete(self, job: Job, cause: str, now: float) -> None:
         self._graph.lose(job, now)
         del self.jobs[job.id]
-        self.deleted[job.id] = why
+        self.deleted[job.id] = cause
 
     # -- settling ------------------------------------------------------------------------------
 
@@ -151,7 +153,7 @@ class Lifecycle:
         job.reported = False
         self._graph.feed(job, result, now)
         if not job.kept:
-            self._delete(job, "a success that keeps nothing", now)
+            self._delete(job, "a success without retention", now)
 
     def _delegate(self, job: Job, settlement: Delegate, now: float) -> None:
         if job.cancel_requested:
@@ -161,16 +163,16 @@ class Lifecycle:
             self._graph.delegate(job, settlement.to, now)
 
     def _retry(self, job: Job, settlement: RetryLater, now: float) -> None:
-        job.note()
+        job.add_history_entry()
         job.reported = True
         job.attempt += 1
         if settlement.envelope is not None:
             job.redirect(settlement.envelope)
         self._move_to_end(job)
-        self._back(job, Event.RETRY, now, now + settlement.delay)
+        self._requeue(job, Event.RETRY, now, now + settlement.delay)
 
     def _nack(self, job: Job, settlement: Nack, now: float) -> None:
-        self._lose(job, Event.NACK, now, now + settlement.delay)
+        self._lose_delivery(job, Event.NACK, now, now + settlement.delay)
 
     def _dead_letter(self, job: Job, settlement: DeadLetter, now: float) -> None:
         self._die([job], settlement.reason, now, settlement.failure)
@@ -183,14 +185,14 @@ class Lifecycle:
             job.park_ttl = settlement.park_ttl or 0.0
         if settlement.behind:
             self._move_to_end(job)
-        self._back(job, Event.DEFER, now, now + settlement.delay)
+        self._requeue(job, Event.DEFER, now, now + settlement.delay)
 
     def _release(self, job: Job, settlement: Release, now: float) -> None:
         job.deliveries -= 1
         job.yields += 1
         if not job.cancel_requested:
             self.flow.refund(job)
-        self._back(job, Event.RELEASE, now, job.visible_at)
+        self._requeue(job, Event.RELEASE, now, job.visible_at)
 
     def _expire(self, job: Job, settlement: Expire, now: float) -> None:
         self._end([job], Event.EXPIRE, now)
@@ -205,28 +207,28 @@ class Lifecycle:
             self.jobs[job.id] = self.jobs.pop(job.id)
             self.flow.renew(job)
 
-    def _back(self, job: Job, event: Event, now: float, visible_at: float) -> None:
+    def _requeue(self, job: Job, event: Event, now: float, visible_at: float) -> None:
         if job.cancel_requested:
             self._end([job], Event.REVOKE, now)
         else:
             job.visible_at = visible_at
             job.move(event, now)
 
-    def _lose(self, job: Job, event: Event, now: float, visible_at: float) -> None:
-        """A delivery came to nothing."""
+    def _lose_delivery(self, job: Job, event: Event, now: float, visible_at: float) -> None:
+        """Count a lost delivery, then requeue, revoke or dead-letter the job."""
         job.reclaims += 1
         if job.cancel_requested:
             self._end([job], Event.REVOKE, now)
         elif job.envelope.ack == "on_receipt" or job.reclaims >= job.envelope.max_deliveries:
             self._die([job], "worker_lost", now, None)
         else:
-            job.note()
-            self._back(job, event, now, visible_at)
+            job.add_history_entry()
+            self._requeue(job, event, now, visible_at)
 
     def _take_back(self, jobs: Iterable[Job], now: float) -> None:
         for job in jobs:
             job.unpark()
-            self._lose(job, Event.RECLAIM, now, min(now, job.lease_until or now))
+            self._lose_delivery(job, Event.RECLAIM, now, min(now, job.lease_until or now))
 
 
 _APPLY: dict[type[Settlement], Callable[[Lifecycle, Job, Any, float], None]] = {

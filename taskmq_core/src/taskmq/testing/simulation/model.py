@@ -1,7 +1,7 @@
 """A simple reference model of the transport contract.
 
-Every look goes over all jobs; there is no index that could be wrong. It is a second opinion, so it
-shares nothing with any transport but the port's own words and the table of transitions.
+Every query scans all jobs, so there is no index that could be wrong. To be an independent check, it
+shares only the contract's types and the transition table with the transports.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ from .lifecycle import Lifecycle
 __all__ = ["Key", "Model"]
 
 OPEN = UNSTARTED | {JobState.WAITING}
-WORKER_MEMORY = 86_400.0
+WORKER_RETENTION = 86_400.0
 
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """What an idempotency key stands for, until when."""
+    """The job that an idempotency key maps to, and when the mapping expires."""
 
     job_id: str
     fingerprint: bytes
@@ -40,9 +40,11 @@ class Key:
 
 
 class Model(Lifecycle):
-    """Each method is one operation of the port: it changes the model and gives the answer that
-    the store should give. What a store may choose freely, whom it delivers, is checked against
-    `ready` and taken over by `deliver`."""
+    """Each method is one transport operation: it updates the model and returns the expected answer.
+
+    The store chooses which jobs to deliver. That choice is checked against `ready` and applied with
+    `deliver`.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -53,7 +55,7 @@ class Model(Lifecycle):
     # -- storing -------------------------------------------------------------------------------
 
     def enqueue(self, batch: Sequence[Sealed], now: float) -> list[Enqueued] | type[TransportError]:
-        """The answers, or the error that refuses the batch as a whole."""
+        """Return the answers, or the type of the error that refuses the whole batch."""
         added: dict[str, Sealed] = {}
         keys: dict[str, Key] = {}
         answers = []
@@ -92,55 +94,66 @@ class Model(Lifecycle):
 
     # -- housekeeping --------------------------------------------------------------------------
 
-    def tidy(
-        self, queues: Collection[str], now: float, told: Iterable[Dropped]
+    def sweep(
+        self, queues: Collection[str], now: float, reported: Iterable[Dropped]
     ) -> tuple[Dropped, ...]:
-        """What comes before a reservation. Of leases that ended, those come first whose jobs are
-        ``told`` to be lost with them, in that order: it matters where workflows fail fast."""
-        dropped = _dropped(self._reclaim(queues, now, told), "revoked")
+        """Reclaim expired leases and drop expired jobs, as a store does before a reservation.
+
+        Jobs that the store ``reported`` as lost are reclaimed first, in its order, because the
+        order matters when workflows fail fast.
+        """
+        dropped = _dropped(self._reclaim(queues, now, reported), "revoked")
         return dropped + _dropped(self._drop_expired(queues, now), "expired")
 
     def _reclaim(
-        self, queues: Collection[str] | None, now: float, told: Iterable[Dropped]
+        self, queues: Collection[str] | None, now: float, reported: Iterable[Dropped]
     ) -> list[Job]:
-        over = [job for job in self._in(queues, {JobState.RUNNING}) if not job.is_held(now)]
-        self._take_back(_lost_first(over, told), now)
-        return over
+        expired = [job for job in self._jobs_in(queues, {JobState.RUNNING}) if not job.is_held(now)]
+        self._take_back(_lost_first(expired, reported), now)
+        return expired
 
     def _drop_expired(self, queues: Collection[str] | None, now: float) -> list[Job]:
-        expired = [job for job in self._in(queues, OPEN) if job.is_expired(now)]
+        expired = [job for job in self._jobs_in(queues, OPEN) if job.is_expired(now)]
         self._end(expired, Event.EXPIRE, now)
         return expired
 
-    def maintain(self, now: float, told: Iterable[Dropped]) -> MaintenanceReport:
-        reclaimed = self._reclaim(None, now, told)
+    def maintain(self, now: float, reported: Iterable[Dropped]) -> MaintenanceReport:
+        reclaimed = self._reclaim(None, now, reported)
         dropped = _dropped(reclaimed, "revoked")
         expired = self._drop_expired(None, now)
-        forsaken = [job for job in self._in(None, {JobState.QUEUED}) if self._is_forsaken(job, now)]
-        self._die(forsaken, "", now, None)
-        past = [job for job in self._in(None, TERMINAL - {JobState.FAILED}) if _is_past(job, now)]
+        parked_too_long = [
+            job
+            for job in self._jobs_in(None, {JobState.QUEUED})
+            if self._is_parked_too_long(job, now)
+        ]
+        self._die(parked_too_long, "", now, None)
+        past = [
+            job
+            for job in self._jobs_in(None, TERMINAL - {JobState.FAILED})
+            if _is_past_retention(job, now)
+        ]
         for job in past:
             self._delete(job, "its retention", now)
         ended_keys = [name for name, key in self.keys.items() if key.until <= now]
         for name in ended_keys:
             del self.keys[name]
-        silent = [w.id for w in self.workers.values() if w.heartbeat_at <= now - WORKER_MEMORY]
-        for name in silent:
+        stale = [w.id for w in self.workers.values() if w.heartbeat_at <= now - WORKER_RETENTION]
+        for name in stale:
             del self.workers[name]
         return MaintenanceReport(
             reclaimed=len(reclaimed),
             expired=len(expired),
-            dead=len(forsaken) + sum(job.dead_reason is not None for job in reclaimed),
+            dead=len(parked_too_long) + sum(job.dead_reason is not None for job in reclaimed),
             purged=len(past),
             keys_purged=len(ended_keys),
-            workers_forgotten=len(silent),
-            dropped=dropped + _dropped(expired, "expired") + _dropped(forsaken, ""),
+            workers_forgotten=len(stale),
+            dropped=dropped + _dropped(expired, "expired") + _dropped(parked_too_long, ""),
         )
 
-    def _is_forsaken(self, job: Job, now: float) -> bool:
+    def _is_parked_too_long(self, job: Job, now: float) -> bool:
         return job.parked_at is not None and job.parked_at + job.park_ttl <= now
 
-    def _in(self, queues: Collection[str] | None, states: Collection[JobState]) -> list[Job]:
+    def _jobs_in(self, queues: Collection[str] | None, states: Collection[JobState]) -> list[Job]:
         return [
             job
             for job in self.jobs.values()
@@ -150,16 +163,16 @@ class Model(Lifecycle):
     # -- reserving -----------------------------------------------------------------------------
 
     def waiting(self, queues: Collection[str], now: float) -> list[Job]:
-        """Those that are due in queues that are not paused."""
-        going = {queue for queue in queues if queue not in self.flow.paused}
-        return [job for job in self._in(going, UNSTARTED) if job.visible_at <= now]
+        """The due jobs of the queues that are not paused."""
+        unpaused = {queue for queue in queues if queue not in self.flow.paused}
+        return [job for job in self._jobs_in(unpaused, UNSTARTED) if job.visible_at <= now]
 
     def ready(self, queues: Collection[str], now: float) -> list[Job]:
-        """Of these, those that no limit keeps."""
+        """The `waiting` jobs that no limit blocks."""
         return [job for job in self.waiting(queues, now) if self.flow.opens_for(job) <= now]
 
     def deliver(self, delivery: Delivery, worker: str, lease_until: float, now: float) -> None:
-        """Take a delivery over that the store has made."""
+        """Apply a delivery that the store has made."""
         job = self.jobs[delivery.job_id]
         self.flow.deliver(job, now)
         job.move(Event.RESERVE, now)
@@ -169,10 +182,11 @@ class Model(Lifecycle):
         job.lease_until, job.worker = lease_until, worker
 
     def next_due_at(self, queues: Collection[str], now: float) -> float | None:
-        """When something of these queues is due by itself: visible, let pass by a rate, or back
-        from a lease."""
-        instants = [job.lease_until or now for job in self._in(queues, {JobState.RUNNING})]
-        for job in self._in(queues, UNSTARTED):
+        """The next time at which a job of these queues becomes visible, is admitted by a rate
+        limit, or loses its lease.
+        """
+        instants = [job.lease_until or now for job in self._jobs_in(queues, {JobState.RUNNING})]
+        for job in self._jobs_in(queues, UNSTARTED):
             if job.visible_at > now:
                 instants.append(job.visible_at)
             elif (opens := self.flow.opens_for(job)) > now:
@@ -193,28 +207,28 @@ class Model(Lifecycle):
             return LeaseStatus.TERMINATE_REQUESTED
         return LeaseStatus.CANCEL_REQUESTED if job.cancel_requested else LeaseStatus.HELD
 
-    def reclaim(self, worker: WorkerRecord, now: float, told: Iterable[Dropped]) -> Reclaimed:
-        """The process of a worker is gone."""
+    def reclaim(self, worker: WorkerRecord, now: float, reported: Iterable[Dropped]) -> Reclaimed:
+        """Reclaim the jobs of a worker whose process has exited."""
         entry = self.workers.get(worker.id)
         if entry is None or not entry.is_same_run(worker):
             return Reclaimed()
         del self.workers[worker.id]
-        held = [job for job in self._in(None, {JobState.RUNNING}) if job.worker == worker.id]
-        self._take_back(_lost_first(held, told), now)
+        held = [job for job in self._jobs_in(None, {JobState.RUNNING}) if job.worker == worker.id]
+        self._take_back(_lost_first(held, reported), now)
         return Reclaimed(len(held), _dropped(held, "revoked"))
 
-    # -- what people do ------------------------------------------------------------------------
+    # -- operator actions ----------------------------------------------------------------------
 
     def revoke(
         self, job_ids: Sequence[str], now: float, *, terminate: bool = False, by: str = ""
     ) -> list[bool]:
         found = [self.jobs.get(job_id) for job_id in job_ids]
         open_ = [job for job in found if job is not None and job.state not in TERMINAL]
-        self._stop(open_, now, by=by, terminate=terminate)
+        self._request_revoke(open_, now, by=by, terminate=terminate)
         return [job in open_ for job in found]
 
     def delete(self, job_ids: Sequence[str], states: Collection[JobState], now: float) -> int:
-        """Forget and bury: delete those that are in one of these states."""
+        """For ``forget`` and ``bury``: delete the jobs that are in one of these states."""
         found = [self.jobs[job_id] for job_id in job_ids if job_id in self.jobs]
         chosen = [job for job in found if job.state in states]
         for job in chosen:
@@ -222,7 +236,7 @@ class Model(Lifecycle):
         return len(chosen)
 
     def purge(self, queue: str, now: float) -> int:
-        chosen = self._in({queue}, UNSTARTED)
+        chosen = self._jobs_in({queue}, UNSTARTED)
         for job in chosen:
             self._delete(job, "purge", now)
             for name, key in list(self.keys.items()):
@@ -240,7 +254,7 @@ class Model(Lifecycle):
             return False
         if envelope is not None:
             job.redirect(envelope)
-        job.note()
+        job.add_history_entry()
         job.attempt, job.deliveries, job.reclaims, job.yields = 1, 0, 0, 0
         job.finished_at = job.dead_reason = job.revoked_by = job.revoked_at = None
         job.reported = job.cancel_requested = job.terminate_requested = False
@@ -250,8 +264,12 @@ class Model(Lifecycle):
         return True
 
     def unpark(self, tasks: Collection[str], now: float) -> tuple[int, int]:
-        """How many, and how many more it may be: a job that a rate keeps may count as delayed."""
-        parked = [job for job in self._in(None, {JobState.QUEUED}) if job.parked_at is not None]
+        """Return the number unparked, and how many more a store may count: a rate-limited job may
+        count as delayed.
+        """
+        parked = [
+            job for job in self._jobs_in(None, {JobState.QUEUED}) if job.parked_at is not None
+        ]
         wanted = [job for job in parked if job.envelope.task in tasks]
         chosen = [job for job in wanted if job.visible_at > now]
         for job in chosen:
@@ -287,20 +305,20 @@ class Model(Lifecycle):
         return True
 
 
-def _dropped(jobs: Iterable[Job], otherwise: str) -> tuple[Dropped, ...]:
-    """Those that have ended; ``otherwise`` is the reason of those that are no dead letters."""
+def _dropped(jobs: Iterable[Job], default_reason: str) -> tuple[Dropped, ...]:
+    """Records of the jobs that have ended. Those without a dead reason get ``default_reason``."""
     return tuple(
-        Dropped(job.id, job.envelope.task, job.envelope.queue, job.dead_reason or otherwise)
+        Dropped(job.id, job.envelope.task, job.envelope.queue, job.dead_reason or default_reason)
         for job in jobs
         if job.state in TERMINAL
     )
 
 
-def _lost_first(jobs: Iterable[Job], told: Iterable[Dropped]) -> list[Job]:
-    lost = [each.job_id for each in told if each.reason == "worker_lost"]
+def _lost_first(jobs: Iterable[Job], reported: Iterable[Dropped]) -> list[Job]:
+    lost = [each.job_id for each in reported if each.reason == "worker_lost"]
     places = {job_id: place for place, job_id in enumerate(lost)}
     return sorted(jobs, key=lambda job: places.get(job.id, len(places)))
 
 
-def _is_past(job: Job, now: float) -> bool:
+def _is_past_retention(job: Job, now: float) -> bool:
     return (job.finished_at or 0.0) + job.envelope.result_ttl <= now

@@ -1,4 +1,4 @@
-"""Compares what a store does with what the model says."""
+"""Compare a store's answers with the model."""
 
 from __future__ import annotations
 
@@ -20,9 +20,11 @@ from .rules import Rule
 
 __all__ = ["Observer", "open_queues_of"]
 
+TIME_TOLERANCE = 1e-6
+
 
 class Observer:
-    """Everything that is known of one simulation."""
+    """The model, ledger and findings of one simulation."""
 
     def __init__(self, clock: Clock, journal: Journal) -> None:
         self.clock = clock
@@ -31,15 +33,16 @@ class Observer:
         self.findings = Findings(journal)
         self.ledger = Ledger(clock, self.model, self.findings)
         self.latest = -math.inf
-        """The latest that the clock has shown before it was set back. What had come due by then
-        may count as due still: no store has to take that back."""
+        """The latest time that the clock showed before it was set back. A store may still treat
+        jobs that were due by then as due.
+        """
 
     def expect(
         self, operation: str, found: object, expected: object, rule: Rule = "answer"
     ) -> None:
         self.findings.expect(operation, found, expected, rule)
 
-    def is_unclear(self, queues: Collection[str]) -> bool:
+    def is_ambiguous(self, queues: Collection[str]) -> bool:
         """Whether some job was due before the clock was set back."""
         now = self.clock.now()
         if self.latest <= now:
@@ -50,85 +53,98 @@ class Observer:
             if job.state in UNSTARTED and job.envelope.queue in queues
         )
 
-    def certain(self, dropped: Sequence[Dropped]) -> list[tuple[str, str]]:
-        """What has to be told of jobs that left, in order: not of one whose lease had ended in the
-        step in which others of its workflow failed, which may have been revoked after that."""
-        told = [each for each in dropped if each.job_id not in self.model.unwanted]
-        return sorted((each.job_id, each.reason) for each in told)
+    def required_drops(self, dropped: Sequence[Dropped]) -> list[tuple[str, str]]:
+        """The dropped jobs that a store must report, sorted. This excludes jobs of a workflow that
+        failed fast: if their lease expired in the same step, they may have been revoked afterwards.
+        """
+        reported = [each for each in dropped if each.job_id not in self.model.failed_fast_ids]
+        return sorted((each.job_id, each.reason) for each in reported)
 
     # -- an exchange ---------------------------------------------------------------------------
 
     def exchanged(
-        self, settlements: Sequence[Settlement], wanted: Reservation | None, answer: Exchange
+        self, settlements: Sequence[Settlement], reservation: Reservation | None, answer: Exchange
     ) -> None:
         now = self.clock.now()
-        self._settled(settlements, list(answer.settled))
-        if wanted is None:
+        self._check_settled(settlements, list(answer.settled))
+        if reservation is None:
             self.expect("an exchange that reserves nothing", len(answer.deliveries), 0)
             return
-        ended = self.model.tidy(wanted.queues, now, answer.dropped)
-        self.expect("exchange (dropped)", self.certain(answer.dropped), self.certain(ended))
-        self._delivered(wanted, answer.deliveries)
-        if not self.is_unclear(wanted.queues):
-            self._outlook(wanted, answer)
+        ended = self.model.sweep(reservation.queues, now, answer.dropped)
+        self.expect(
+            "exchange (dropped)", self.required_drops(answer.dropped), self.required_drops(ended)
+        )
+        self._check_deliveries(reservation, answer.deliveries)
+        if not self.is_ambiguous(reservation.queues):
+            self._check_hints(reservation, answer)
 
-    def _settled(self, settlements: Sequence[Settlement], answers: Sequence[object]) -> None:
+    def _check_settled(self, settlements: Sequence[Settlement], answers: Sequence[object]) -> None:
         now = self.clock.now()
         expected = [self.model.settle(settlement, now) for settlement in settlements]
         if list(answers) != expected:
             named = [(each.delivery.job_id, type(each).__name__) for each in settlements]
             text = f"settling {named} gave {answers}, not {expected}"
-            self.findings.complain("settled", text)
+            self.findings.add("settled", text)
         for settlement in settlements:
             self.ledger.settled(settlement)
 
-    def _delivered(self, wanted: Reservation, deliveries: Sequence[Delivery]) -> None:
+    def _check_deliveries(self, reservation: Reservation, deliveries: Sequence[Delivery]) -> None:
         now = self.clock.now()
-        if len(deliveries) > wanted.limit:
-            text = f"{len(deliveries)} deliveries where {wanted.limit} were asked"
-            self.findings.complain("answer", text)
+        if len(deliveries) > reservation.limit:
+            text = f"{len(deliveries)} deliveries where {reservation.limit} were asked"
+            self.findings.add("answer", text)
         taken: Counter[str] = Counter()
         for delivery in deliveries:
-            problem = self._why_not(wanted, delivery, taken)
+            problem = self._delivery_violation(reservation, delivery, taken)
             if problem is not None:
                 rule, text = problem
-                about = f"was delivered to {wanted.worker} {text}"
-                self.findings.complain(rule, about, delivery.job_id)
+                message = f"was delivered to {reservation.worker} {text}"
+                self.findings.add(rule, message, delivery.job_id)
                 return
             taken[delivery.queue] += 1
-            self.model.deliver(delivery, wanted.worker, now + wanted.lease, now)
-            self.ledger.delivered(delivery, wanted.worker)
-            for rule, text in self.model.jobs[delivery.job_id].misdescribed(delivery):
-                self.findings.complain(rule, text, delivery.job_id)
-        left = self.model.ready(open_queues_of(wanted, taken), now)
-        if left and len(deliveries) < wanted.limit:
+            self.model.deliver(delivery, reservation.worker, now + reservation.lease, now)
+            self.ledger.delivered(delivery, reservation.worker)
+            for rule, text in self.model.jobs[delivery.job_id].delivery_differences(delivery):
+                self.findings.add(rule, text, delivery.job_id)
+        left = self.model.ready(open_queues_of(reservation, taken), now)
+        if left and len(deliveries) < reservation.limit:
             names = ", ".join(job.id for job in left)
             text = f"{len(left)} ready jobs were not delivered: {names}"
-            self.findings.complain("due", text, left[0].id)
+            self.findings.add("due", text, left[0].id)
 
-    def _outlook(self, wanted: Reservation, answer: Exchange) -> None:
-        """What the worker is told of what is left, and of what is to come."""
+    def _check_hints(self, reservation: Reservation, answer: Exchange) -> None:
+        """Check the hints about remaining work: ``waiting_priority`` and ``next_due_at``."""
         now = self.clock.now()
         taken = Counter(delivery.queue for delivery in answer.deliveries)
-        open_queues = open_queues_of(wanted, taken)
-        top = _top(self.model.ready(open_queues, now))
-        most = _top(self.model.waiting(open_queues, now))
-        if answer.waiting_priority not in (top, most):
-            # Between the two: a job that its limit keeps may still count as ready.
-            told = answer.waiting_priority
-            if told is None or most is None or (top is not None and told < top) or told > most:
-                self.expect("exchange (waiting_priority)", told, top)
-        told_due = answer.next_due_at
-        due = self.model.next_due_at(wanted.queues, now)
-        if self._has_limits(wanted.queues):
-            # A gate is asked when a job is about to pass, so nothing is known of others.
-            going = [queue for queue in open_queues if queue not in self.model.flow.paused]
-            due = self.model.next_due_at(going, now)
-            full = len(answer.deliveries) >= wanted.limit
-            if due is not None and not full and (told_due is None or told_due > due + 1e-6):
-                self.findings.complain("due", f"next_due_at is {told_due}, later than {due}")
-        elif not _same_instant(told_due, due):
-            self.findings.complain("due", f"next_due_at is {told_due}, not {due}")
+        open_queues = open_queues_of(reservation, taken)
+        top = _top_priority(self.model.ready(open_queues, now))
+        top_waiting = _top_priority(self.model.waiting(open_queues, now))
+        if answer.waiting_priority not in (top, top_waiting):
+            # A value between the two is valid: a job that a limit blocks may still count as ready.
+            reported = answer.waiting_priority
+            if (
+                reported is None
+                or top_waiting is None
+                or (top is not None and reported < top)
+                or reported > top_waiting
+            ):
+                self.expect("exchange (waiting_priority)", reported, top)
+        reported_due = answer.next_due_at
+        due = self.model.next_due_at(reservation.queues, now)
+        if self._has_limits(reservation.queues):
+            # Stores check a limit only when a job is next to be delivered, so they know nothing
+            # about the limits of other jobs.
+            unpaused = [queue for queue in open_queues if queue not in self.model.flow.paused]
+            due = self.model.next_due_at(unpaused, now)
+            full = len(answer.deliveries) >= reservation.limit
+            if (
+                due is not None
+                and not full
+                and (reported_due is None or reported_due > due + TIME_TOLERANCE)
+            ):
+                self.findings.add("due", f"next_due_at is {reported_due}, later than {due}")
+        elif not _same_instant(reported_due, due):
+            self.findings.add("due", f"next_due_at is {reported_due}, not {due}")
 
     def _has_limits(self, queues: Collection[str]) -> bool:
         return any(
@@ -138,26 +154,26 @@ class Observer:
 
     # -- one delivery --------------------------------------------------------------------------
 
-    def _why_not(
-        self, wanted: Reservation, delivery: Delivery, taken: Counter[str]
+    def _delivery_violation(
+        self, reservation: Reservation, delivery: Delivery, taken: Counter[str]
     ) -> tuple[Rule, str] | None:
         job = self.model.jobs.get(delivery.job_id)
         if job is None:
-            why = self.model.deleted.get(delivery.job_id)
-            return "lost", f"though {f'{why} deleted it' if why else 'nobody enqueued it'}"
-        problem = self._why_not_at_all(job)
+            cause = self.model.deleted.get(delivery.job_id)
+            return "lost", f"though {f'{cause} deleted it' if cause else 'nobody enqueued it'}"
+        problem = self._eligibility_violation(job)
         if problem is not None:
             return problem
         queue = job.envelope.queue
-        if queue not in wanted.queues:
+        if queue not in reservation.queues:
             return "answer", f"which does not work on queue {queue}"
-        if taken[queue] >= wanted.quotas.get(queue, math.inf):
+        if taken[queue] >= reservation.quotas.get(queue, math.inf):
             return "answer", f"beyond the quota of queue {queue}"
         if delivery.token in job.tokens:
             return "one-holder", "with the token of an earlier delivery"
-        return self._before_its_turn(job, open_queues_of(wanted, taken))
+        return self._order_violation(job, open_queues_of(reservation, taken))
 
-    def _why_not_at_all(self, job: Job) -> tuple[Rule, str] | None:
+    def _eligibility_violation(self, job: Job) -> tuple[Rule, str] | None:
         now = self.clock.now()
         if job.is_running:
             return "one-holder", f"while {job.worker} has it, until {job.lease_until}"
@@ -171,12 +187,12 @@ class Observer:
             return "due", f"{job.visible_at - now:g} s early"
         if job.envelope.queue in self.model.flow.paused:
             return "pause", f"though queue {job.envelope.queue} is paused"
-        limit = self.model.flow.refusing(job, now)
+        limit = self.model.flow.blocking_limit(job, now)
         if limit is not None:
             return "limit", f"beyond its {limit.kind} limit {limit.key}"
         return None
 
-    def _before_its_turn(self, job: Job, queues: Collection[str]) -> tuple[Rule, str] | None:
+    def _order_violation(self, job: Job, queues: Collection[str]) -> tuple[Rule, str] | None:
         for other in self.model.ready(queues, self.clock.now()):
             problem = _overtakes(job, other)
             if problem is not None:
@@ -185,7 +201,7 @@ class Observer:
 
 
 def _overtakes(job: Job, other: Job) -> tuple[Rule, str] | None:
-    """Whether a job is delivered although it is the turn of another."""
+    """The violation if ``job`` was delivered while ``other`` should have been first."""
     if other.envelope.priority > job.envelope.priority:
         mine, its = job.envelope.priority, other.envelope.priority
         return "priority", f"with priority {mine} before {other.id} with {its}"
@@ -196,17 +212,17 @@ def _overtakes(job: Job, other: Job) -> tuple[Rule, str] | None:
     return None
 
 
-def open_queues_of(wanted: Reservation, taken: Counter[str]) -> list[str]:
+def open_queues_of(reservation: Reservation, taken: Counter[str]) -> list[str]:
     """The queues whose quota is not used up."""
-    quotas = wanted.quotas
-    return [queue for queue in wanted.queues if taken[queue] < quotas.get(queue, math.inf)]
+    quotas = reservation.quotas
+    return [queue for queue in reservation.queues if taken[queue] < quotas.get(queue, math.inf)]
 
 
-def _top(jobs: Sequence[Job]) -> int | None:
+def _top_priority(jobs: Sequence[Job]) -> int | None:
     return max((job.envelope.priority for job in jobs), default=None)
 
 
 def _same_instant(one: float | None, other: float | None) -> bool:
     if one is None or other is None:
         return one is other
-    return math.isclose(one, other, rel_tol=0, abs_tol=1e-6)
+    return math.isclose(one, other, rel_tol=0, abs_tol=TIME_TOLERANCE)

@@ -41,11 +41,11 @@ ACTIONS: Mapping[str, float] = {
     "jump": 1.5,
     "set_back": 0.7,
 }
-NEEDED = frozenset({"enqueue", "step", "slots", "start", "resume"})
+REQUIRED = frozenset({"enqueue", "step", "slots", "start", "resume"})
 
 PRELUDES: Mapping[str, float] = {
-    # Mostly nothing: a worker that sees many long jobs holds one at a time, and then there is
-    # nothing behind them to be recalled, given back, expired or overtaken.
+    # Mostly nothing: a worker that sees many long jobs holds only one at a time, which leaves no
+    # prefetched jobs to be recalled, released, expired or overtaken.
     "nothing": 60,
     "take_long": 15,
     "interleave": 20,
@@ -68,14 +68,15 @@ ENDINGS: Mapping[str, float] = {
     "hard_limit": 5,
     "child_lost": 5,
 }
-EVERYWHERE = frozenset(ENDINGS) - {"soft_limit", "hard_limit", "child_lost"}
+COMMON_ENDINGS = frozenset(ENDINGS) - {"soft_limit", "hard_limit", "child_lost"}
 ENDINGS_OF: Mapping[PoolKind, frozenset[str]] = {
-    "solo": EVERYWHERE,
-    "asyncio": EVERYWHERE | {"soft_limit"},
+    "solo": COMMON_ENDINGS,
+    "asyncio": COMMON_ENDINGS | {"soft_limit"},
     "processes": frozenset(ENDINGS) - {"die"},
 }
-"""``die`` is the end of a worker, in a task; where tasks have processes of their own, it is that
-of a child."""
+"""The endings possible in each pool. ``die`` crashes the worker from within a task; in the
+processes pool only the child dies (``child_lost``).
+"""
 
 
 POOLS: tuple[tuple[PoolKind, ...], ...] = (
@@ -89,7 +90,7 @@ POOLS: tuple[tuple[PoolKind, ...], ...] = (
 
 @dataclass(frozen=True)
 class QueueKind:
-    """What the jobs of one queue bring along."""
+    """The features that the jobs of one queue use."""
 
     limits: bool = False
     fair: bool = False
@@ -97,7 +98,7 @@ class QueueKind:
 
     @property
     def drops(self) -> bool:
-        """Whether jobs have to make room for others."""
+        """Whether the queue drops old jobs to make room for new ones."""
         return self.capacity is not None and self.capacity.overflow == "drop_oldest"
 
 
@@ -109,14 +110,14 @@ KINDS = (
     QueueKind(limits=True, fair=True),
     QueueKind(capacity=Capacity(4)),
     QueueKind(limits=True, capacity=Capacity(6)),
-    # Who is the oldest where jobs are held or take turns, is not said: it has nothing else.
+    # No other features: the contract does not define the oldest job under limits or fairness.
     QueueKind(capacity=Capacity(5, "drop_oldest")),
 )
 
 
 @dataclass(frozen=True)
 class Profile:
-    """Weights of what happens, and sizes."""
+    """The sizes and action weights of one simulation."""
 
     workers: int
     pools: tuple[PoolKind, ...]
@@ -129,7 +130,7 @@ class Profile:
     queues: Mapping[str, QueueKind]
     fault_rate: float
     listens: bool
-    """Workers are woken by the store; otherwise by chance."""
+    """Whether the store wakes the workers. Otherwise they wake at random."""
     lose_wakeups: float
     actions: Mapping[str, float]
     preludes: Mapping[str, float]
@@ -137,7 +138,7 @@ class Profile:
 
     @classmethod
     def of(cls, draw: random.Random) -> Profile:
-        """The one that a seed gives."""
+        """Draw a profile from a seeded random source."""
         return cls(
             workers=draw.randint(1, 4),
             pools=draw.choice(POOLS),
@@ -149,23 +150,23 @@ class Profile:
             fault_rate=draw.choice((0.0, 0.0, 0.02, 0.1)),
             listens=draw.random() < 0.4,
             lose_wakeups=draw.choice((0.0, 0.2)),
-            actions=_some(ACTIONS, NEEDED, draw),
-            preludes=_some(PRELUDES, {"nothing"}, draw),
-            endings=_some(ENDINGS, {"succeed"}, draw),
+            actions=_vary(ACTIONS, REQUIRED, draw),
+            preludes=_vary(PRELUDES, {"nothing"}, draw),
+            endings=_vary(ENDINGS, {"succeed"}, draw),
         )
 
     def endings_in(self, pool: PoolKind) -> dict[str, float]:
-        """How tasks end in a pool of this kind."""
+        """The weights of the task endings that are possible in this pool."""
         possible = ENDINGS_OF[pool]
         return {name: weight for name, weight in self.endings.items() if name in possible}
 
 
-def _some(
-    weights: Mapping[str, float], needed: frozenset[str] | set[str], draw: random.Random
+def _vary(
+    weights: Mapping[str, float], required: frozenset[str] | set[str], draw: random.Random
 ) -> dict[str, float]:
-    """Leave a few out, and make some of the others far more, or less, frequent."""
+    """Omit a few optional entries at random, and scale the weights of the others."""
     return {
-        name: weight * draw.choice((0.5, 1, 2) if name in needed else (0.1, 0.3, 1, 3))
+        name: weight * draw.choice((0.5, 1, 2) if name in required else (0.1, 0.3, 1, 3))
         for name, weight in weights.items()
-        if name in needed or draw.random() < 0.8
+        if name in required or draw.random() < 0.8
     }

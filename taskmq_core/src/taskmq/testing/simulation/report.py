@@ -16,7 +16,7 @@ LINES_ABOUT_A_JOB = 40
 
 @dataclass(frozen=True)
 class Report:
-    """``str()`` of it is one line, or, if something was wrong, the story and how to replay it."""
+    """``str()`` gives a one-line summary, plus the journal and a replay command on a violation."""
 
     schedule: Schedule
     violations: tuple[Violation, ...]
@@ -41,7 +41,7 @@ class Report:
 
     @property
     def replay(self) -> str:
-        """How to run it again: a command, or a call where the transport was given as a function."""
+        """The replay command, or a Python call if the transport was given as a function."""
         if self.transport.startswith("<"):
             return f"replay(Schedule.load({self.schedule.dump()!r}), {self.transport})"
         return f"python -m taskmq.testing.simulation --replay '{self.schedule.dump()}'"

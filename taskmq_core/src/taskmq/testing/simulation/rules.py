@@ -34,35 +34,35 @@ Rule = Literal[
 ]
 
 RULES: dict[Rule, str] = {
-    "answer": "an operation answers what it did",
+    "answer": "an operation's answer matches its effect",
     "counters": "attempt, deliveries and reclaims are right before the worker sees the delivery",
     "dead-letter": "a dead letter has its payload, a reason and a history",
-    "dependencies": "a job runs after those it waits for, with their results, or not at all",
-    "drain": "left in peace, every job comes to an end",
-    "due": "a job is delivered once it is due and somebody has room, and not before",
-    "error": "nothing fails but what was made to fail",
+    "dependencies": "a job runs after its dependencies, with their results, or not at all",
+    "drain": "without faults, every job reaches a terminal state",
+    "due": "a job is delivered once it is due and a worker has room, and not before",
+    "error": "only injected faults cause errors",
     "expiry": "no job is delivered or started at or after its expiry",
     "fifo": "within one queue and priority, jobs are delivered in the order of their enqueue",
-    "key": "within its lifetime, an idempotency key stands for one job",
+    "key": "within its lifetime, an idempotency key maps to one job",
     "leader": "a named lease has one owner at a time",
-    "lease": "a worker keeps the leases of what it has in hand, of all of it and of nothing else",
-    "limit": "no limit is exceeded, and nobody is held whom no limit keeps",
-    "lost": "every stored job is in exactly one state; none is lost, none made up",
+    "lease": "a worker renews exactly the leases of the deliveries that it holds",
+    "limit": "no limit is exceeded, and no job is held unless a limit blocks it",
+    "lost": "every stored job is in exactly one state; none is lost or invented",
     "one-holder": "at most one live holder of a job at a time",
-    "pause": "nothing of a paused queue is delivered",
+    "pause": "no job of a paused queue is delivered",
     "priority": "the most urgent ready job is delivered first",
-    "room": "no more jobs wait in a queue than it has room for, and no fewer are let in",
-    "run": "a worker runs a delivery at most once, only while it is its own, and says how it went",
+    "room": "a queue admits jobs up to its capacity, and no more",
+    "run": "a worker runs a delivery at most once, only while it holds it, and reports its outcome",
     "settled": "a settled job is not delivered again; a settlement takes effect once, if current",
-    "state": "states change as the table says, and terminal ones stay",
-    "turn": "where jobs have keys, these take turns, by their weights",
-    "wake": "whoever sleeps is woken by what comes, or wakes in time for what is due",
+    "state": "states follow the transition table, and terminal states do not change",
+    "turn": "fairness keys take turns according to their weights",
+    "wake": "a sleeping worker is woken by new jobs, and wakes in time for delayed ones",
 }
 
 
 @dataclass(frozen=True)
 class Violation:
-    """A rule that was broken, at which step, and by what."""
+    """A violated rule, with the step and a description."""
 
     rule: Rule
     step: int

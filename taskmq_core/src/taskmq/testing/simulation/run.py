@@ -27,11 +27,10 @@ OpenStore = Callable[[Clock], Transport]
 def simulate(seed: int, steps: int = 400, transport: str | OpenStore = "memory") -> Report:
     """Run one simulation to its end.
 
-    ``transport`` is ``memory``, ``sqlite`` (a file that is deleted afterwards), the URL of an
-    empty store, ``module:factory`` as for the conformance suite (``factory(name, clock)``), or a
-    function that opens a store on the clock that it is given. The same seed, steps and transport
-    give the same simulation on every machine. Raises `ConfigError` for a transport that there is
-    not.
+    ``transport`` is ``memory``, ``sqlite`` (a temporary file), the URL of an empty store,
+    ``module:factory`` as for the conformance suite (``factory(name, clock)``), or a function that
+    opens a store on the given clock. The same seed, steps and transport give the same simulation on
+    every machine. Raises `ConfigError` for an unknown transport.
     """
     name = transport if isinstance(transport, str) else f"<{_name_of(transport)}>"
     return replay(Schedule.draw(seed, steps, name), transport)
@@ -55,7 +54,7 @@ def replay(schedule: Schedule, transport: str | OpenStore | None = None) -> Repo
         jobs=len(observer.model.jobs) + len(observer.model.deleted),
         runs=observer.ledger.started,
         stale_starts=observer.ledger.stale_starts,
-        crashes=simulation.crew.crashes,
+        crashes=simulation.fleet.crashes,
         faults=world.faults.before + world.faults.after,
     )
 
@@ -83,7 +82,7 @@ def _opener(transport: str | OpenStore, clock: Clock) -> Iterator[Callable[[], T
 
 @contextmanager
 def _quiet() -> Iterator[None]:
-    """No warnings about lost leases and stores that do not answer: they are the point."""
+    """Silence the expected warnings about lost leases and unavailable stores."""
     logger = logging.getLogger("taskmq")
     before = logger.disabled, logger.propagate, logger.level
     logger.propagate, logger.level = False, logging.CRITICAL + 1

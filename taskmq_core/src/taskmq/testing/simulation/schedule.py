@@ -1,7 +1,7 @@
-"""What happens in a simulation, as a value: it can be drawn from a seed, cut, stored and repeated.
+"""A simulation's actions as a value that can be drawn from a seed, shrunk, saved and replayed.
 
-Each move brings the seed of everything that is drawn while it lasts, so that a move means the same
-whatever was cut before it.
+Each move has its own seed for the random choices within it, so removing earlier moves does not
+change those choices.
 """
 
 from __future__ import annotations
@@ -25,8 +25,7 @@ MOVE = re.compile(r"([a-z_]+):(\d+)(!?)")
 class Move:
     """One action, and the seed of its details.
 
-    ``plain``: without what else could happen in it. Nothing comes between, no fault strikes, and
-    tasks succeed.
+    A ``plain`` move has no interleaved actions and no faults, and its tasks succeed.
     """
 
     action: str
@@ -41,13 +40,13 @@ class Move:
         """The inverse of ``str``. Raises `ConfigError`."""
         match = MOVE.fullmatch(text)
         if match is None or match[1] not in ACTIONS:
-            raise ConfigError(f"{text!r} is no move of a simulation")
+            raise ConfigError(f"{text!r} is not a valid simulation move")
         return cls(match[1], int(match[2]), bool(match[3]))
 
 
 @dataclass(frozen=True)
 class Schedule:
-    """The moves of one simulation, on a store of this kind. Its profile is that of ``seed``."""
+    """The moves of one simulation and its transport. The profile is derived from ``seed``."""
 
     seed: int
     transport: str
@@ -55,7 +54,7 @@ class Schedule:
 
     @classmethod
     def draw(cls, seed: int, steps: int, transport: str) -> Schedule:
-        """What a seed gives."""
+        """Generate the schedule of a seed."""
         draw = random.Random(seed)
         actions = Profile.of(draw).actions
         names = draw.choices(list(actions), list(actions.values()), k=steps)
@@ -79,6 +78,6 @@ class Schedule:
             return cls(int(seed), str(transport), [Move.parse(move) for move in moves.split()])
         except (ValueError, KeyError, TypeError, AttributeError) as error:
             raise ConfigError(
-                f"no schedule of a simulation ({type(error).__name__}: {error}); it is one line of "
-                'JSON with "seed", "transport" and "moves", as a failing simulation prints it'
+                f"invalid simulation schedule ({type(error).__name__}: {error}); expected one line "
+                'of JSON with "seed", "transport" and "moves", as a failing simulation prints it'
             ) from None

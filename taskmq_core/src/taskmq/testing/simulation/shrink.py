@@ -19,11 +19,11 @@ SECONDS = 60.0
 def shrink(
     report: Report, transport: str | OpenStore | None = None, *, seconds: float = SECONDS
 ) -> Report:
-    """The report of the shortest schedule found that breaks the same rule first.
+    """Return the report of the shortest schedule found whose first violation is of the same rule.
 
-    Chunks of moves are cut, then single ones (delta debugging); then what comes between and the
-    faults are taken out of those that are left. It ends after ``seconds``, with the best so far.
-    Raises ``ValueError`` for a report without a violation.
+    It removes chunks of moves, then single moves (delta debugging), and then removes interleaving
+    and faults from the remaining ones. After ``seconds`` it returns the best result so far. Raises
+    ``ValueError`` for a report without a violation.
     """
     if not report.violations:
         raise ValueError("nothing to shrink: the simulation broke no rule")
@@ -48,15 +48,15 @@ class _Shrinker:
         return self.best.schedule.moves
 
     def cut_end(self) -> None:
-        """What came after the violation."""
+        """Remove the moves after the violation."""
         self._try(self._moves[: self.best.violations[0].step])
 
     def cut(self) -> bool:
-        """Cut chunks, half of all moves first; whether anything could go."""
+        """Remove chunks of moves, starting with halves; return whether any was removed."""
         return self._by_chunks(lambda moves: [])
 
     def simplify(self) -> bool:
-        """Make moves plain, half of them first; whether any could be."""
+        """Make chunks of moves plain, starting with halves; return whether any changed."""
         return self._by_chunks(lambda moves: [replace(move, plain=True) for move in moves])
 
     def _by_chunks(self, change: Callable[[Sequence[Move]], Sequence[Move]]) -> bool:

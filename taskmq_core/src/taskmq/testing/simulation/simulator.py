@@ -1,10 +1,10 @@
-"""One simulation: a store, producers, workers that come and go, and all that goes wrong.
+"""One simulation: a store, producers, workers that start and stop, and injected faults.
 
-Everything happens in one thread and is drawn from seeds, so a simulation can be repeated. What
-threads and processes do at once in reality is interleaved here in three ways: workers take turns,
-round by round; a task in the solo pool may let others act while it runs (``interleave``), so that
-its lease ends, its job is revoked or its worker dies in the middle of it; and what runs in a pool
-with slots starts in one move and ends in another.
+It runs in one thread and all choices come from seeds, so it is reproducible. Concurrency is
+simulated by interleaving, in three ways. Workers take turns, one loop round at a time. A task in
+the solo pool may let others act while it runs (``interleave``), so its lease can expire, its job be
+revoked or its worker crash meanwhile. A job in a pool with slots starts in one move and ends in
+another.
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from taskmq.states import TERMINAL, JobState
 from taskmq.testing.clock import FakeClock
 
 from .audit import Audit
-from .crew import Crew
-from .people import Clients
+from .clients import Clients
+from .fleet import Fleet
 from .profile import LEASE, QUEUES, Profile
 from .schedule import Move, Schedule
 from .workload import TASKS
@@ -32,20 +32,20 @@ AUDIT_EVERY = 10
 
 
 class Simulation:
-    """Runs `run`, then `drain`. What was wrong is in ``world.observer.findings``."""
+    """Call `run`, then `drain`. Violations are collected in ``world.observer.findings``."""
 
     def __init__(self, profile: Profile, clock: FakeClock, open_handle: OpenHandle) -> None:
         self.world = World(profile, clock, open_handle)
-        self._people = Clients(self.world)
-        self.crew = Crew(self.world, self._people, self._interject)
+        self._clients = Clients(self.world)
+        self.fleet = Fleet(self.world, self._clients, self._interject)
         observer = self.world.observer
         self._audit = Audit(clock, observer.model, observer.findings)
-        self._actions = self._table()
+        self._actions = self._action_table()
 
-    # -- the course of it ----------------------------------------------------------------------
+    # -- running the schedule ------------------------------------------------------------------
 
     def run(self, schedule: Schedule) -> None:
-        """All of its moves, or until something is wrong."""
+        """Run the schedule's moves, stopping at the first violation."""
         for move in schedule.moves:
             if self.world.is_broken:
                 return
@@ -67,14 +67,14 @@ class Simulation:
             self._actions[action]()
 
     def _interject(self) -> None:
-        """Others act in the middle of a task."""
+        """Run a random action in the middle of a task."""
         self._act(self.world.choose(self.world.profile.actions))
 
     def _verify(self) -> None:
         world = self.world
         if world.is_broken:
             return
-        self.crew.verify_awake()
+        self.fleet.verify_awake()
         if world.journal.step % AUDIT_EVERY == 0:
             self._audit_all()
         else:
@@ -82,24 +82,24 @@ class Simulation:
 
     def _audit_all(self) -> None:
         world = self.world
-        unclear = {queue for queue in QUEUES if world.observer.is_unclear({queue})}
+        ambiguous = {queue for queue in QUEUES if world.observer.is_ambiguous({queue})}
         self._audit.verify_all(world.store)
-        self._audit.verify_reports(world.store, QUEUES, unclear)
+        self._audit.verify_reports(world.store, QUEUES, ambiguous)
 
-    # -- the end of it -------------------------------------------------------------------------
+    # -- draining ------------------------------------------------------------------------------
 
     def drain(self, schedule: Schedule) -> None:
-        """No more trouble: every job has to come to its end now."""
+        """Disable faults, and run until every job has reached a terminal state."""
         world = self.world
         if world.is_broken:
             return
         world.journal.add("simulation", "drain")
         world.draw.seed(schedule.seed)
         world.calm, world.faults.rate = True, 0.0
-        self._people.resume_all()
+        self._clients.resume_all()
         if world.chance(0.5):
-            self.crew.stop_all()
-        self.crew.start_worker(TASKS)
+            self.fleet.stop_all()
+        self.fleet.start_worker(TASKS)
         for _ in range(DRAIN_ROUNDS):
             if self.world.is_broken or not self._unfinished():
                 break
@@ -111,24 +111,25 @@ class Simulation:
     def _drain_round(self) -> None:
         world = self.world
         world.journal.step += 1
-        for worker in list(self.crew.alive):
-            worker.notice()
-            self.crew.step_worker(worker)
+        for worker in list(self.fleet.alive):
+            worker.wake()
+            self.fleet.step_worker(worker)
             worker.tick()
-        self.crew.finish_slots()
+        self.fleet.finish_slots()
         if world.journal.step % 3 == 0:
-            self._people.maintain()
+            self._clients.maintain()
         if not world.is_broken:
             self._audit.verify_changed(world.store)
-        # Keepers renew leases in time: what has no end then was forgotten by its worker.
+        # Advance in steps short enough for leases to be renewed, so that a job that its worker has
+        # forgotten never finishes and is reported.
         self._wait_until_due(at_most=LEASE / 4)
-        world.clock.advance(0.2)  # for workers that keep away from a store that failed
+        world.clock.advance(0.2)  # let workers that are backing off retry
 
     def _unfinished(self) -> bool:
         return any(job.state not in TERMINAL for job in self.world.observer.model.jobs.values())
 
     def close(self) -> None:
-        self.crew.close()
+        self.fleet.close()
         self.world.close()
 
     # -- time ----------------------------------------------------------------------------------
@@ -141,11 +142,10 @@ class Simulation:
         self.world.advance(self.world.draw.choice((1.1, 2.0, 10.0)) * LEASE)
 
     def _set_back(self) -> None:
-        """The wall clock is wrong and somebody corrects it; the monotonic one goes on.
+        """Set the wall clock back, as a time correction would. The monotonic clock is unaffected.
 
-        Not while jobs wait for others, or for a worker that knows them, or where the oldest of
-        those that are due has to go: what is due then, and what is made due again, is for each
-        store to say.
+        This is skipped while jobs are waiting for dependencies or parked, or if a queue uses
+        ``drop_oldest``. In those cases each store may decide which jobs are due.
         """
         world = self.world
         if any(kind.drops for kind in world.profile.queues.values()):
@@ -159,7 +159,7 @@ class Simulation:
         world.journal.add("clock", f"set back by {seconds:.3f} s")
 
     def _wait_until_due(self, at_most: float = math.inf) -> None:
-        """Let time pass until exactly the next thing that is due by itself."""
+        """Advance the clock exactly to the next due time or expiry."""
         model, now = self.world.observer.model, self.world.clock.now()
         instants = [model.next_due_at(QUEUES, now)]
         for job in model.jobs.values():
@@ -169,32 +169,32 @@ class Simulation:
         ahead = [at - now for at in instants if at is not None and at > now]
         self.world.advance(min(*ahead, at_most) if ahead else 0.0)
 
-    # -- what can happen -----------------------------------------------------------------------
+    # -- actions -------------------------------------------------------------------------------
 
-    def _table(self) -> dict[str, Callable[[], None]]:
-        people, crew = self._people, self.crew
+    def _action_table(self) -> dict[str, Callable[[], None]]:
+        clients, fleet = self._clients, self.fleet
         return {
-            "enqueue": people.enqueue,
-            "step": crew.step,
-            "slots": crew.slots,
+            "enqueue": clients.enqueue,
+            "step": fleet.step,
+            "slots": fleet.slots,
             "wait": self._wait,
             "wait_until_due": self._wait_until_due,
-            "tick": crew.tick,
-            "give_back": crew.give_back,
-            "maintain": people.maintain,
-            "start": crew.start,
-            "stop": crew.stop,
-            "crash": crew.crash,
-            "stall": crew.stall,
-            "take_over": crew.take_over,
-            "revoke": people.revoke,
-            "replay": people.replay,
-            "forget": people.forget,
-            "bury": people.bury,
-            "purge": people.purge,
-            "pause": people.pause,
-            "resume": people.resume,
-            "lead": people.lead,
+            "tick": fleet.tick,
+            "give_back": fleet.give_back,
+            "maintain": clients.maintain,
+            "start": fleet.start,
+            "stop": fleet.stop,
+            "crash": fleet.crash,
+            "stall": fleet.stall,
+            "take_over": fleet.take_over,
+            "revoke": clients.revoke,
+            "replay": clients.replay,
+            "forget": clients.forget,
+            "bury": clients.bury,
+            "purge": clients.purge,
+            "pause": clients.pause,
+            "resume": clients.resume,
+            "lead": clients.lead,
             "jump": self._jump,
             "set_back": self._set_back,
         }

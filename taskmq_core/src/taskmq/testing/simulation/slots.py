@@ -1,7 +1,7 @@
-"""Pools with several slots at once, behind the real port and in one thread.
+"""Simulated pools with several slots, which implement the `Pool` protocol in one thread.
 
-What runs in a slot stands still until the simulation lets it go on: a move starts what waits, and
-ends what runs. In between, anything may happen to the worker, its leases and its jobs.
+A job in a slot is suspended until the simulation resumes it. One move starts waiting jobs and a
+later one finishes them. In between, any action may affect the worker, its leases and its jobs.
 """
 
 from __future__ import annotations
@@ -26,21 +26,22 @@ KILLED: Mapping[str, Callable[[], Interrupted | JobCancelled]] = {
 
 
 class Script(Protocol):
-    """Says what happens in the tasks of one worker."""
+    """Decides the behaviour of one worker's tasks."""
 
     def begins(self, delivery: Delivery) -> None:
-        """A slot starts to run this."""
+        """Record that a slot starts this delivery."""
 
-    def ending(self, delivery: Delivery, *, told: bool, killed: bool) -> str:
-        """How it ends now. ``told``: its task knows that it is to stop. ``killed``: somebody ends
-        it by force, if it does not end before."""
+    def ending(self, delivery: Delivery, *, cancelled: bool, killed: bool) -> str:
+        """Choose how the job ends. ``cancelled``: the task has been asked to stop. ``killed``: it
+        is being terminated, unless it finishes first.
+        """
 
     def ended(self, delivery: Delivery, *kinds: type[Settlement]) -> None:
-        """It ended from outside, and may be settled in these ways."""
+        """Record that the pool ended the job, and the settlement types that are valid for it."""
 
 
 class SlotPool:
-    """What is alike: a `taskmq.pools.Pool`."""
+    """The base of the simulated implementations of `taskmq.pools.Pool`."""
 
     inline = False
     runs_coroutines = False
@@ -58,13 +59,13 @@ class SlotPool:
         return None
 
     def prepare(self) -> None:
-        """Nothing."""
+        """No setup is needed."""
 
     def resize(self, slots: int) -> None:
-        raise ConfigError("a simulated pool keeps the slots that it has")
+        raise ConfigError("a simulated pool has a fixed number of slots")
 
     def terminate(self, job_id: str) -> None:
-        """Not possible."""
+        """Do nothing: only `ChildPool` can kill a job."""
 
     def abort(self) -> list[Delivery]:
         raise NotImplementedError
@@ -84,33 +85,33 @@ class SlotPool:
         return withdrawn
 
     def turn(self) -> None:
-        """Nothing: the slots have time of their own."""
+        """Do nothing: the simulation advances the slots."""
 
     def stop(self, timeout: float) -> bool:
         return True
 
-    # -- what the simulation does --------------------------------------------------------------
+    # -- called by the simulation --------------------------------------------------------------
 
     def running(self) -> list[Delivery]:
-        """What runs in the slots."""
+        """The running deliveries."""
         raise NotImplementedError
 
     @property
     def busy(self) -> int:
-        """How many slots run something."""
+        """The number of busy slots."""
         return len(self.running())
 
     def fill(self) -> None:
-        """Start what waits, as far as there are slots."""
+        """Start pending deliveries in the free slots."""
         while self._pending and self.busy < self.slots:
             self._start(self._pending.popleft())
 
     def go_on(self, number: int) -> None:
-        """Let one of those that run go on, mostly to its end."""
+        """Resume one running job, which usually finishes it."""
         raise NotImplementedError
 
     def discard(self) -> None:
-        """The worker is gone; nothing of it goes on."""
+        """Drop all running jobs, because the worker has exited."""
         raise NotImplementedError
 
     def _start(self, delivery: Delivery) -> None:
@@ -131,8 +132,10 @@ class ChildJob:
 
 
 class ChildPool(SlotPool):
-    """As the processes pool: the parent knows what runs, and learns how it ended. A child can be
-    killed, and can die; what its parent says of it then comes from the real executor."""
+    """Simulates the processes pool, whose parent tracks running jobs and their outcomes.
+
+    A child can be killed or can crash. The real executor then computes the outcome.
+    """
 
     has_children = True
 
@@ -142,7 +145,7 @@ class ChildPool(SlotPool):
         self._running: list[ChildJob] = []
         self._clock = setting.app.clock
         self._child = Executor(setting.app, worker=setting.worker)
-        self._aftermath = Executor(setting.app, worker=setting.worker)
+        self._parent = Executor(setting.app, worker=setting.worker)
 
     @property
     def remote(self) -> Mapping[str, RunningJob]:
@@ -177,10 +180,10 @@ class ChildPool(SlotPool):
         job = self._running.pop(number)
         if self._remote.get(job.delivery.job_id) is job:
             del self._remote[job.delivery.job_id]
-        ending = self._script.ending(job.delivery, told=job.cancelled, killed=job.killed)
+        ending = self._script.ending(job.delivery, cancelled=job.cancelled, killed=job.killed)
         if ending in KILLED:
             runtime = self._clock.now() - job.started_at
-            self._done(self._aftermath.conclude(job.delivery, KILLED[ending](), runtime))
+            self._done(self._parent.conclude(job.delivery, KILLED[ending](), runtime))
         else:
             self._done(self._run(job))
 

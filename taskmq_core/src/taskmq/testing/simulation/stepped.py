@@ -22,11 +22,10 @@ MakePool = Callable[[str, int, Setting], Pool]
 
 
 class SteppedWorker:
-    """Everything of a `taskmq.Worker` but its threads and its waits.
+    """A `taskmq.Worker` without its threads and waits.
 
-    What the threads would do at intervals (renew leases, look for revocations, heartbeat) happens
-    in `tick`, what the loop does between two waits in `step`. A crash is simply that neither is
-    called any more.
+    `tick` does the periodic work (lease renewal, revocation checks, heartbeats), and `step` runs
+    one round of the loop. After a crash, neither is called again.
     """
 
     def __init__(
@@ -41,11 +40,11 @@ class SteppedWorker:
         self.name = name
         self.queues = queues
         self.dead = False
-        """It crashed. What still runs of it, further up the stack, must stop at once."""
+        """Whether it has crashed. Its code further up the stack must then stop immediately."""
         self.busy = False
-        """It is in the middle of a step: its thread runs a task."""
+        """Whether it is in the middle of a step, running a task."""
         self._side = side
-        self._guarded = False
+        self._watchdog_ran = False
         self._app = app
         self._timing = timing
         self._make_pool = make_pool
@@ -54,7 +53,7 @@ class SteppedWorker:
         self._session: Session
 
     def enter(self, *, listen: bool) -> None:
-        """Register and get ready, once the app has its tasks. Raises `TransportError`."""
+        """Start and register the worker, once the app has its tasks. Raises `TransportError`."""
         self._session = Session(
             self._app,
             self._app.config,
@@ -76,7 +75,7 @@ class SteppedWorker:
 
     @property
     def slots(self) -> SlotPool | None:
-        """Its pool, if it is one whose slots go on by themselves."""
+        """Its pool, if that is a `SlotPool`."""
         pool = self._session.pool
         return pool if isinstance(pool, SlotPool) else None
 
@@ -90,17 +89,19 @@ class SteppedWorker:
         """Whether its listener would end a wait."""
         return self._listener is not None and self._listener.wait(0.0)
 
-    def notice(self) -> None:
-        """Let it be woken: the store may have something new, and it will look as soon as it has
-        room. What is signalled later counts."""
+    def wake(self) -> None:
+        """Wake the worker, so it polls the store once it has room. This clears the listener, so
+        only later signals count.
+        """
         self._inbox.signal_change()
         self._side.sleeps_until = None
         if self._listener is not None:
             self._listener.clear()
 
     def sleeps_through(self, now: float) -> list[str]:
-        """The queues for whose jobs it does not look, though it could run them: it sleeps for
-        longer than until now, and nobody has woken it."""
+        """The queues that the worker has room for but is not polling, because it is asleep beyond
+        ``now`` and has not been signalled.
+        """
         side, until = self._side, self._side.sleeps_until
         if until is None or until <= now or self._inbox.stop:
             return []
@@ -109,8 +110,8 @@ class SteppedWorker:
     # -- working -------------------------------------------------------------------------------
 
     def step(self) -> bool:
-        """One round of the loop, with the tasks that it runs; true once it is no more."""
-        self.busy, self._guarded = True, False
+        """Run one round of the loop and its tasks; return whether the worker has exited."""
+        self.busy, self._watchdog_ran = True, False
         try:
             finished = self._session.loop.step()
         except WorkerCrashed:
@@ -126,43 +127,44 @@ class SteppedWorker:
         return finished
 
     def tick(self) -> None:
-        """What its other threads do every so often. They check more often than they renew, and what
-        was not there at the last check is not looked at."""
+        """Do the periodic work. `check` runs twice: real workers check more often than they renew,
+        and a check skips deliveries that were not held at the previous one.
+        """
         self._session.keeper.renew()
         self._session.keeper.check()
         self._session.keeper.check()
         self._session.heartbeat.beat()
 
     def give_back(self) -> None:
-        """What its watchdog does when a task takes long: others may have what waits behind it."""
+        """Act as the watchdog: release the deliveries that wait behind a long task."""
         if self.busy and self.slots is None:
-            self._guarded = True
+            self._watchdog_ran = True
             self._session.watchdog.release_waiting()
 
-    def trouble(self) -> str | None:
-        """What is wrong with its books between two steps, if anything."""
-        session, in_hand = self._session, len(self._side.in_hand)
+    def find_inconsistency(self) -> str | None:
+        """Describe an inconsistency in the worker's counters between two steps, if there is one."""
+        session, held = self._session, len(self._side.held)
         kept, counted = len(session.keeper), session.loop.in_pool
         if kept > counted + len(session.fetcher.unsent):
             return f"keeps {kept} leases, with {counted} jobs to run"
-        if kept < in_hand:
-            return f"keeps {kept} leases, and has {in_hand} jobs"
-        there = session.pool.unstarted() + (self.slots.busy if self.slots else 0)
-        if not self._guarded and counted != there + len(self._inbox):
-            return f"counts {counted} jobs, and there are {there}"
+        if kept < held:
+            return f"keeps {kept} leases, and has {held} jobs"
+        in_slots = session.pool.unstarted() + (self.slots.busy if self.slots else 0)
+        if not self._watchdog_ran and counted != in_slots + len(self._inbox):
+            return f"counts {counted} jobs, and there are {in_slots}"
         return None
 
     def stop(self) -> None:
-        """Ask for a graceful end, which takes further steps."""
+        """Request a graceful shutdown, which takes further steps."""
         self._inbox.stop = True
 
-    def vanish(self) -> None:
-        """Nothing is left of it but what the store has."""
+    def discard(self) -> None:
+        """Mark the worker as dead and close it, without calling the store."""
         self.dead = True
         self.close()
 
     def close(self) -> None:
-        """Let go of what Python holds for it."""
+        """Release its pool and listener."""
         if self.slots is not None:
             self.slots.discard()
         if self._listener is not None:

@@ -32,8 +32,8 @@ from taskmq.transport import (
     Settlement,
 )
 
+from .clients import Clients
 from .coroutines import Suspended
-from .people import Clients
 from .profile import LEASE, PoolKind
 from .stepped import SteppedWorker
 from .world import World
@@ -55,18 +55,19 @@ SETTLEMENTS: Mapping[str, tuple[type[Settlement], ...]] = {
 
 
 class Tasks:
-    """Those of one worker. In the solo pool others act while a task runs (``interject``); in pools
-    with slots, between its start and its end."""
+    """The tasks of one worker. In the solo pool, other actors act while a task runs
+    (``interject``). In pools with slots, they act between its start and its end.
+    """
 
     def __init__(
-        self, world: World, people: Clients, kind: PoolKind, interject: Callable[[], None]
+        self, world: World, clients: Clients, kind: PoolKind, interject: Callable[[], None]
     ) -> None:
         self.worker: SteppedWorker
         self._world = world
         self._draw = world.draw
         self._journal = world.journal
         self._ledger = world.observer.ledger
-        self._people = people
+        self._clients = clients
         self._interject = interject
         self._endings = world.profile.endings_in(kind)
         self._decided: dict[int, str] = {}
@@ -74,19 +75,19 @@ class Tasks:
     # -- in the solo pool, and in a child ------------------------------------------------------
 
     def body(self, number: int, *inputs: Any) -> object:
-        """Of every task that is a plain function."""
+        """The body of every synchronous task."""
         context = current_task()
         ending = self._decided.pop(id(context.delivery), None)
         if ending is None:
             if self.worker.dead:
-                raise WorkerCrashed  # the loop above is dead, it only does not know yet
+                raise WorkerCrashed  # the worker has crashed, but its loop is still on the stack
             self._ledger.begins(self.worker.name, context.delivery)
-            ending = self._live(context)
-            self._told(context.delivery, ending)
+            ending = self._run_prelude(context)
+            self._record_ending(context.delivery, ending)
         return self._end(context, ending)
 
-    def _live(self, context: TaskContext) -> str:
-        """What happens while it runs; how it ends."""
+    def _run_prelude(self, context: TaskContext) -> str:
+        """Simulate the events during a task's run, and return its ending."""
         if self._world.calm:
             return "succeed"
         prelude = self._world.choose(self._world.profile.preludes)
@@ -98,7 +99,7 @@ class Tasks:
             context.heartbeat()
         elif prelude == "publish":
             with suppress(TransportError):
-                self._people.enqueue()
+                self._clients.enqueue()
         elif prelude == "be_revoked":
             self._be_revoked(context)
         elif prelude == "be_late":
@@ -108,7 +109,7 @@ class Tasks:
         return self._world.choose(self._endings)
 
     def _take_long(self) -> None:
-        """Time passes for what waits behind this job, often until something of it expires."""
+        """Advance the clock while jobs wait behind this one, often until one of them expires."""
         world = self._world
         now, jobs = world.clock.now(), world.observer.model.jobs.values()
         held = [job.envelope.expires_at for job in jobs if job.state is JobState.RUNNING]
@@ -121,16 +122,16 @@ class Tasks:
             self.worker.give_back()
 
     def _be_revoked(self, context: TaskContext) -> None:
-        """Somebody revokes the job while it runs, and the next renewal of its lease tells."""
-        self._people.revoke_this(context.id)
+        """Revoke the running job. The next lease renewal detects it."""
+        self._clients.revoke_job(context.id)
         self._world.advance(LEASE / 2)
         self.worker.tick()
 
     def _be_late(self) -> None:
-        """The whole process stands still for longer than its leases last."""
+        """Freeze the worker for longer than its leases last."""
         self._world.advance(LEASE * 1.1)
         with suppress(TransportError):
-            self._people.maintain()
+            self._clients.maintain()
         self.worker.tick()
 
     def _interleave(self, context: TaskContext) -> None:
@@ -149,19 +150,19 @@ class Tasks:
         self._ledger.begins(self.worker.name, delivery)
         self._journal.add(self.worker.name, f"begins {self._ledger.name(delivery)}")
 
-    def ending(self, delivery: Delivery, *, told: bool, killed: bool) -> str:
+    def ending(self, delivery: Delivery, *, cancelled: bool, killed: bool) -> str:
         world = self._world
         if killed and (world.calm or world.chance(0.7)):
             ending = "terminated"
         elif world.calm:
             ending = "succeed"
-        elif told and world.chance(0.7):
+        elif cancelled and world.chance(0.7):
             ending = "notice_cancel"
         else:
             ending = world.choose(self._endings)
         if ending not in ("terminated", "hard_limit", "child_lost"):
             self._decided[id(delivery)] = ending
-        self._told(delivery, ending)
+        self._record_ending(delivery, ending)
         return ending
 
     def ended(self, delivery: Delivery, *kinds: type[Settlement]) -> None:
@@ -169,7 +170,7 @@ class Tasks:
         self._ledger.ends(delivery, *kinds)
 
     async def coroutine(self, number: int, *inputs: Any) -> object:
-        """Of every task that is ``async def``."""
+        """The body of every ``async def`` task."""
         context = current_task()
         self.begins(context.delivery)
         while await self._is_interrupted():
@@ -177,7 +178,7 @@ class Tasks:
                 raise asyncio.CancelledError
             name = self._ledger.name(context.delivery)
             self._journal.add(self.worker.name, f"does not let {name} be cancelled")
-        ending = self.ending(context.delivery, told=context.cancelled, killed=False)
+        ending = self.ending(context.delivery, cancelled=context.cancelled, killed=False)
         del self._decided[id(context.delivery)]
         return self._end(context, ending)
 
@@ -188,9 +189,9 @@ class Tasks:
             return True
         return False
 
-    # -- the end -------------------------------------------------------------------------------
+    # -- endings -------------------------------------------------------------------------------
 
-    def _told(self, delivery: Delivery, ending: str) -> None:
+    def _record_ending(self, delivery: Delivery, ending: str) -> None:
         name = self._ledger.name(delivery)
         self._journal.add(self.worker.name, f"runs {name}: {ending}")
         self._ledger.ends(delivery, *_settlements(ending, delivery))
@@ -204,36 +205,36 @@ class Tasks:
             context.cancelled = True
             context.check_cancelled()
         if ending == "fail":
-            raise ValueError("as the simulation wants it")
+            raise ValueError("simulated failure")
         if ending == "soft_limit":
             raise SoftTimeLimit("timeout is over")
         if ending == "ask_for_retry":
             raise context.retry("later", delay=self._draw.choice((0.0, 5.0)))
         if ending == "retry_elsewhere":
-            raise RetryJob("there", delay=1.0, envelope=self._people.mended(context.envelope))
+            raise RetryJob("there", delay=1.0, envelope=self._clients.edited(context.envelope))
         if ending == "give_back":
             raise ReleaseJob(delay=self._draw.choice((0.0, 7.0)))
         if ending == "reject":
-            raise RejectJob("no good")
+            raise RejectJob("simulated rejection")
         result = f"{context.id} ran"
         if ending == "spawn":
-            return Extension(self._grown(), result)
+            return Extension(self._new_jobs(), result)
         if ending == "delegate":
-            grown = self._grown()
-            return Replacement(grown, self._draw.choice(grown).envelope.id)
+            jobs = self._new_jobs()
+            return Replacement(jobs, self._draw.choice(jobs).envelope.id)
         return result
 
-    def _grown(self) -> tuple[Any, ...]:
-        """New jobs, as `SealedApp` takes them: with ids and all else that the seed gives."""
-        return tuple(self._people.grown(self._world.clock.now()))
+    def _new_jobs(self) -> tuple[Any, ...]:
+        """New jobs for `SealedApp`, with ids and all other fields drawn from the seed."""
+        return tuple(self._clients.spawned_jobs(self._world.clock.now()))
 
 
 def _settlements(ending: str, delivery: Delivery) -> tuple[type[Settlement], ...]:
-    """What a worker may say of a delivery whose task ends so."""
+    """The valid settlement types for a task with this ending."""
     if ending in SETTLEMENTS:
         return SETTLEMENTS[ending]
     try:
-        again = load(delivery.envelope).ack != "on_completion"
+        may_retry = load(delivery.envelope).ack != "on_completion"
     except MessageError:
-        again = True
-    return (RetryLater, DeadLetter) if again else (DeadLetter,)
+        may_retry = True
+    return (RetryLater, DeadLetter) if may_retry else (DeadLetter,)

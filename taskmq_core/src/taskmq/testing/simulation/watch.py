@@ -1,6 +1,6 @@
 """Transport wrappers that observe calls on the store side and on the worker side.
 
-Between them are the faults: what the store did and what the worker was told may differ.
+Faults are injected between the two, so the store's action and the worker's view may differ.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ __all__ = ["StoreSide", "WorkerSide"]
 R = TypeVar("R")
 
 REFUSALS = (IdempotencyConflict, UnknownDependency, QueueFull)
-RULES_OF_REFUSALS: dict[type[TransportError], Rule] = {
+RULE_BY_REFUSAL: dict[type[TransportError], Rule] = {
     IdempotencyConflict: "key",
     UnknownDependency: "dependencies",
     QueueFull: "room",
@@ -45,7 +45,7 @@ RULES_OF_REFUSALS: dict[type[TransportError], Rule] = {
 
 
 class StoreSide(TransportWrapper):
-    """Sees what a store really does for ``actor``, and tells the observer."""
+    """Reports to the observer what the store really does for ``actor``."""
 
     def __init__(self, inner: Transport, observer: Observer, actor: str) -> None:
         super().__init__(inner)
@@ -60,11 +60,11 @@ class StoreSide(TransportWrapper):
         except REFUSALS:
             raise
         except Exception as error:
-            kind = "refused" if isinstance(error, TransportError) else "broke down in"
+            kind = "refused" if isinstance(error, TransportError) else "crashed in"
             self._observer.findings.failed(f"the store {kind} {operation}", error)
             raise
 
-    def _note(self, text: str) -> None:
+    def _log(self, text: str) -> None:
         self._observer.journal.add(self._actor, text)
 
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
@@ -73,12 +73,12 @@ class StoreSide(TransportWrapper):
         try:
             answers = super().enqueue(sealed)
         except REFUSALS as error:
-            self._note(f"enqueue {ids} -> {type(error).__name__}")
-            rule = RULES_OF_REFUSALS[type(error)]
+            self._log(f"enqueue {ids} -> {type(error).__name__}")
+            rule = RULE_BY_REFUSAL[type(error)]
             self._observer.expect(f"enqueue {ids}", type(error), expected, rule)
             raise
-        self._note(f"enqueue {ids}")
-        rule = RULES_OF_REFUSALS[expected] if isinstance(expected, type) else "key"
+        self._log(f"enqueue {ids}")
+        rule = RULE_BY_REFUSAL[expected] if isinstance(expected, type) else "key"
         self._observer.expect(f"enqueue {ids}", answers, expected, rule)
         return answers
 
@@ -87,10 +87,10 @@ class StoreSide(TransportWrapper):
     ) -> Exchange:
         answer = super().exchange(settlements, reservation)
         self._observer.exchanged(settlements, reservation, answer)
-        self._note(self._told(settlements, reservation, answer))
+        self._log(self._describe_exchange(settlements, reservation, answer))
         return answer
 
-    def _told(
+    def _describe_exchange(
         self, settlements: Sequence[Settlement], wanted: Reservation | None, answer: Exchange
     ) -> str:
         name = self._observer.ledger.name
@@ -115,7 +115,7 @@ class StoreSide(TransportWrapper):
         lease_until = self._clock.now() + lease
         expected = [self._model.extend(delivery, lease_until) for delivery in deliveries]
         ids = _ids(deliveries)
-        self._note(f"extend {ids} -> {' '.join(answer.value for answer in answers)}")
+        self._log(f"extend {ids} -> {' '.join(answer.value for answer in answers)}")
         self._observer.expect(f"extend {ids}", answers, expected)
         return answers
 
@@ -160,16 +160,16 @@ class StoreSide(TransportWrapper):
 
     def unpark(self, tasks: Sequence[str]) -> int:
         count = super().unpark(tasks)
-        expected, doubtful = self._model.unpark(tasks, self._now())
-        self._check("unpark", count, min(max(count, expected), expected + doubtful))
+        expected, optional = self._model.unpark(tasks, self._now())
+        self._check("unpark", count, min(max(count, expected), expected + optional))
         return count
 
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
         report = super().maintain(limit)
         expected = self._model.maintain(self._now(), report.dropped)
-        certain = self._observer.certain
-        found, wanted = certain(report.dropped), certain(expected.dropped)
-        self._check("maintain", _bare(report), _bare(expected))
+        required_drops = self._observer.required_drops
+        found, wanted = required_drops(report.dropped), required_drops(expected.dropped)
+        self._check("maintain", _without_dropped(report), _without_dropped(expected))
         self._observer.expect("maintain (dropped)", found, wanted)
         return report
 
@@ -184,8 +184,8 @@ class StoreSide(TransportWrapper):
     def reclaim(self, worker: WorkerRecord) -> Reclaimed:
         taken = super().reclaim(worker)
         expected = self._model.reclaim(worker, self._now(), taken.dropped)
-        certain = self._observer.certain
-        found, wanted = certain(taken.dropped), certain(expected.dropped)
+        required_drops = self._observer.required_drops
+        found, wanted = required_drops(taken.dropped), required_drops(expected.dropped)
         self._check(f"reclaim from {worker.id}", (taken.count, found), (expected.count, wanted))
         return taken
 
@@ -217,21 +217,21 @@ class StoreSide(TransportWrapper):
     def _check(
         self, operation: str, found: object, expected: object, rule: Rule = "answer"
     ) -> None:
-        self._note(f"{operation} -> {found}")
+        self._log(f"{operation} -> {found}")
         self._observer.expect(operation, found, expected, rule)
 
 
 class WorkerSide(TransportWrapper):
-    """Sees what a worker is told, and notes the faults that come between.
+    """Records the answers that a worker receives, and logs the injected faults.
 
-    ``in_hand`` is what it was given and has not said it is done with. ``sleeps_until`` is when it
-    would look again if nobody woke it (epoch seconds), after a look that left nothing for it;
-    ``None`` while it will look anyway. ``has_room_for`` are the queues whose quota it has not used.
+    ``held`` contains the deliveries that it has not settled. ``sleeps_until`` is when it would poll
+    again without a wake-up (epoch seconds), after a poll that did not fill its slots; ``None`` if
+    it will poll anyway. ``has_room_for`` lists the queues whose quota is not used up.
     """
 
     def __init__(self, inner: Transport, observer: Observer, actor: str) -> None:
         super().__init__(inner)
-        self.in_hand: dict[tuple[str, int], Delivery] = {}
+        self.held: dict[tuple[str, int], Delivery] = {}
         self.sleeps_until: float | None = None
         self.has_room_for: list[str] = []
         self._observer = observer
@@ -249,16 +249,16 @@ class WorkerSide(TransportWrapper):
             raise
 
     def extend(self, deliveries: Sequence[Delivery], lease: float) -> list[LeaseStatus]:
-        return self._told(deliveries, super().extend(deliveries, lease))
+        return self._record_lost(deliveries, super().extend(deliveries, lease))
 
     def check(self, deliveries: Sequence[Delivery]) -> list[LeaseStatus]:
-        return self._told(deliveries, super().check(deliveries))
+        return self._record_lost(deliveries, super().check(deliveries))
 
-    def _told(
+    def _record_lost(
         self, deliveries: Sequence[Delivery], answers: list[LeaseStatus]
     ) -> list[LeaseStatus]:
-        told = zip(deliveries, answers, strict=True)
-        lost = [delivery for delivery, status in told if status is LeaseStatus.LOST]
+        statuses = zip(deliveries, answers, strict=True)
+        lost = [delivery for delivery, status in statuses if status is LeaseStatus.LOST]
         self._observer.ledger.lost(lost)
         self._drop(lost)
         return answers
@@ -274,20 +274,22 @@ class WorkerSide(TransportWrapper):
             taken = Counter(delivery.queue for delivery in answer.deliveries)
             self.has_room_for = open_queues_of(reservation, taken)
         self._drop([each.delivery for each in settlements])
-        self.in_hand.update({(each.job_id, each.token): each for each in answer.deliveries})
+        self.held.update({(each.job_id, each.token): each for each in answer.deliveries})
         return answer
 
     def settle(self, settlements: Sequence[Settlement]) -> Sequence[Settled]:
-        """Its watchdog gives something back: even if that fails, it has let go of it."""
+        """The watchdog's release. The worker stops holding the deliveries even if the
+        call fails.
+        """
         self._drop([each.delivery for each in settlements])
         return super().settle(settlements)
 
     def _drop(self, deliveries: Sequence[Delivery]) -> None:
         for delivery in deliveries:
-            self.in_hand.pop((delivery.job_id, delivery.token), None)
+            self.held.pop((delivery.job_id, delivery.token), None)
 
 
-def _bare(report: MaintenanceReport) -> MaintenanceReport:
+def _without_dropped(report: MaintenanceReport) -> MaintenanceReport:
     return msgspec.structs.replace(report, dropped=())
 
 

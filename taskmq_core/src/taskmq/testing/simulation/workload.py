@@ -1,4 +1,4 @@
-"""The jobs of a simulation, and what their tasks do when they run: all drawn from the seed."""
+"""Generate the jobs of a simulation from its seed."""
 
 from __future__ import annotations
 
@@ -32,15 +32,16 @@ LIMITS: Sequence[tuple[Limit, ...]] = (
 TENANTS = (Fair("big", 2.0), Fair("big", 2.0), Fair("small"), Fair("other", 0.5), None)
 CONDITIONS: tuple[RunIf, ...] = ("failed", "finished")
 WORKFLOW = "one"
-"""There is only one: where several fail in one step, which is first is for the store to say."""
-NOWHERE = "nowhere"
-"""A job that there never is."""
+"""There is only one workflow: if several failed in one step, each store could choose the order."""
+MISSING_JOB = "nowhere"
+"""The id of a job that never exists."""
+MAX_ENVELOPE_BYTES = 1 << 20
 KEYS = {"k1": "work", "k2": "plain", "k3": "rare"}
-"""And the task that each stands for."""
+"""The idempotency keys, each with its task."""
 
 
 class Workload:
-    """Makes envelopes. Ids are ``j1``, ``j2`` … in the order in which they were made."""
+    """Generates envelopes, with the ids ``j1``, ``j2`` … in order of creation."""
 
     def __init__(
         self, draw: random.Random, batches: Sequence[int], queues: Mapping[str, QueueKind]
@@ -48,22 +49,24 @@ class Workload:
         self._draw = draw
         self._batches = batches
         self._queues = queues
-        self._made = 0
+        self._count = 0
         self._drops = any(kind.drops for kind in queues.values())
-        """Some have to make room: no conditions then. Whether one that becomes ready when another
-        is dropped has to go in the same step, is for the store to say."""
+        """Whether a queue uses ``drop_oldest``, which rules out ``run_if`` conditions: each store
+        may decide whether a job that a drop makes ready is dropped in the same step.
+        """
 
     def batch(self, known: Sequence[str], now: float) -> list[Sealed]:
-        """New jobs; some wait for others of the batch or of ``known``."""
+        """Generate new jobs. Some depend on others of the batch or of ``known``."""
         batch: list[Sealed] = []
         for _ in range(self._draw.choice(self._batches)):
-            # A job with a key may turn out to be another, which no job of the batch can wait for.
-            sure = [sealed.envelope.id for sealed in batch if sealed.envelope.key is None]
-            batch.append(self._job([*known[-12:], *sure], now))
+            # A job with a key may be deduplicated to another id, so no job of the batch can depend
+            # on it.
+            keyless = [sealed.envelope.id for sealed in batch if sealed.envelope.key is None]
+            batch.append(self._job([*known[-12:], *keyless], now))
         return batch
 
-    def mended(self, envelope: Envelope) -> Sealed:
-        """The same job with everything changed that may be, and without an expiry."""
+    def edited(self, envelope: Envelope) -> Sealed:
+        """The same job with all editable fields changed, and without an expiry."""
         draw = self._draw
         possible = [
             queue for queue in QUEUES if not (envelope.fail_fast and self._queues[queue].drops)
@@ -71,7 +74,7 @@ class Workload:
         queue = draw.choice(possible or [envelope.queue])
         changes = {
             "queue": queue,
-            **self._flow(queue),
+            **self._flow_fields(queue),
             "priority": draw.choice(PRIORITIES),
             "expires_at": None,
             "ack": draw.choice(ACKS),
@@ -79,18 +82,19 @@ class Workload:
             "store_result": draw.random() < 0.5,
             "result_ttl": draw.choice(RETENTIONS),
         }
-        return seal(msgspec.structs.replace(envelope, **changes), limit=1 << 20)
+        return seal(msgspec.structs.replace(envelope, **changes), limit=MAX_ENVELOPE_BYTES)
 
     def _job(self, candidates: Collection[str], now: float) -> Sealed:
         draw = self._draw
-        self._made += 1
-        number = int(draw.random() < 0.03)  # mostly the same, for jobs that have the same key
+        self._count += 1
+        # Mostly 0, so that jobs with the same key rarely conflict.
+        number = int(draw.random() < 0.03)
         queue = draw.choice(QUEUES)
         fields: dict[str, Any] = {
-            "id": f"j{self._made}",
+            "id": f"j{self._count}",
             "task": draw.choices(TASKS, (6, 3, 3))[0],
             "queue": queue,
-            **self._flow(queue),
+            **self._flow_fields(queue),
             "args": msgspec.Raw(b"[%d]" % number),
             "priority": draw.choice(PRIORITIES),
             "ack": COMPLETION if draw.random() < 0.1 else draw.choice(ACKS),
@@ -100,7 +104,7 @@ class Workload:
             "feeds": draw.random() < 0.5,
             "after": self._dependencies(candidates),
             "enqueued_at": now,
-            **self._part(queue),
+            **self._workflow_fields(queue),
         }
         if fields["after"] and not self._drops and draw.random() < 0.3:
             fields["run_if"] = draw.choice(CONDITIONS)
@@ -113,31 +117,36 @@ class Workload:
         if draw.random() < 0.2:
             key, task = draw.choice(list(KEYS.items()))
             fields |= {"key": key, "task": task, "key_ttl": draw.uniform(20.0, 200.0)}
-        sealed = seal(Envelope(v=1, **fields), limit=1 << 20)
+        sealed = seal(Envelope(v=1, **fields), limit=MAX_ENVELOPE_BYTES)
         data = b"garbage" if draw.random() < 0.02 else sealed.data
         return Sealed(sealed.envelope, data, self._queues[queue].capacity)
 
-    def grown(self, now: float) -> list[Sealed]:
-        """What a job adds to its workflow: jobs without a key, which wait for each other alone."""
-        grown: list[Sealed] = []
+    def spawned_jobs(self, now: float) -> list[Sealed]:
+        """Jobs for a task to add to its workflow. They have no key and depend only on
+        each other.
+        """
+        jobs: list[Sealed] = []
         for _ in range(self._draw.randint(1, 3)):
-            sealed = self._job([each.envelope.id for each in grown], now)
-            after = tuple(each for each in sealed.envelope.after if each.job != NOWHERE)
+            sealed = self._job([each.envelope.id for each in jobs], now)
+            after = tuple(each for each in sealed.envelope.after if each.job != MISSING_JOB)
             changes = {"key": None, "after": after}
-            grown.append(seal(msgspec.structs.replace(sealed.envelope, **changes), limit=1 << 20))
-        return grown
+            jobs.append(
+                seal(msgspec.structs.replace(sealed.envelope, **changes), limit=MAX_ENVELOPE_BYTES)
+            )
+        return jobs
 
-    def _part(self, queue: str) -> dict[str, Any]:
-        """The workflow that a job belongs to. Who has to make room does not fail fast: whether
-        others, which are revoked by that, have to go too, is not said."""
+    def _workflow_fields(self, queue: str) -> dict[str, Any]:
+        """A job's workflow fields. A job that may be dropped for room does not fail fast: the
+        contract does not say whether the jobs revoked by that are dropped too.
+        """
         draw = self._draw
         if draw.random() < 0.6:
             return {}
         fails_fast = draw.random() < 0.3 and not self._queues[queue].drops
         return {"workflow": WORKFLOW, "fail_fast": fails_fast}
 
-    def _flow(self, queue: str) -> dict[str, Any]:
-        """The limits of a job of this queue, and whose turn it takes."""
+    def _flow_fields(self, queue: str) -> dict[str, Any]:
+        """A job's limits and fairness key, according to its queue's kind."""
         kind, draw = self._queues[queue], self._draw
         limited = kind.limits and draw.random() < 0.7
         return {
@@ -151,7 +160,7 @@ class Workload:
             return ()
         chosen = draw.sample(sorted(candidates), min(len(candidates), draw.randint(1, 3)))
         if draw.random() < 0.015:
-            chosen.append(NOWHERE)
+            chosen.append(MISSING_JOB)
         places = range(1, len(chosen) + 1)
         return tuple(
             Dependency(name, into=place if draw.random() < 0.5 else None)

@@ -32,7 +32,7 @@ class ChanceFaults:
     def __init__(self, draw: random.Random, rate: float) -> None:
         self.rate = rate
         self.before = self.after = 0
-        """How many there were."""
+        """The numbers of faults injected before and after the commit."""
         self._draw = draw
 
     def strike(self, operation: str) -> Fault | None:
@@ -46,7 +46,7 @@ class ChanceFaults:
 
 
 class World:
-    """``draw`` is seeded anew for each move; ``calm`` says that nothing goes wrong any more."""
+    """``draw`` is reseeded for each move. While ``calm`` is set, no failure is simulated."""
 
     def __init__(self, profile: Profile, clock: FakeClock, open_handle: OpenHandle) -> None:
         self.profile = profile
@@ -61,7 +61,7 @@ class World:
         self.store = self._handles[0]
 
     def handle(self, actor: str) -> Transport:
-        """A way to the store, watched next to it, with faults on top."""
+        """Open a handle on the store: observed on the store side, with faults injected above."""
         if self.store.capabilities.shared:
             self._handles.append(self._open_handle())
         return FaultyTransport(StoreSide(self._handles[-1], self.observer, actor), self.faults)
@@ -84,10 +84,10 @@ class World:
 
     @property
     def is_broken(self) -> bool:
-        """Whether something was wrong."""
+        """Whether a rule has been violated."""
         return bool(self.observer.findings.violations)
 
     def advance(self, seconds: float) -> None:
-        """Let time pass."""
+        """Advance the clock."""
         self.clock.advance(seconds)
         self.journal.add("clock", f"+{seconds:.3f} s")

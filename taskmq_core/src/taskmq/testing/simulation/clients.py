@@ -16,15 +16,15 @@ __all__ = ["Clients"]
 
 
 class Clients:
-    """Each method is something that one of them does. Raises `TransportError`."""
+    """Each method is one action of a producer or an operator. Raises `TransportError`."""
 
     def __init__(self, world: World) -> None:
         self._world = world
         self._draw = world.draw
         self._workload = Workload(world.draw, world.profile.batches, world.profile.queues)
         self._store = world.handle("producer")
-        self.mended = self._workload.mended
-        self.grown = self._workload.grown
+        self.edited = self._workload.edited
+        self.spawned_jobs = self._workload.spawned_jobs
 
     def enqueue(self) -> None:
         world = self._world
@@ -32,11 +32,11 @@ class Clients:
         try:
             self._store.enqueue(batch)
         except QueueFull:
-            if world.chance(0.3):  # who has no choice waits, and tries again
+            if world.chance(0.3):  # a producer that must enqueue waits and retries
                 world.advance(self._draw.choice((0.1, 5.0)))
                 self._store.enqueue(batch)
         except TransportError:
-            if world.chance(0.7):  # not knowing whether it came through: say it again
+            if world.chance(0.7):  # it may or may not have been committed, so retry
                 self._store.enqueue(batch)
 
     def revoke(self) -> None:
@@ -45,8 +45,8 @@ class Clients:
         by = self._draw.choice(("", "ann@desk", "bob@desk"))
         self._store.revoke(running or world.some_job(), terminate=world.chance(0.5), by=by)
 
-    def revoke_this(self, job_id: str) -> None:
-        """While it runs."""
+    def revoke_job(self, job_id: str) -> None:
+        """Revoke a specific running job."""
         with suppress(TransportError):
             self._store.revoke([job_id], terminate=self._world.chance(0.5), by="ann@desk")
 
@@ -62,11 +62,11 @@ class Clients:
     def replay(self) -> None:
         world = self._world
         dead = world.some_job(JobState.FAILED)
-        mended = {}
+        edited = {}
         if dead and world.chance(0.4):
             sealed = world.observer.model.jobs[dead[0]].sealed
-            mended = {dead[0]: self._workload.mended(sealed.envelope)}
-        self._store.replay(dead, mended)
+            edited = {dead[0]: self._workload.edited(sealed.envelope)}
+        self._store.replay(dead, edited)
 
     def maintain(self) -> None:
         self._store.maintain()
@@ -89,6 +89,6 @@ class Clients:
         else:
             self._store.surrender("beat", owner)
 
-    def take_over(self, gone: WorkerRecord) -> None:
-        """A neighbour sees that the process of a worker has ended."""
-        self._store.reclaim(gone)
+    def take_over(self, exited: WorkerRecord) -> None:
+        """Reclaim an exited worker's jobs, as another worker on its host would."""
+        self._store.reclaim(exited)

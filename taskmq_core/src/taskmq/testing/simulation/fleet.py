@@ -14,8 +14,8 @@ from taskmq.retry import Retry
 from taskmq.testing.crash import WorkerCrashed
 from taskmq.worker.timing import Timing
 
+from .clients import Clients
 from .coroutines import CoroutinePool
-from .people import Clients
 from .profile import LEASE, QUEUES, PoolKind
 from .slots import ChildPool
 from .stepped import SteppedWorker
@@ -24,13 +24,13 @@ from .watch import WorkerSide
 from .workload import TASKS
 from .world import World
 
-__all__ = ["Crew"]
+__all__ = ["Fleet"]
 
 RETRY = Retry(max_attempts=4, base=2.0, max_delay=40.0, jitter=False)
 
 
 class SealedApp(App):
-    """Takes jobs that are sealed already for calls, so that their ids come from the seed."""
+    """Accepts sealed jobs in place of calls, so that their ids come from the seed."""
 
     def seal(self, call: Any, now: float) -> Sealed:
         return call if isinstance(call, Sealed) else super().seal(call, now)
@@ -39,20 +39,20 @@ class SealedApp(App):
         return [self.seal(call, now) for call in calls]
 
 
-class Crew:
-    """Those that are alive, and what is left of those that are not."""
+class Fleet:
+    """The live workers, and the registry entries of those that crashed."""
 
-    def __init__(self, world: World, people: Clients, interject: Callable[[], None]) -> None:
+    def __init__(self, world: World, clients: Clients, interject: Callable[[], None]) -> None:
         self.alive: list[SteppedWorker] = []
         self.crashes = 0
-        self._gone: dict[str, WorkerRecord] = {}
+        self._crashed: dict[str, WorkerRecord] = {}
         self._world = world
-        self._people = people
+        self._clients = clients
         self._interject = interject
-        self._pace = Timing(world.clock.monotonic, world.draw.random)
+        self._timing = Timing(world.clock.monotonic, world.draw.random)
         self._started = 0
 
-    # -- coming and going ----------------------------------------------------------------------
+    # -- starting and stopping -----------------------------------------------------------------
 
     def start(self) -> None:
         if len(self.alive) < self._world.profile.workers:
@@ -60,7 +60,7 @@ class Crew:
             self.start_worker(TASKS if knows_all else TASKS[:2])
 
     def start_worker(self, tasks: tuple[str, ...]) -> None:
-        """A new one, or a new run of one that died. Raises `TransportError`."""
+        """Start a worker, possibly under a crashed one's name. Raises `TransportError`."""
         world, draw = self._world, self._world.draw
         name = self._name()
         queues = QUEUES if world.calm else tuple(draw.sample(QUEUES, draw.randint(1, 3)))
@@ -68,21 +68,21 @@ class Crew:
         quota = None if world.calm else world.profile.quota
         side = WorkerSide(world.handle(name), world.observer, name)
         app = SealedApp(self._config(kind, quota), transport=side, clock=world.clock)
-        script = Tasks(world, self._people, kind, self._interject)
-        worker = SteppedWorker(app, name, queues, self._pace, side, _pools(kind, script))
+        script = Tasks(world, self._clients, kind, self._interject)
+        worker = SteppedWorker(app, name, queues, self._timing, side, _pools(kind, script))
         script.worker = worker
         for task in tasks:
             retry = RETRY if task != "plain" else None
-            app.task(name=task, retry=retry)(_fresh(script, kind))
+            app.task(name=task, retry=retry)(_new_task_function(script, kind))
         known = ", ".join(tasks)
         world.journal.add(name, f"starts: {kind}, queues {', '.join(queues)}, tasks {known}")
         worker.enter(listen=world.profile.listens)
         self.alive.append(worker)
 
     def _name(self) -> str:
-        """Sometimes that of one whose process has just ended."""
+        """Return a new name, or sometimes the name of a crashed worker."""
         used = {worker.name for worker in self.alive}
-        free = sorted(name for name in self._gone if name not in used)
+        free = sorted(name for name in self._crashed if name not in used)
         if free and self._world.chance(0.4):
             return self._world.draw.choice(free)
         self._started += 1
@@ -102,7 +102,7 @@ class Crew:
 
     def stop(self) -> None:
         if self.alive:
-            worker = self._any()
+            worker = self._random_worker()
             self._world.journal.add(worker.name, "is asked to stop")
             worker.stop()
 
@@ -112,16 +112,16 @@ class Crew:
 
     def crash(self) -> None:
         if self.alive:
-            worker = self._any()
+            worker = self._random_worker()
             self._world.journal.add(worker.name, "is killed")
             worker.dead = True
             self._remove(worker)
 
     def take_over(self) -> None:
-        """The neighbours of one that died see that it is gone."""
-        if self._gone:
-            name = self._world.draw.choice(sorted(self._gone))
-            self._people.take_over(self._gone[name])
+        """Reclaim a crashed worker's jobs, as another worker on its host would."""
+        if self._crashed:
+            name = self._world.draw.choice(sorted(self._crashed))
+            self._clients.take_over(self._crashed[name])
 
     def _remove(self, worker: SteppedWorker) -> None:
         if worker not in self.alive:
@@ -129,14 +129,14 @@ class Crew:
         self.alive.remove(worker)
         if worker.dead:
             self.crashes += 1
-            self._gone[worker.name] = worker.record
-        worker.vanish()
+            self._crashed[worker.name] = worker.record
+        worker.discard()
 
     def close(self) -> None:
         for worker in self.alive:
             worker.close()
 
-    def _any(self) -> SteppedWorker:
+    def _random_worker(self) -> SteppedWorker:
         return self._world.draw.choice(self.alive)
 
     # -- working -------------------------------------------------------------------------------
@@ -149,34 +149,35 @@ class Crew:
             self.step_worker(worker)
 
     def _wake(self, worker: SteppedWorker) -> None:
-        """It wakes when it is signalled, sometimes late, and sometimes without a reason. One that
-        does not listen wakes by chance."""
+        """Wake a worker if it is signalled, sometimes late and sometimes spuriously. A worker
+        without a listener wakes at random.
+        """
         late = self._world.chance(self._world.profile.lose_wakeups)
         if not late and (not worker.listens or worker.is_signalled() or self._world.chance(0.05)):
-            worker.notice()
+            worker.wake()
 
     def step_worker(self, worker: SteppedWorker) -> None:
-        """One round of its loop."""
+        """Run one round of a worker's loop."""
         observer = self._world.observer
         observer.ledger.rounds[worker.name] += 1
         try:
-            gone = worker.step()
+            has_exited = worker.step()
         except Exception as error:
             observer.findings.failed(worker.name, error)
             return
-        if gone:
+        if has_exited:
             self._world.journal.add(worker.name, "crashed" if worker.dead else "stopped")
             self._remove(worker)
         else:
             self._check(worker)
 
     def _check(self, worker: SteppedWorker) -> None:
-        trouble = worker.trouble()
-        if trouble is not None:
-            self._world.observer.findings.complain("lease", f"{worker.name} {trouble}")
+        problem = worker.find_inconsistency()
+        if problem is not None:
+            self._world.observer.findings.add("lease", f"{worker.name} {problem}")
 
     def slots(self) -> None:
-        """What runs in slots starts, goes on and ends."""
+        """Start and advance jobs in the slots of a random worker."""
         workers = [worker for worker in self.alive if worker.slots is not None]
         if not workers:
             self.step()
@@ -184,21 +185,21 @@ class Crew:
         worker = self._world.draw.choice(workers)
         if not self._world.calm and self._world.chance(0.05):
             self._revoke_one(worker)
-        self._let_go_on(worker, at_most=self._world.draw.randint(0, 3))
+        self._advance_slots(worker, at_most=self._world.draw.randint(0, 3))
 
     def _revoke_one(self, worker: SteppedWorker) -> None:
-        """Somebody revokes what runs in a slot, and its worker sees it at once."""
+        """Revoke a running job, and let its worker detect that immediately."""
         running = [] if worker.slots is None else worker.slots.running()
         if running:
-            self._people.revoke_this(self._world.draw.choice(running).job_id)
+            self._clients.revoke_job(self._world.draw.choice(running).job_id)
             worker.tick()
 
     def finish_slots(self) -> None:
-        """All of it, one after the other."""
+        """Advance the running jobs of every worker."""
         for worker in list(self.alive):
-            self._let_go_on(worker, at_most=100)
+            self._advance_slots(worker, at_most=100)
 
-    def _let_go_on(self, worker: SteppedWorker, at_most: int) -> None:
+    def _advance_slots(self, worker: SteppedWorker, at_most: int) -> None:
         pool = worker.slots
         if pool is None:
             return
@@ -216,35 +217,37 @@ class Crew:
             self._check(worker)
 
     def tick(self) -> None:
-        """Leases and heartbeats have a thread of their own: also while a task runs."""
+        """Renew leases and send heartbeats. Real workers do this in a thread, even during
+        a task.
+        """
         for worker in list(self.alive):
             if self._world.chance(0.5):
                 worker.tick()
 
     def stall(self) -> None:
-        """A whole process stands still for longer than its leases last; then it goes on."""
+        """Freeze a worker for longer than its leases last, then resume it."""
         if self.alive:
-            worker = self._any()
-            self._world.journal.add(worker.name, "stands still")
+            worker = self._random_worker()
+            self._world.journal.add(worker.name, "is frozen")
             self._world.advance(LEASE * 1.1)
-            self._people.maintain()
+            self._clients.maintain()
             worker.tick()
 
     def give_back(self) -> None:
         if self.alive:
-            self._any().give_back()
+            self._random_worker().give_back()
 
     def verify_awake(self) -> None:
-        """Nobody sleeps while there is something for it."""
+        """Verify that no worker sleeps while a job is ready for it."""
         world = self._world
         now, observer = world.clock.now(), world.observer
         for worker in self.alive:
-            if not worker.listens or worker.busy or observer.is_unclear(worker.queues):
+            if not worker.listens or worker.busy or observer.is_ambiguous(worker.queues):
                 continue
             ready = observer.model.ready(worker.sleeps_through(now), now)
             if ready:
                 text = f"{worker.name} sleeps, though it could have job {ready[0].id}"
-                observer.findings.complain("wake", text, ready[0].id)
+                observer.findings.add("wake", text, ready[0].id)
 
 
 def _pools(kind: PoolKind, script: Tasks) -> Callable[[str, int, Setting], Pool]:
@@ -258,8 +261,8 @@ def _pools(kind: PoolKind, script: Tasks) -> Callable[[str, int, Setting], Pool]
     return make
 
 
-def _fresh(script: Tasks, kind: PoolKind) -> Callable[..., object]:
-    """A function of its own for each task, as `App.task` wants it."""
+def _new_task_function(script: Tasks, kind: PoolKind) -> Callable[..., object]:
+    """Create a new function for each task, as `App.task` requires."""
 
     async def coroutine(number: int, *inputs: object) -> object:
         return await script.coroutine(number, *inputs)
