@@ -97,8 +97,7 @@ nav:
       - explanation/promises.md
       - explanation/stream-guarantees.md
       - explanation/scaling.md
-      - explanation/schedules-celery.md
-      - explanation/schedules-dst.md
+      - explanation/daylight-saving.md
       - explanation/schedules.md
       - explanation/simulation.md
       - explanation/worker.md
@@ -111,12 +110,12 @@ nav:
       - adr/0005-no-pending-state.md
       - adr/0006-postgres-functions.md
       - adr/0007-redis-one-slot.md
-      - adr/0008-the-store-is-the-sweep.md
+      - adr/0008-store-polling-recovers-lost-messages.md
       - adr/0009-result-backends-beside-the-record.md
-      - adr/0010-jobs-behind-a-broker-that-only-delivers.md
-      - adr/0011-beat-ticks-as-celery-5-7-does.md
-      - adr/0012-insides-of-celerys-worker-that-stay-out.md
-      - adr/0013-batches-of-256-and-messages-that-the-broker-may-forget.md
+      - adr/0010-default-state-store-for-rabbitmq.md
+      - adr/0011-beat-tick-follows-celery-5-7.md
+      - adr/0012-omitted-celery-internals.md
+      - adr/0013-prefetch-ceiling-and-transient-messages.md
       - adr/0014-celerys-messages-in-celerys-queues.md
       - adr/0015-one-self-contained-celery-distribution.md
       - adr/0016-stepwise-canvases.md
@@ -129,5 +128,5 @@ nav:
       - adr/0023-retries-go-behind.md
       - adr/0024-publish-receipts.md
       - adr/0025-shutdown-in-an-outage.md
-      - adr/0026-bookkeeping-on-rabbitmq-fails-first.md
-      - adr/0027-the-fork-server-stands-in-for-the-worker.md
+      - adr/0026-rabbitmq-bookkeeping.md
+      - adr/0027-fork-server-as-parent.md

@@ -197,7 +197,7 @@ def report(tool: Tool) -> int:
     every = records.update(new, tool.catalog)
     history = records.extend_history(every)
     write_page(every, tool.catalog)
-    write_readme(every, tool.catalog)
+    write_readme(every)
     write_html(every, history, tool.catalog)
     for each in every:
         if each.classes.get(UNEXPECTED):

@@ -18,6 +18,15 @@ TEMPLATE = Path(__file__).with_name("page.md")
 BEGIN, END = "<!-- compat: begin -->", "<!-- compat: end -->"
 NOT_RUN = "not run yet"
 NEEDS_CHECKOUT = "needs a checkout, not run"
+HEADLINES = {
+    ("unit", ""): "Celery: unit",
+    ("integration", "redis+redis"): "Celery: integration, on Redis",
+    ("integration", "rabbitmq+redis"): "Celery: integration, on RabbitMQ with Redis results",
+    ("smoke", ""): "Celery: smoke",
+    ("django-celery-beat", ""): "django-celery-beat",
+    ("sentry-sdk", ""): "sentry-sdk: Celery integration",
+}
+"""The README's rows, by suite and pair. Only suites written by other projects belong here."""
 
 
 def write_page(records: Sequence[Record], catalog: Catalog) -> None:
@@ -100,24 +109,22 @@ def file_table(record: Record) -> str:
     return "\n".join(lines) + "\n"
 
 
-def write_readme(records: Sequence[Record], catalog: Catalog) -> None:
+def write_readme(records: Sequence[Record]) -> None:
     """Replace what stands between the marks. Raises `Problem` where they are missing."""
     text = README.read_text()
     before, begin, rest = text.partition(BEGIN)
     _, end, after = rest.partition(END)
     if not begin or not end:
         raise Problem(f"README.md has no {BEGIN} and {END}")
-    README.write_text(f"{before}{begin}\n{readme_table(records, catalog)}{end}{after}")
+    README.write_text(f"{before}{begin}\n{readme_table(records)}{end}{after}")
 
 
-def readme_table(records: Sequence[Record], catalog: Catalog) -> str:
+def readme_table(records: Sequence[Record]) -> str:
     known = {(each.suite, each.pair): each for each in records}
-    lines = ["| suite | shim / real Celery / collected |", "|---|---|"]
-    for suite, pair in runs_of(catalog):
-        record = known.get((suite, pair))
-        title = f"{suite} ({pair})" if pair else suite
-        told = why_not(suite, pair, catalog)
-        if record is not None:
-            told = f"{record.shim:,} / {record.celery:,} / {record.collected:,}"
-        lines.append(f"| {title} | {told} |")
+    lines = ["| Tests | Pass on taskmq | Pass on Celery | Collected |", "|---|--:|--:|--:|"]
+    for run, title in HEADLINES.items():
+        if (record := known.get(run)) is not None:
+            lines.append(
+                f"| {title} | {record.shim:,} | {record.celery:,} | {record.collected:,} |"
+            )
     return "\n".join(lines) + "\n"

@@ -106,11 +106,11 @@ def test_lines_of_the_readme(
     readme = tmp_path / "README.md"
     monkeypatch.setattr(report, "README", readme)
     readme.write_text(f"before\n{report.BEGIN}\nold\n{report.END}\nafter\n")
-    report.write_readme([record], CATALOG)
+    report.write_readme([record])
     text = readme.read_text()
     assert text.startswith("before\n")
     assert text.endswith("after\n")
-    assert "| unit | 1 / 3 / 4 |" in text
+    assert "| Celery: unit | 1 | 3 | 4 |" in text
     assert "old" not in text
 
 
@@ -121,7 +121,7 @@ def test_a_readme_without_marks(
     monkeypatch.setattr(report, "README", readme)
     readme.write_text("no marks\n")
     with pytest.raises(Problem, match="compat: begin"):
-        report.write_readme([record], CATALOG)
+        report.write_readme([record])
 
 
 def test_a_baseline_that_is_kept_is_the_same_later(
@@ -142,7 +142,7 @@ def test_the_repository_says_what_was_measured() -> None:
     """Of a test that fails: `python -m compat report` writes these files."""
     every, catalog = read_records(), read_catalog()
     assert report.page(every, catalog) == PAGE.read_text()
-    assert report.readme_table(every, catalog) in README.read_text()
+    assert report.readme_table(every) in README.read_text()
 
 
 def test_expectations_and_measurements_of_the_repository_agree() -> None:

@@ -1,10 +1,4 @@
-"""Makes the pages of docs/explanation that list runs around changes of the clock.
-
-    python -m tests.integration.schedule_pages             # schedules-dst.md
-    python -m tests.integration.schedule_pages --celery    # and schedules-celery.md
-
-The second page needs the real Celery (`tests.real_celery`).
-"""
+"""Generates docs/explanation/daylight-saving.md. It needs the real Celery (`tests.real_celery`)."""
 
 from __future__ import annotations
 
@@ -23,20 +17,21 @@ from tests.real_celery import celery_folder
 from taskmq.schedule import Cron
 
 TOP = Path(__file__).parents[2]
-PAGES = TOP / "docs/explanation"
+PAGE = TOP / "docs/explanation/daylight-saving.md"
 HERE = Path(__file__).parent
 ORACLE = HERE.parent / "property/schedule_celery.py"
 UTC = timezone.utc
 YEAR = 2026
 NEAR = timedelta(hours=2)
-STEADY = ("UTC", "Asia/Shanghai")
+SHOWN_ZONES = ("America/New_York", "Australia/Lord_Howe")
+TABLE_HEAD = "| expression | taskmq | Celery |\n|---|---|---|\n"
 NONE = "none"
 Case = tuple[Change, str, str]
 """A change, a kind of expression, and one of that kind."""
 
 
 def cases() -> list[Case]:
-    """What the pages show."""
+    """Each kind of expression at each change of the year, in all zones."""
     return [
         (change, kind, text)
         for zone in ZONES
@@ -47,7 +42,7 @@ def cases() -> list[Case]:
 
 
 def engine_runs(zone: str, text: str, begin: datetime, end: datetime) -> list[datetime]:
-    """Of the engine, in UTC."""
+    """The engine's runs, in UTC."""
     cron, found = Cron(text, zone), []
     instant = cron.next_after(begin - timedelta(microseconds=1))
     while instant is not None and instant < end:
@@ -57,7 +52,7 @@ def engine_runs(zone: str, text: str, begin: datetime, end: datetime) -> list[da
 
 
 def runs_near(change: Change, text: str) -> list[datetime]:
-    """The engine's, within two hours of a change."""
+    """The engine's runs within two hours of a change."""
     return engine_runs(change.zone, text, change.at - NEAR, change.at + NEAR)
 
 
@@ -71,7 +66,7 @@ def walked_near(change: Change, text: str) -> list[datetime]:
 
 
 def celery_runs(wanted: Sequence[tuple[str, str, datetime, datetime]]) -> list[list[datetime]]:
-    """Of Celery's beat, in UTC, to the second. Raises `NoCelery`."""
+    """The runs of Celery's beat, in UTC, to the second. Raises `NoCelery`."""
     asked = [[zone, text, a.timestamp(), b.timestamp()] for zone, text, a, b in wanted]
     run = subprocess.run(
         [sys.executable, str(ORACLE)],
@@ -89,7 +84,7 @@ def celery_runs(wanted: Sequence[tuple[str, str, datetime, datetime]]) -> list[l
 
 
 def celery_near(wanted: Sequence[Case]) -> list[list[datetime]]:
-    """Within two hours of each change. Beat is there for half a day before."""
+    """Celery's runs within two hours of each change. Beat starts 14 hours earlier."""
     day = timedelta(hours=14)
     asked = [(c.zone, text, c.at - day, c.at + NEAR) for c, _, text in wanted]
     return [
@@ -98,7 +93,7 @@ def celery_near(wanted: Sequence[Case]) -> list[list[datetime]]:
     ]
 
 
-# -- the pages -------------------------------------------------------------------------------------
+# -- the page --------------------------------------------------------------------------------------
 
 
 def title(change: Change) -> str:
@@ -117,53 +112,19 @@ def shown(instants: Sequence[datetime], zone: str) -> str:
 
 
 def dst_page() -> str:
-    """Every kind of expression at every change of a year."""
+    """The page's text. Raises `NoCelery`."""
     parts = [(HERE / "schedule_dst_head.md").read_text()]
+    wanted = [case for case in cases() if case[0].zone in SHOWN_ZONES]
     last: Change | None = None
-    for change, kind, text in cases():
+    for (change, _, text), theirs in zip(wanted, celery_near(wanted), strict=True):
         if change is not last:
-            parts.append(f"\n## {title(change)}\n\n| kind | expression | runs |\n|---|---|---|\n")
+            parts.append(f"\n## {title(change)}\n\n{TABLE_HEAD}")
             last = change
-        parts.append(f"| {kind} | `{text}` | {shown(runs_near(change, text), change.zone)} |\n")
-    begin = datetime(YEAR, 3, 29, tzinfo=UTC)
-    for zone in STEADY:
-        parts.append(f"\n## {zone}: clocks do not change\n\n| expression | runs |\n|---|---|\n")
-        for text in ("30 2 * * *", "0 */2 * * *", "*/20 2 * * *"):
-            runs = engine_runs(zone, text, begin, begin + timedelta(hours=6))
-            parts.append(f"| `{text}` | {shown(runs, zone)} |\n")
+        ours = runs_near(change, text)
+        celery = "the same" if theirs == ours else shown(theirs, change.zone)
+        parts.append(f"| `{text}` | {shown(ours, change.zone)} | {celery} |\n")
     return "".join(parts)
-
-
-def celery_page() -> str:
-    """Where the two differ. Raises `NoCelery`."""
-    parts = [(HERE / "schedule_celery_head.md").read_text()]
-    wanted = cases()
-    for is_gap, heading in ((True, "Skipped times"), (False, "Repeated times")):
-        parts.append(f"\n## {heading}\n\n| zone | expression | only taskmq | only Celery |\n")
-        parts.append("|---|---|---|---|\n")
-        for (change, _, text), theirs in zip(wanted, celery_near(wanted), strict=True):
-            ours = runs_near(change, text)
-            if change.is_gap is not is_gap or ours == theirs:
-                continue
-            only_ours = [at for at in ours if at not in theirs]
-            only_theirs = [at for at in theirs if at not in ours]
-            cells = (
-                change.zone,
-                f"`{text}`",
-                *(shown(x, change.zone) for x in (only_ours, only_theirs)),
-            )
-            parts.append(f"| {' | '.join(cells)} |\n")
-    return "".join(parts)
-
-
-def main(arguments: Sequence[str]) -> None:
-    pages = {"schedules-dst.md": dst_page}
-    if "--celery" in arguments:
-        pages["schedules-celery.md"] = celery_page
-    for name, page in pages.items():
-        (PAGES / name).write_text(page())
-        print(f"wrote docs/explanation/{name}")
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    PAGE.write_text(dst_page())

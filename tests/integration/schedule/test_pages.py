@@ -1,4 +1,4 @@
-"""The pages about changes of the clock say what is so; Celery agrees where it should."""
+"""The daylight saving page is correct, and Celery agrees where clocks do not change."""
 
 import random
 from datetime import datetime, timedelta, timezone
@@ -6,9 +6,8 @@ from datetime import datetime, timedelta, timezone
 import pytest
 from tests.conftest import under_ci
 from tests.integration.schedule_pages import (
-    PAGES,
+    PAGE,
     cases,
-    celery_page,
     celery_runs,
     dst_page,
     engine_runs,
@@ -36,23 +35,16 @@ def real_celery() -> None:
         pytest.skip(f"a real Celery cannot be installed here: {error}")
 
 
-def test_every_run_on_the_page_is_found_by_a_walk() -> None:
+def test_runs_match_a_minute_by_minute_search() -> None:
     wanted = cases()
     assert len(wanted) == 90
     for change, _, text in wanted:
         assert runs_near(change, text) == walked_near(change, text), (change, text)
 
 
-def test_the_page_says_when_runs_come() -> None:
-    written = (PAGES / "schedules-dst.md").read_text()
-    assert written == dst_page(), "python -m tests.integration.schedule_pages writes it"
-
-
 @pytest.mark.usefixtures("real_celery")
-def test_the_page_says_where_celery_differs() -> None:
-    written = (PAGES / "schedules-celery.md").read_text()
-    command = "python -m tests.integration.schedule_pages --celery"
-    assert written == celery_page(), f"{command} writes it"
+def test_the_page_is_up_to_date() -> None:
+    assert PAGE.read_text() == dst_page(), "python -m tests.integration.schedule_pages writes it"
 
 
 @pytest.mark.usefixtures("real_celery")
