@@ -2,6 +2,7 @@
 
 import gc
 import os
+import select
 import signal
 import subprocess
 import sys
@@ -149,17 +150,27 @@ def test_process_at_rest_is_silent(store: Store) -> None:
     assert used < 0.01
 
 
-def test_log_that_is_made_anew_is_watched_again(store: Store) -> None:
-    listener = store.transport._hub.listen()
-    store.transport._database.before_fork()  # closes the connections: the log goes
+@pytest.mark.skipif(sys.platform != "linux", reason="only inotify is tested")
+def test_a_recreated_log_is_watched_again(store: Store) -> None:
+    """The commit must be reported by the watch, not found by the periodic poll."""
+    hub = store.transport._hub
+    listener = hub.listen()
+    old_watch = hub._source
+    store.transport._database.before_fork()  # closes the connections, which deletes the log
     store.transport._database.after_fork_in_parent()
     assert listener.wait(PATIENCE)
     listener.clear()
-    assert not listener.wait(1.2)
-    store.open().enqueue([job()])
-    watch = store.transport._hub.descriptor
-    assert watch is None or listener._poll(PATIENCE), "the new log is not watched"
-    assert listener.wait(PATIENCE)
+    deadline = time.monotonic() + PATIENCE
+    while hub._source in (None, old_watch):
+        assert time.monotonic() < deadline, "the watch was not renewed"
+        assert not listener.wait(2.5)
+    producer = store.open()
+    producer.enqueue([job()])
+    listener.clear()
+    assert not select.select([hub.descriptor], [], [], 0)[0]
+    producer.enqueue([job()])
+    assert select.select([hub.descriptor], [], [], PATIENCE)[0], "the new log is not watched"
+    assert listener.wait(0)
     listener.close()
 
 

@@ -21,6 +21,10 @@ class Node(Redis):
 
     port_names = ("main", "bus")
 
+    def prepare(self) -> None:
+        self.options["cluster-port"] = self.place.ports["bus"]
+        super().prepare()
+
     @property
     def id(self) -> str:
         """Its name within the cluster."""
@@ -63,8 +67,6 @@ class RedisCluster(Group):
             **(options or {}),
         }
         nodes = [Node(settings, home=home) for _ in range(masters + replicas)]
-        for node in nodes:
-            node.options["cluster-port"] = node.place.ports["bus"]
         self.masters = nodes[:masters]
         self.replicas = nodes[masters:]
         super().__init__(home, nodes)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
 import socket
 import struct
 import threading
@@ -12,7 +13,7 @@ from enum import Enum
 from types import TracebackType
 from typing import Any, TypeVar
 
-from .service import HOST, Service, free_port
+from .service import HOST, PORT_ATTEMPTS, Service, free_port
 
 T = TypeVar("T")
 CHUNK = 65536
@@ -139,7 +140,14 @@ class Proxy:
 
     async def _start(self) -> None:
         self._flow = {way: asyncio.Event() for way in Way}
-        await self._heal()
+        for _ in range(PORT_ATTEMPTS - 1):
+            try:
+                return await self._heal()
+            except OSError as error:
+                if error.errno != errno.EADDRINUSE:
+                    raise
+                self.port = free_port()
+        return await self._heal()
 
     async def _stop(self) -> None:
         await self._stop_listening()

@@ -17,6 +17,18 @@ SENTINELS = 3
 QUORUM = 2
 
 
+class Replica(Redis):
+    """A replica with its master's options. The master's port is final only once it has started."""
+
+    def __init__(self, master: Redis, home: Home) -> None:
+        super().__init__(master.options, password=master.password, home=home)
+        self._master = master
+
+    def prepare(self) -> None:
+        self.options["replicaof"] = f"{HOST} {self._master.port}"
+        super().prepare()
+
+
 class Sentinel(Redis):
     """One sentinel. `down_after` is how long (seconds) a master may be silent."""
 
@@ -75,8 +87,7 @@ class SentinelSet(Group):
         if password is not None:
             settings["masterauth"] = f'"{password}"'
         first = Redis(settings, password=password, home=home)
-        following = {**settings, "replicaof": f"{HOST} {first.port}"}
-        self.servers = (first, Redis(following, password=password, home=home))
+        self.servers = (first, Replica(first, home))
         self.sentinels = tuple(Sentinel(home, first, down_after) for _ in range(SENTINELS))
         self.service_name = SERVICE_NAME
         self.password = password

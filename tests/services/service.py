@@ -6,6 +6,7 @@ import contextlib
 import os
 import pwd
 import random
+import shutil
 import signal
 import socket
 import subprocess
@@ -28,6 +29,7 @@ PORTS = range(12000, 22000)
 # A machine under load takes its time; nobody waits longer than the server needs.
 START_SECONDS = 90.0
 STOP_SECONDS = 30.0
+PORT_ATTEMPTS = 5
 # The process id is on disk before the server's program runs, so that the guard knows it.
 LAUNCH = 'echo $$ >"$0" || exit 1; exec "$@"'
 
@@ -52,17 +54,23 @@ class Place:
     ports: Mapping[str, int]
 
 
+def is_free(port: int) -> bool:
+    """Whether a server could listen on this port now."""
+    with socket.socket() as candidate:
+        candidate.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            candidate.bind((HOST, port))
+        except OSError:
+            return False
+    return True
+
+
 def free_port() -> int:
     """A TCP port that nobody listens on. Raises `ServiceError` when none is found."""
     for port in random.sample(PORTS, 200):
-        if port in _recent_ports:
-            continue
-        with socket.socket() as candidate:
-            candidate.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            with contextlib.suppress(OSError):
-                candidate.bind((HOST, port))
-                _recent_ports.append(port)
-                return port
+        if port not in _recent_ports and is_free(port):
+            _recent_ports.append(port)
+            return port
     raise ServiceError(f"no free port between {PORTS.start} and {PORTS.stop}")
 
 
@@ -77,7 +85,8 @@ def as_user(name: str) -> list[str]:
 class Service:
     """One server. `start` it, or use it as a context manager.
 
-    Ports and folder stay the same from `start` to `close`, however often it restarts between.
+    The first `start` chooses other ports if another process has taken one. After that, ports and
+    folder stay the same until `close`, across restarts.
     """
 
     program: ClassVar[str]
@@ -89,6 +98,7 @@ class Service:
     def __init__(self, *, home: Home | None = None, place: Place | None = None) -> None:
         """In a home of its own, in one that is shared, or the handle of one started elsewhere."""
         self._own_home: Home | None = None
+        self._may_change_ports = place is None
         if place is None:
             if home is None:
                 find_program(self.program, self.program_folders)
@@ -168,6 +178,39 @@ class Service:
 
     def start(self: S) -> S:
         """Start it and wait until it answers. Raises `ServiceError` when it does not."""
+        if self._may_change_ports:
+            self._start_on_free_ports()
+            self._may_change_ports = False
+        else:
+            self._start()
+        return self
+
+    def _start_on_free_ports(self) -> None:
+        """A port is not reserved until the server binds it, so another process can take it."""
+        existing = set(self.folder.iterdir())
+        for _ in range(PORT_ATTEMPTS):
+            # Also checked first: the port's new owner could answer in this server's place.
+            if self._has_free_ports():
+                try:
+                    self._start()
+                except ServiceError:
+                    if self._has_free_ports():
+                        raise
+                else:
+                    return
+            for path in set(self.folder.iterdir()) - existing:
+                if path.is_dir():
+                    shutil.rmtree(path)
+                else:
+                    path.unlink()
+            self._is_prepared = False
+            self.place = Place(self.folder, {name: free_port() for name in self.port_names})
+        raise ServiceError(f"{type(self).__name__} lost its port {PORT_ATTEMPTS} times")
+
+    def _has_free_ports(self) -> bool:
+        return all(map(is_free, self.place.ports.values()))
+
+    def _start(self) -> None:
         try:
             if not self._is_prepared:
                 self.prepare()
@@ -177,7 +220,6 @@ class Service:
         except BaseException:
             self.kill()
             raise
-        return self
 
     def stop(self) -> None:
         """Stop it in an orderly way; its folder stays, and `start` starts it again."""

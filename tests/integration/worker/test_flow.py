@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
 from pathlib import Path
+from queue import SimpleQueue
 from typing import Any
 
 import pytest
 from tests.waiting import PATIENCE
 
 from taskmq import App, Config, JobState, QueueConfig, Rate, current_task
+from taskmq.testing import FakeClock, worker_for
 from taskmq.testing.faults import FailBefore, FaultPlan, FaultyTransport
 
 RunWorker = Callable[..., Any]
@@ -36,19 +37,20 @@ def test_a_normal_job_overtakes_rate_limited_ones(url: str, run_worker: RunWorke
     app.close()
 
 
-def test_a_rate_is_kept(url: str, run_worker: RunWorker) -> None:
-    app = App(Config(transport=url, concurrency=2))
+def test_a_rate_is_kept_and_used(url: str) -> None:
+    """After a burst of two, a job starts every 50 ms. An idle hour does not enlarge the burst."""
+    clock = FakeClock()
+    app = App(Config(transport=url, concurrency=2), clock=clock)
     starts: list[float] = []
-    tick = app.task(name="tick", rate_limit="20/s")(lambda: starts.append(time.time()))
-    run_worker(app)
-    began = time.time()
-    jobs = [tick.delay() for _ in range(12)]
-    for job in jobs:
-        job.wait(PATIENCE)
-    # Two may come at once: a burst is what comes in a tenth of a second.
-    assert len(starts) == 12
-    for number, start in enumerate(sorted(starts), 1):
-        assert start - began >= (number - 2) / 20 - 0.001
+    tick = app.task(name="tick", rate_limit="20/s")(lambda: starts.append(clock.now()))
+    with worker_for(app, pool="threads") as worker:
+        for _ in range(2):
+            began = clock.now()
+            tick.submit_many([()] * 12)
+            worker.advance(3600)
+            expected = [0, *(number / 20 for number in range(11))]
+            assert [start - began for start in starts] == pytest.approx(expected, abs=0.002)
+            starts.clear()
     app.close()
 
 
@@ -110,27 +112,27 @@ def test_a_store_that_does_not_answer_costs_no_quota(run_worker: RunWorker) -> N
 # -- rates that each worker keeps by itself ------------------------------------------------------
 
 
-def test_a_worker_keeps_its_own_rate_and_uses_it(url: str, run_worker: RunWorker) -> None:
-    """Each of two starts 20 a second, neither delivery nor slot is spent on those that wait."""
-    app = App(Config(transport=url, concurrency=2))
-    starts: dict[str, list[float]] = {"one": [], "two": []}
+def test_each_worker_keeps_its_own_rate_and_uses_it(url: str, run_worker: RunWorker) -> None:
+    """Each of two workers starts exactly one job in each interval. Waiting costs no delivery."""
+    clock, interval = FakeClock(), 1 / 16  # exact in binary
+    app = App(Config(transport=url, concurrency=2), clock=clock)
+    starts: SimpleQueue[tuple[str, float]] = SimpleQueue()
 
-    @app.task(name="tick", rate_limit=Rate(20, burst=1), rate_scope="worker")
+    @app.task(name="tick", rate_limit=Rate(16, burst=1), rate_scope="worker")
     def tick() -> None:
-        starts[current_task().worker].append(time.monotonic())
+        starts.put((current_task().worker, clock.now()))
 
-    jobs, began = tick.submit_many([()] * 30), time.monotonic()
-    for name in starts:
-        run_worker(app, name=name)
+    jobs = []
+    for name in ("one", "two"):
+        jobs += tick.submit_many([()] * 15, queue=name)
+        run_worker(app, name=name, queues=[name])
+    for _ in range(15):
+        pair = sorted(starts.get(timeout=PATIENCE) for _ in range(2))
+        assert pair == [("one", clock.now()), ("two", clock.now())]
+        clock.advance(interval)
     for job in jobs:
         assert job.wait(PATIENCE) is JobState.SUCCEEDED
         assert (job.info["deliveries"], job.info["attempt"]) == (1, 1)
-    for mine in starts.values():
-        for number, start in enumerate(sorted(mine)):
-            assert start - began >= number / 20 - 0.001
-    every = sorted(starts["one"] + starts["two"])
-    assert len(every) == 30
-    assert every[-1] - every[0] < 5.0
     app.close()
 
 
