@@ -41,7 +41,7 @@ demo-web: env ## serve the dashboard of a sample app with live traffic
 	@$(BIN)/taskmq web --demo
 
 check: lint contracts typecheck ## the quick loop: lint, types and the unit tests that need no server
-	$(call step,unit tests,$(BIN)/pytest -q -n auto -m "not slow and not extended and not integration" tests/unit $(ARGS),a test failed (see above))
+	$(call step,unit tests,$(BIN)/pytest -q -n auto -m "unit and not slow and not extended" tests/engine $(ARGS),a test failed (see above))
 
 docs: env ## build the manual into build/site
 	@$(BIN)/pip install --quiet --disable-pip-version-check --requirement requirements-docs.txt

@@ -32,14 +32,13 @@ pytest_plugins = ["tests.servers"]
 HERE = Path(__file__).parent
 MARKERS_BY_FOLDER = {
     "conformance": "integration",
+    "engine": "integration",
     "faults": "faults",
-    "integration": "integration",
     "inventory": "integration",
     "migrate": "integration",
     "property": "unit",
-    "unit": "unit",
-    "web": "integration",
 }
+"""The marker of a folder's tests, except those that are marked ``unit`` in their module."""
 LONG = ("test_promises.py", "test_simulation.py")
 """Modules of long tests that share nothing with each other."""
 MISSING_SERVER = "missing server: "
@@ -48,7 +47,7 @@ MISSING_SERVER = "missing server: "
 UNTRACED = ("compat", "differential", "install", "inventory", "migrate", "shim", "typing")
 # The folders whose processes are traced as well: what they run is seen nowhere else. The simulation
 # is seen in one that a property test starts.
-TRACED_PROCESSES = ("integration", "property", "unit")
+TRACED_PROCESSES = ("bench", "docs", "engine", "property")
 COVERAGE_OF_PROCESSES = ("COVERAGE_PROCESS_START", "COVERAGE_PROCESS_CONFIG")
 
 
@@ -74,15 +73,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     processes = getattr(config, "workerinput", {}).get("workercount", 1)
     if processes > 1:
         items[:] = dealt(items, processes, long_ones)
-    for item in items:
-        folder = folder_of(item)
-        if (marker := MARKERS_BY_FOLDER.get(folder)) is not None:
-            item.add_marker(marker)
-        if folder in UNTRACED:
-            item.add_marker("no_cover")
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
+    folder = folder_of(item)
+    if folder in MARKERS_BY_FOLDER and not item.get_closest_marker("unit"):
+        item.add_marker(MARKERS_BY_FOLDER[folder])
+    if folder in UNTRACED:
+        item.add_marker("no_cover")
     if item.nodeid in extended() or item.nodeid.partition("[")[0] in extended():
         item.add_marker("extended")
 

@@ -23,9 +23,9 @@ def test_it(process, request):
 """
 BY_FOLDER = {
     "conformance": (False, False, False),
-    "integration": (True, True, False),
+    "docs": (True, True, False),
+    "engine": (True, True, False),
     "shim": (False, False, True),
-    "unit": (True, True, False),
 }
 
 

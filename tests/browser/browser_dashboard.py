@@ -16,7 +16,7 @@ from playwright.sync_api import expect, sync_playwright
 from starlette.applications import Starlette
 from starlette.routing import Mount
 from tests import services
-from tests.web.shop import MARKUP, make_shop
+from tests.engine.web.shop import MARKUP, make_shop
 
 from taskmq import JobState
 from taskmq.records import WorkerRecord

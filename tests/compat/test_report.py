@@ -66,8 +66,8 @@ def test_what_only_the_real_celery_has_run_is_told(
     monkeypatch.setattr(baselines, "BASELINES", tmp_path)
     results = {"t/a.py::one": Result(PASSED), "t/a.py::two": Result(FAILED)}
     baselines.keep(Run("integration", "celery", "1.0", "", "redis+redis", results=results))
-    told = "| integration (redis+redis) | not run yet / 1 / 2 |"
-    assert told in report.readme_table([record], CATALOG)
+    told = "| integration (redis+redis) | | | | | | | not run yet / 1 / 2 |"
+    assert told in report.page([record], CATALOG)
 
 
 def test_every_red_number_leads_to_its_reason(record: Record) -> None:

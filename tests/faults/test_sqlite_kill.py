@@ -17,7 +17,7 @@ from taskmq.states import JobState
 from taskmq.transport import Ack, Reservation
 from taskmq.transports.sqlite import SqliteTransport, from_url
 
-CHILD = Path(__file__).parents[1] / "integration" / "sqlite_child.py"
+CHILD = Path(__file__).parents[1] / "engine/transports/sqlite/sqlite_child.py"
 ROUNDS, PROCESSES = 10, 2
 WANTED = Reservation(queues={"q": 1}, worker="last", lease=60.0, limit=1000)
 

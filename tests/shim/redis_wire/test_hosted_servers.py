@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 from tests import services
-from tests.integration.redis_tools import job, open_store, wanted
+from tests.engine.transports.redis.redis_tools import job, open_store, wanted
 from tests.services.redis_like import RedisLike
 from tests.shim.redis_wire.conftest import Site
 from tests.waiting import PATIENCE

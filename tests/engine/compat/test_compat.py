@@ -1,0 +1,52 @@
+"""Celery's view of a native job."""
+
+from unittest import mock
+
+import pytest
+
+from taskmq import App, Config, ResultTimeout, Retry, compat, current_task
+from taskmq.compat.exceptions import rebuild
+from taskmq.records import Failure
+
+pytestmark = pytest.mark.unit
+
+
+@pytest.mark.parametrize(("track", "first"), [(False, "PENDING"), (True, "STARTED")])
+def test_the_states_of_a_running_job(track, first):
+    app, seen = App(Config(eager=True)), []
+
+    @app.task(retry=Retry(max_attempts=2))
+    def work():
+        ctx = current_task()
+        view = compat.celery_result(app.result(ctx.id), track_started=track)
+        seen.append(view.state)
+        ctx.progress("HALF", {"attempt": ctx.attempt})
+        seen.append((view.state, view.info))
+        raise ValueError("v")
+
+    view = compat.celery_result(work.delay())
+    again = "STARTED" if track else "RETRY"
+    assert seen == [first, ("HALF", {"attempt": 1}), again, ("HALF", {"attempt": 2})]
+    assert (view.state, repr(view.result)) == ("FAILURE", "ValueError('v')")
+    assert "ValueError: v" in view.traceback
+
+
+def test_unknown_expired_and_unstored_results():
+    app = App(Config(eager=True))
+    work = app.task(name="work", store_result=False)(lambda: 1)
+    assert compat.celery_result(work.delay()).get() is None
+    assert compat.celery_result(work.submit(expires=-1)).state == "REVOKED"
+    with pytest.raises(ResultTimeout):
+        compat.celery_result(app.result("unknown")).get(timeout=0.001)
+
+
+def test_a_mock_is_not_wrapped():
+    handle = mock.Mock()
+    assert compat.celery_result(handle) is handle
+
+
+@pytest.mark.parametrize("name", ["nowhere.Missing", "builtins.print", "builtins.SystemExit"])
+def test_only_imported_exception_classes_are_called(name):
+    error = rebuild(Failure(type=name, message="text", traceback="", args=("<object>",)))
+    assert (type(error).__bases__, type(error).__name__) == ((Exception,), name.split(".")[1])
+    assert str(error) == "text"

@@ -1,0 +1,189 @@
+"""Parts of the processes pool that need no process."""
+
+import os
+import random
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from taskmq import App, Config, ConfigError
+from taskmq.codec import Payload
+from taskmq.envelope import Envelope, Sealed, limits_of, seal
+from taskmq.events import JobStarted
+from taskmq.pools.processes import wire
+from taskmq.pools.processes.channel import Channel
+from taskmq.pools.processes.child_settings import spec_of
+from taskmq.pools.processes.child_state import is_at_most_once
+from taskmq.pools.processes.forkserver_client import describe_exit
+from taskmq.pools.processes.prefetch import MAX_AHEAD, RuntimeAverage
+from taskmq.pools.processes.respawn_backoff import RespawnBackoff
+from taskmq.records import Failure
+from taskmq.transport import (
+    Ack,
+    DeadLetter,
+    Defer,
+    Delivery,
+    Expire,
+    Nack,
+    Release,
+    RetryLater,
+    Revoke,
+    Settlement,
+)
+
+pytestmark = pytest.mark.unit
+
+DELIVERY = Delivery(
+    job_id="0",
+    queue="default",
+    priority=0,
+    envelope=b"{}",
+    token=1,
+    attempt=1,
+    deliveries=1,
+    reclaims=0,
+    yields=0,
+    lease_until=0.0,
+    inputs={"1": Payload("json", b"2")},
+)
+FAILURE = Failure(type="builtins.ValueError", message="no", args=("'no'",))
+
+app_of_this_module = App(Config())
+
+
+def sealed(**fields: Any) -> Sealed:
+    return seal(Envelope(v=1, id="0", task="t", queue="q", **fields), 1_000_000)
+
+
+@pytest.mark.parametrize(
+    "settlement",
+    [
+        Ack(DELIVERY),
+        Ack(DELIVERY, Payload("own", b"\x00\xff")),
+        RetryLater(DELIVERY, 1.5, FAILURE),
+        RetryLater(DELIVERY, 1.5, FAILURE, sealed(args=msgspec.Raw(b"[1]"))),
+        Nack(DELIVERY, 2.0, "why"),
+        DeadLetter(DELIVERY, "error", FAILURE),
+        Defer(DELIVERY, 3.0, "unknown_task", 60.0),
+        Release(DELIVERY),
+        Expire(DELIVERY),
+        Revoke(DELIVERY),
+    ],
+    ids=lambda settlement: type(settlement).__name__,
+)
+def test_every_settlement_crosses_the_pipe(settlement: Settlement) -> None:
+    report = wire.Ended(7, wire.verdict_of(settlement), 0.25)
+    (frame,) = wire.Frames().feed(bytes(wire.encode([report])))
+    (read,) = wire.decode_reports(frame)
+    assert isinstance(read, wire.Ended)
+    assert (read.seq, read.runtime) == (7, 0.25)
+    assert wire.settlement_of(read.verdict, DELIVERY) == settlement
+
+
+def test_deliveries_and_events_cross_the_pipe() -> None:
+    (frame,) = wire.Frames().feed(bytes(wire.encode([wire.Work(1, DELIVERY)])))
+    assert wire.decode_works(frame) == [wire.Work(1, DELIVERY)]
+    event = JobStarted(at=1.0, job_id="0", task="t", queue="q", worker="w", attempt=1)
+    (frame,) = wire.Frames().feed(bytes(wire.encode([wire.EventBatch([event])])))
+    assert wire.decode_reports(frame) == [wire.EventBatch([event])]
+
+
+def test_frames_come_whole_however_the_bytes_are_cut() -> None:
+    draw = random.Random(1)
+    sent = [[wire.Exiting("x" * draw.randrange(300))] for _ in range(200)]
+    stream = b"".join(bytes(wire.encode(reports)) for reports in sent)
+    frames, reader = [], wire.Frames()
+    while stream:
+        cut = draw.randrange(1, 700)
+        frames += reader.feed(stream[:cut])
+        stream = stream[cut:]
+    assert [wire.decode_reports(frame) for frame in frames] == sent
+
+
+def test_a_token_is_taken_once() -> None:
+    channel = Channel()
+    channel.send([wire.Work(number, DELIVERY) for number in range(1, 6)])
+    assert channel.unstarted() == 5
+    assert os.read(channel.child_fds.tokens, 4) == (1).to_bytes(4, "little")
+    assert channel.take_back() == [2, 3, 4, 5]
+    assert channel.take_back() == []
+    assert channel.unstarted() == 0
+    channel.close()
+
+
+def test_what_was_taken_back_is_not_sent_if_that_can_be_helped() -> None:
+    channel = Channel()
+    large = msgspec.structs.replace(DELIVERY, envelope=b"x" * 1_000_000)
+    channel.send([wire.Work(1, large)])
+    channel.send([wire.Work(2, large)])
+    assert not channel.flush()
+    assert channel.take_back() == [1, 2]
+    assert len(channel._outgoing) == 1, "the frame that has begun has to be ended"
+    channel.close()
+
+
+def test_a_hard_limit_is_found_in_the_envelope_and_not_in_the_arguments() -> None:
+    assert limits_of(sealed(hard_timeout=2.5).data)[1][1] == 2.5
+    assert limits_of(sealed().data)[1][1] is None
+    assert limits_of(sealed(args=msgspec.Raw(b'[{"hard_timeout":1}]')).data)[1][1] is None
+    assert limits_of(b'no envelope "hard_timeout"')[1][1] is None
+
+
+def test_only_a_job_that_may_run_once_is_given_up() -> None:
+    assert is_at_most_once(sealed(ack="on_receipt").data)
+    assert not is_at_most_once(sealed().data)
+    assert not is_at_most_once(b"no envelope")
+
+
+def test_short_jobs_are_sent_ahead_and_long_ones_are_not() -> None:
+    measure = RuntimeAverage()
+    assert measure.ahead() == 0
+    measure.add(0.00001)
+    assert measure.ahead() == MAX_AHEAD
+    measure.add(10.0)
+    assert measure.ahead() < MAX_AHEAD
+    for _ in range(100):
+        measure.add(10.0)
+    assert measure.ahead() == 0
+
+
+def test_children_that_die_at_once_are_made_more_and_more_slowly() -> None:
+    backoff = RespawnBackoff(lambda: 100.0)
+    assert [backoff.failed(lived=False) for _ in range(4)] == [0.0, 0.1, 0.2, 0.4]
+    assert backoff.until == 100.4
+    for _ in range(10):
+        wait = backoff.failed(lived=False)
+    assert wait == 5.0
+    assert backoff.failed(lived=True) == 0.0
+    backoff.reset()
+    assert backoff.failed(lived=False) == 0.0
+
+
+def test_how_a_process_ended_in_words() -> None:
+    assert describe_exit(9) == "was killed by signal 9 (SIGKILL)"
+    assert describe_exit(3 << 8) == "ended with exit code 3"
+    assert describe_exit(-1) == "could not be started"
+
+
+def test_the_app_is_found_where_a_module_has_it() -> None:
+    assert spec_of(app_of_this_module).endswith(":app_of_this_module")
+    with pytest.raises(ConfigError, match="assign it to a variable"):
+        spec_of(App(Config()))
+
+
+def test_the_app_of_a_program_that_imports_multiprocessing_is_found(tmp_path: Path) -> None:
+    """There the program is listed twice: as __main__ and as __mp_main__."""
+    program = tmp_path / "shop.py"
+    program.write_text(
+        "import multiprocessing\n"
+        "from taskmq import App, Config\n"
+        "from taskmq.pools.processes.child_settings import spec_of\n"
+        "app = App(Config())\n"
+        "print(spec_of(app))\n"
+    )
+    answer = subprocess.run([sys.executable, program], capture_output=True, text=True, check=False)
+    assert answer.stdout == "shop:app\n", answer.stderr

@@ -1,0 +1,62 @@
+"""Chains, groups and chords made from lists."""
+
+import uuid
+
+import pytest
+
+from taskmq import App, Config, ConfigError, RemoteError, current_task
+from taskmq.workflow import chain, chord, group
+
+pytestmark = pytest.mark.unit
+
+app = App(Config(eager=True, id_format="uuid"))
+add = app.task(name="add")(lambda x, y: x + y)
+fail = app.task(name="fail")(lambda: 1 / 0)
+fan_out = app.task(name="fan_out")(
+    lambda numbers: current_task().replace(group(add.call(n, n) for n in numbers))
+)
+
+
+@pytest.mark.parametrize(
+    ("work", "expected"),
+    [
+        (group([]), []),
+        (group([add.call(1, 1)]), [2]),
+        (group(add.partial(n, n) for n in range(3)), [0, 2, 4]),
+        (group(add.call(1, 1), group(add.call(2, 2), add.call(3, 3))), [2, 4, 6]),
+        (group(chain(add.call(1, 1), add.partial(1)), add.call(0, 0)), [3, 0]),
+        (chain(add.partial(1, 2), add.partial(4)), 7),
+        (chain([add.call(1, 2), add.call(5, 5)]), 10),
+        (chain(add.call(1, 1), group(add.partial(n) for n in (1, 2))), [3, 4]),
+        (chain(add.call(1, 1), group([])), []),
+        (chord([add.call(1, 1), add.call(1, 2)], add.partial([9])), [2, 3, 9]),
+        (chord([], add.partial([9])), [9]),
+        (fan_out.call([1]), [2]),
+        (fan_out.call([]), []),
+    ],
+)
+def test_results(work, expected):
+    assert [work.submit().get(), work.submit().get()] == [expected, expected]
+
+
+def test_a_group_with_a_failed_member():
+    result = group(add.call(1, 1), fail.call()).submit()
+    assert (result.ready(), result.successful(), result.failed()) == (True, False, True)
+    assert (result.completed_count(), len(result)) == (1, 2)
+    assert {uuid.UUID(each.id).version for each in (result, *result)} == {7}
+    value, error = result.get(propagate=False)
+    assert (value, error.type) == (2, "builtins.ZeroDivisionError")
+    with pytest.raises(RemoteError):
+        result.get()
+
+
+def test_a_chain_fails_with_its_first_step():
+    result = chain(fail.call(), add.partial(1)).submit()
+    assert (result.ready(), result.failed(), str(result)) == (True, True, result.id)
+
+
+def test_mistakes_are_refused_before_anything_is_stored():
+    with pytest.raises(ConfigError, match="a step must be"):
+        group([add])
+    with pytest.raises(TypeError, match="missing a required argument"):
+        chain(add.partial(1)).submit()
