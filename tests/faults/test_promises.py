@@ -180,7 +180,7 @@ def test_a_worker_is_gone_when_the_grace_is_over_and_long_jobs_run_elsewhere_at_
     assert len(fleet.pids("short", "started")) == 1
     assert long.get(PATIENCE) != here
     assert (long.info["deliveries"], long.info["reclaims"]) == (1, 0)
-    assert "1 interrupted, to run again" in first.err or "gave 1 running job back" in first.err
+    assert "1 interrupted, to run again" in first.err or "released 1 running job" in first.err
     measured(grace=GRACE, gone_after=gone_at - stopped_at, started_again_after=started_again)
     assert gone_at - stopped_at <= GRACE + SLACK
     assert started_again < 1.0 + SLACK

@@ -161,8 +161,8 @@ class App(QueueOperations, PoolSettings):
         vars(self).pop("outbox", None)
         eager = None
         if config.eager:
-            self.clock = leaping = SkippingClock(self.clock)
-            eager = EagerRunner(self, leaping)
+            self.clock = skipping_clock = SkippingClock(self.clock)
+            eager = EagerRunner(self, skipping_clock)
         self._eager: EagerRunner | None = eager
         self.write_events(config.events)
 

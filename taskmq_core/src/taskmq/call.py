@@ -65,7 +65,7 @@ class Pattern(NamedTuple):
     policy: TaskPolicy
     options: Options
     envelope: Envelope
-    """Its fields `taskmq.envelope.OWN` are still to be set."""
+    """The fields in `taskmq.envelope.OWN` are not set yet."""
     capacity: Capacity | None
 
 

@@ -217,7 +217,7 @@ class CodecRegistry:
             ) from error
 
     def load_json(self, data: bytes) -> Any:
-        """The value of untagged JSON, which is what nearly every job has. Raises `DecodeError`."""
+        """Decode untagged JSON, the common case. Raises `DecodeError`."""
         try:
             return self._load(data)
         except Exception as error:
@@ -240,7 +240,7 @@ class CodecRegistry:
         except _NeedsTag:
             name, encoded = TAGGED, [self._tagged(self._escape(value)) for value in values]
         for value, data in zip(values, encoded, strict=True):
-            if b"null" in data:  # what msgspec writes for NaN: refuse rather than change a value
+            if b"null" in data:  # msgspec writes NaN as null: raise instead of changing a value
                 refuse_non_finite(value)
         return name, encoded
 
@@ -276,7 +276,7 @@ class CodecRegistry:
         return False
 
     def _escape(self, value: Any) -> Any:
-        """Tag own types; wrap dicts of the user that look like a tag."""
+        """Tag registered types, and wrap user dicts that look like a tag."""
         if type(value) in self._types:
             return self._tag(value)
         if isinstance(value, dict):
@@ -323,7 +323,7 @@ class _NeedsTag(Exception):
 
 
 def _dump(value: Any, default: Callable[[Any], Any]) -> bytes:
-    # ensure_ascii would let half a surrogate pair pass, which no reader of the envelope accepts
+    # ensure_ascii would let a lone surrogate through, which envelope readers reject
     text = json.dumps(
         value, default=default, separators=(",", ":"), allow_nan=False, ensure_ascii=False
     )

@@ -394,11 +394,11 @@ def _weights(name: str, value: object) -> None:
 def _autoscale(name: str, value: object) -> None:
     if not isinstance(value, tuple) or len(value) != 2:
         raise ConfigError(f"{name} must be (minimum, maximum) slots, got {value!r}")
-    least, most = value
-    count(f"{name}: minimum", least)
-    count(f"{name}: maximum", most)
-    if least > most:
-        raise ConfigError(f"{name}: minimum ({least}) must not exceed maximum ({most})")
+    minimum, maximum = value
+    count(f"{name}: minimum", minimum)
+    count(f"{name}: maximum", maximum)
+    if minimum > maximum:
+        raise ConfigError(f"{name}: minimum ({minimum}) must not exceed maximum ({maximum})")
 
 
 def _built_in_or_plugin(*choices: str) -> Check:

@@ -231,7 +231,7 @@ class TaskContext:
         else:
             expanded, to = work.expand(workflow)
             calls = list(expanded)
-        # Their ids say which node of the workflow they were added by.
+        # Their ids record which workflow node added them.
         ids = {
             str(call.id): child_id(self.id, str(call.id)) for call in calls if call.with_.id is None
         }
@@ -258,7 +258,7 @@ class TaskContext:
         return Extension(tuple(self._with_trace(call) for call in members), result)
 
     def _with_trace(self, call: Call[Any]) -> Call[Any]:
-        """With this job's trace, unless it has one of its own."""
+        """Add this job's trace to the call, unless the call has its own."""
         if call.with_.trace is not None or not self.trace:
             return call
         return call.options(trace=dict(self.trace))

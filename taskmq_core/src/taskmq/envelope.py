@@ -105,7 +105,7 @@ class Envelope(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc
 
 
 OWN = ("id", "args", "kwargs", "codec", "after", "feeds", "enqueued_at")
-"""The fields in which an envelope may differ from the pattern that it was made of."""
+"""The fields in which an envelope may differ from its pattern."""
 NOT_KEPT = msgspec.Raw(b"null")
 BYTES_PER_DEPENDENCY = 80
 """The size allowance per dependency, so that dependencies do not count towards the size limit."""
@@ -146,8 +146,8 @@ def seal(
 ) -> Sealed:
     """Encode an envelope. ``capacity`` and ``pattern`` as in `Sealed`.
 
-    Raises `MessageTooLarge` over ``limit`` bytes, dependencies aside, and `EncodeError` where
-    ``headers`` hold something that is no JSON, or a text is not Unicode.
+    Raises `MessageTooLarge` over ``limit`` bytes, dependencies aside, and `EncodeError` if
+    ``headers`` are not valid JSON or a string is not valid Unicode.
     """
     try:
         data = _encode(envelope)
@@ -166,7 +166,7 @@ def seal(
 def seal_alike(
     envelopes: Sequence[Envelope], limit: int, pattern: Envelope, capacity: Capacity | None
 ) -> list[Sealed]:
-    """`seal` for envelopes that were made of one pattern, by one call of the encoder."""
+    """`seal` envelopes that share a pattern, in one encoder call."""
     try:
         lines = _encode_lines(envelopes).split(b"\n")[:-1]
         if pattern.headers:
@@ -214,8 +214,8 @@ def fingerprint(envelope: Envelope) -> bytes:
 def load(data: bytes) -> Envelope:
     """Read an envelope; its arguments stay encoded.
 
-    Raises `UnsupportedVersion` for another protocol version and `MalformedEnvelope` for bytes
-    that are no envelope. Unknown fields are ignored: version 1 may gain fields.
+    Raises `UnsupportedVersion` for another protocol version and `MalformedEnvelope` for bytes that
+    are not an envelope. Unknown fields are ignored: version 1 may gain fields.
     """
     try:
         envelope = _decode(data)
@@ -271,7 +271,7 @@ def embed(data: bytes, *, is_json: bool) -> msgspec.Raw:
 
 
 def extract(field: msgspec.Raw, codec: str, *, is_json: bool) -> Payload:
-    """The inverse of `embed`. Raises `MalformedEnvelope` where the field is no base64."""
+    """The inverse of `embed`. Raises `MalformedEnvelope` if the field is not base64."""
     if is_json:
         return Payload(codec, bytes(field))
     try:

@@ -14,7 +14,7 @@
     │   │   └── PayloadLost         offloaded bytes that are missing or damaged
     │   ├── MalformedEnvelope       bytes that are not an envelope at all
     │   └── UnsupportedVersion      an envelope of a later protocol
-    ├── TransportError              the store said no
+    ├── TransportError              the store refused or failed an operation
     │   ├── TransportUnavailable    cannot be reached, or is locked; may be tried again
     │   │   └── PayloadUnavailable  the payload store cannot be reached
     │   ├── StoreFull               no space left; nothing was written
@@ -25,11 +25,11 @@
     │   ├── UnknownDependency       a job waits for one that is not stored
     │   ├── UnsupportedJob          a job needs a missing capability (also a ConfigError)
     │   └── IdempotencyConflict     same key, different payload
-    ├── Interrupted                 why an attempt ended before its task did
+    ├── Interrupted                 an attempt was ended from outside its task
     │   ├── SoftTimeLimit           raised in the task when its ``timeout`` is over, to clean up
     │   ├── HardTimeLimit           its process was killed when ``hard_timeout`` was over
     │   └── WorkerLost              its process died by itself
-    └── ResultError                 why a handle has no value to give
+    └── ResultError                 a job's result is not available
         ├── RemoteError             the task failed; carries the remote traceback
         ├── JobExpired              its ``expires`` passed before it started
         ├── JobRevoked              it was revoked

@@ -207,8 +207,8 @@ class Emitter:
         self.active = bool(self._sinks)
 
     def redirect(self, sink: EventSink | None) -> None:
-        """Drop every sink; ``sink``, if there is one, gets everything from now on. For a child
-        process, whose events belong to the sinks of its parent."""
+        """Replace all sinks with ``sink``, if any. Used in a child process, whose events go to its
+        parent's sinks."""
         self._sinks = [] if sink is None else [sink]
         self.active = bool(self._sinks)
 
@@ -217,5 +217,5 @@ class Emitter:
         for sink in self._sinks:
             try:
                 sink.handle(events)
-            except Exception:  # one bad sink must not cost the others
+            except Exception:  # a failing sink must not affect the others
                 logger.exception("event sink %r failed", sink)

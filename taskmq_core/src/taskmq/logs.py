@@ -94,11 +94,11 @@ class PrettyFormatter(logging.Formatter):
             fields.pop(name, None)
         if fields.get("attempt") == 1:
             del fields["attempt"]
-        who = fields.pop("task", None) or record.name.removeprefix("taskmq.")
+        subject = fields.pop("task", None) or record.name.removeprefix("taskmq.")
         at = datetime.datetime.fromtimestamp(record.created).strftime("%H:%M:%S.%f")[:-3]
         details = "".join(f"  {name}={value}" for name, value in fields.items())
         level = self._colorize(f"{record.levelname:<7}", COLORS.get(record.levelname, "0"))
-        text = f"{at} {level} {self._colorize(who, '1')}  {_indented(record.getMessage())}"
+        text = f"{at} {level} {self._colorize(subject, '1')}  {_indented(record.getMessage())}"
         text += self._colorize(details, "2")
         if record.exc_info:
             trace = self.formatException(record.exc_info)
@@ -165,4 +165,4 @@ def _as_json(line: dict[str, Any]) -> str:
     try:
         return msgspec.json.encode(line, enc_hook=repr).decode()
     except (TypeError, ValueError, RecursionError):
-        return json.dumps(line, default=repr, skipkeys=True)  # takes halves of surrogate pairs
+        return json.dumps(line, default=repr, skipkeys=True)  # accepts lone surrogates

@@ -168,8 +168,8 @@ class MiddlewareChain:
     # -- submitting --------------------------------------------------------------------------
 
     def before_submit(self, calls: Sequence[Call[Any]]) -> list[Call[Any]]:
-        """The calls to store. Follow it with `after_submit` or `on_submit_error`, unless it raises:
-        a middleware has refused a call then, and the others have been told."""
+        """Return the calls to store. Follow it with `after_submit` or `on_submit_error`, unless it
+        raises: a middleware has then refused a call, and the others have been notified."""
         accepted: list[Call[Any]] = []
         for call in calls:
             for position, each in enumerate(self._members):

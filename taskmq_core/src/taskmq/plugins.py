@@ -1,7 +1,7 @@
-"""Plugins: transports, codecs, event sinks and pools from outside, found when they are asked for.
+"""Plugins: third-party transports, codecs, event sinks and pools, loaded on demand.
 
-A package offers them by entry points, one group a kind; nothing of it is imported before its name
-is asked for, and nothing at all looks for plugins while only built-in names are used:
+A package declares them as entry points, with one group per kind. A plugin is imported when its
+name is first used, and entry points are not read while only built-in names are used:
 
 ===================== ======================= ====================================================
 group                 name                    value
@@ -46,7 +46,7 @@ API = 1
 """The version of the plugin interface: the protocols and this module. It increases with each
 breaking change."""
 PREFIX = "plugin:"
-"""Before the name of a pool or sink that is not built in, in a `taskmq.Config`."""
+"""The prefix of a plugin's pool or sink name in a `taskmq.Config`."""
 ENTRY_POINT_GROUP = "taskmq.transports"
 BUNDLES = "taskmq.plugins"
 GROUPS = {
@@ -80,7 +80,7 @@ class Plugins:
         """Names of the modules that were loaded, in order."""
         self._known: dict[tuple[str, str], Any] = {}
 
-    # -- what a plugin calls -------------------------------------------------------------------
+    # -- registration -------------------------------------------------------------------------
 
     def transport(
         self, scheme: str, from_url: Callable[..., Transport], *, override: bool = False
@@ -149,7 +149,8 @@ class Plugins:
         if not separator:
             shown = without_passwords(url)
             raise ConfigError(f"{shown!r} is not a transport URL; write e.g. sqlite:///jobs.db")
-        from_url = self._known.get(("transport", scheme))  # first: one may replace a built-in
+        # First, because a plugin may replace a built-in.
+        from_url = self._known.get(("transport", scheme))
         if from_url is None and (usual := normalized(url)).partition("://")[0] in BUILT_IN:
             url, scheme = usual, usual.partition("://")[0]
             from_url = self._known.get(("transport", scheme))
@@ -169,25 +170,25 @@ class Plugins:
     def make_codec(self, name: str) -> Codec | None:
         """The codec of that wire name, if a plugin offers one."""
         make = self._find("codec", name)
-        return None if make is None else cast("Codec", self._made("codec", name, make))
+        return None if make is None else cast("Codec", self._create("codec", name, make))
 
     def make_sink(self, name: str) -> EventSink:
         """A new sink; ``name`` may have the prefix. Raises `ConfigError`."""
         name = name.removeprefix(PREFIX)
-        return cast("EventSink", self._made("sink", name, self._need("sink", name)))
+        return cast("EventSink", self._create("sink", name, self._require("sink", name)))
 
     def pool_factory(self, name: str) -> Callable[..., Any]:
         """The factory of a pool; ``name`` may have the ``plugin:`` prefix. Raises `ConfigError`."""
-        return cast("Callable[..., Any]", self._need("pool", name.removeprefix(PREFIX)))
+        return cast("Callable[..., Any]", self._require("pool", name.removeprefix(PREFIX)))
 
     def make_payload_store(self, scheme: str, url: str) -> PayloadStore | None:
         """The payload store behind ``url``, if a plugin offers one for its scheme."""
         make = self._find("payload store", scheme)
         if make is None:
             return None
-        return cast("PayloadStore", self._made("payload store", scheme, lambda: make(url)))
+        return cast("PayloadStore", self._create("payload store", scheme, lambda: make(url)))
 
-    def _made(self, kind: str, name: str, make: Any) -> object:
+    def _create(self, kind: str, name: str, make: Any) -> object:
         try:
             return make()
         except ConfigError:
@@ -197,7 +198,7 @@ class Plugins:
                 f"the {kind} {name!r} cannot be created: {type(error).__name__}: {error}"
             ) from error
 
-    def _need(self, kind: str, name: str) -> Any:
+    def _require(self, kind: str, name: str) -> Any:
         found = self._find(kind, name)
         if found is None:
             known = sorted(self._names(kind))
@@ -206,7 +207,7 @@ class Plugins:
         return found
 
     def _find(self, kind: str, name: str) -> Any:
-        """What was registered, else what is installed under that name; ``None`` if nothing is."""
+        """The registered plugin with that name, else the installed one, else ``None``."""
         if (kind, name) not in self._known:
             self._discover(kind, name)
         return self._known.get((kind, name))
@@ -222,20 +223,20 @@ class Plugins:
                 return
 
     def _load_point(self, kind: str, point: EntryPoint) -> Any:
-        what = f"{point.name}://" if kind == "transport" else repr(point.name)
+        description = f"{point.name}://" if kind == "transport" else repr(point.name)
         try:
             value = point.load()
         except Exception as error:
             text = str(error) if isinstance(error, ImportError) else f"{type(error).__name__}: "
             text = text if isinstance(error, ImportError) else f"{text}{error}"
-            raise ConfigError(f"the {kind} for {what} cannot be loaded: {text}") from error
+            raise ConfigError(f"the {kind} for {description} cannot be loaded: {text}") from error
         module = sys.modules.get(point.value.partition(":")[0])
         _check_api(point.value, value if isinstance(value, ModuleType) else module)
         if kind == "transport":
             value = getattr(value, "from_url", None)
         if not callable(value):
             wanted = "a module with from_url(url, *, clock)" if kind == "transport" else "callable"
-            raise ConfigError(f"the {kind} for {what} ({point.value}) is not {wanted}")
+            raise ConfigError(f"the {kind} for {description} ({point.value}) is not {wanted}")
         return value
 
     def _names(self, kind: str) -> Iterable[str]:
@@ -283,8 +284,8 @@ def _failed(name: str, error: Exception) -> ConfigError:
 def _check_api(name: str, module: object) -> None:
     wanted = getattr(module, "TASKMQ_PLUGIN_API", API)
     if wanted != API:
-        who = "taskmq" if isinstance(wanted, int) and wanted > API else "the plugin"
+        outdated = "taskmq" if isinstance(wanted, int) and wanted > API else "the plugin"
         raise ConfigError(
             f"plugin {name!r} is written for plugin API {wanted}, and this taskmq has {API}: "
-            f"install a newer version of {who}"
+            f"install a newer version of {outdated}"
         )

@@ -235,7 +235,8 @@ class _Wait:
         return record if record.state in TERMINAL else self._listen()
 
     def _is_new(self) -> bool:
-        """Whether the job is too new for a read before listening to be worthwhile."""
+        """Whether the job was submitted so recently that reading it before listening is
+        pointless."""
         try:
             age = self._result.app.clock.now() - timestamp_of(self._result.id)
         except ValueError:  # not a ULID
@@ -304,9 +305,9 @@ def _skipped(app: App, record: JobRecord) -> JobSkipped:
         return JobSkipped(f"job {record.id} was skipped: a job it depends on did not succeed")
     known = _error_of(culprit)
     why = f"{known.type}: {known.message}" if isinstance(known, RemoteError) else ""
-    what = f"job {culprit.id} ({culprit.task}) {_ENDED[culprit.state]}"
+    cause = f"job {culprit.id} ({culprit.task}) {_ENDED[culprit.state]}"
     error = JobSkipped(
-        f"job {record.id} was skipped, because {what}" + (f": {why}" if why else ""),
+        f"job {record.id} was skipped, because {cause}" + (f": {why}" if why else ""),
         culprit=culprit.id,
     )
     error.__cause__ = known

@@ -30,7 +30,7 @@ class JobState(str, Enum):
 
 
 class Event(str, Enum):
-    """What can happen to a stored job."""
+    """An event that changes the state of a stored job."""
 
     RESERVE = "reserve"
     ACK = "ack"
@@ -44,8 +44,8 @@ class Event(str, Enum):
     REVOKE = "revoke"
     DEPENDENCIES_MET = "dependencies_met"
     DEPENDENCY_FAILED = "dependency_failed"
-    DELEGATE = "delegate"  # other jobs, stored in this step, are to give its result
-    FORWARD = "forward"  # they have given it
+    DELEGATE = "delegate"  # replaced by other jobs, stored in the same step
+    FORWARD = "forward"  # the replacing jobs have produced its result
     REPLAY = "replay"  # taken out of the dead letters
     DEPENDENCY_REPLAYED = "dependency_replayed"
 

@@ -131,7 +131,7 @@ class Task(Generic[P, R]):
         self.policy = TaskPolicy(**{name: getattr(self, name) for name in POLICY})
         self._app: App | None = None
 
-    # -- what a subclass writes ------------------------------------------------------------
+    # -- methods to override ------------------------------------------------------------------
 
     def run(self, *args: P.args, **kwargs: P.kwargs) -> R:
         """The task's body."""
@@ -284,14 +284,14 @@ class Task(Generic[P, R]):
         >>> send.submit_many([("a@b.com",), ("c@d.com",)], queue="email")
         """
         shared = Options.of(options) if options else NO_OPTIONS
-        least, most = self._arity or (1, 0)
+        minimum, maximum = self._arity or (1, 0)
         made = []
         for given in calls:
             if isinstance(given, Call):
                 made.append(given)
                 continue
             args = tuple(given)
-            if not least <= len(args) <= most:
+            if not minimum <= len(args) <= maximum:
                 self.check(args, {})
             made.append(Call(self, args, {}, shared))
         return self.app.submit_many(made, connection=connection)
@@ -332,7 +332,7 @@ class Task(Generic[P, R]):
             self.injection = injection
         for name in FROM_SIGNATURE:
             vars(self).pop(name, None)
-        _ = self.flow  # which raises if it does not fit the signature
+        _ = self.flow  # raises if the rules do not fit the signature
 
     def unbind(self) -> None:
         """Let another app register the task."""
@@ -417,17 +417,17 @@ class Task(Generic[P, R]):
 
     @cached_property
     def _arity(self) -> tuple[int, int] | None:
-        """(least, most) positional arguments of a call without keywords, if that decides it."""
-        least = most = 0
+        """The (minimum, maximum) positional arguments, if the count alone validates a call."""
+        minimum = maximum = 0
         for parameter in self.signature.parameters.values():
             if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD):
-                most += 1
-                least += parameter.default is parameter.empty
+                maximum += 1
+                minimum += parameter.default is parameter.empty
             elif parameter.kind is parameter.VAR_POSITIONAL:
-                most = sys.maxsize
+                maximum = sys.maxsize
             elif parameter.kind is parameter.KEYWORD_ONLY and parameter.default is parameter.empty:
                 return None
-        return least, most
+        return minimum, maximum
 
     def check(self, args: Sequence[Any], kwargs: dict[str, Any]) -> None:
         """Raises ``TypeError`` if the body cannot be called like this."""
@@ -472,7 +472,7 @@ class FunctionTask(Task[P, R]):
         # Shadow the cached properties: for a function they are known now.
         self.body = self.function = partial(function, self) if bind else function
         if type(self).run not in (FunctionTask.run, CoroutineTask.run):
-            self.body = self.run  # that of a base class, which is around the function
+            self.body = self.run  # a base class's run() wraps the function
         if bind and not list(signature_of(function).parameters):
             raise ConfigError(f"task {self.name!r}: bind=True needs a first parameter (self)")
 

@@ -419,7 +419,7 @@ def test_dlq_replay_all_that_match(run: Run) -> None:
         (["replay"], "name the dead letters to replay, or pass --all"),
         (["replay", "J1", "--all"], "name the dead letters to replay, or pass --all"),
         (["replay", "--all", "--args", "[1]"], "change one dead letter: name it"),
-        (["replay", "J1", "J2", "--args", "[1]"], "change one dead letter: name only that"),
+        (["replay", "J1", "J2", "--args", "[1]"], "change one dead letter: name only one"),
         (["replay", "J1", "--task", "t"], "--task requires --all"),
         (["replay", "J1", "--args", "{}"], "--args must look like"),
         (["purge"], "no dead letters selected: pass --queue, --task or --all"),
@@ -524,7 +524,7 @@ def test_a_paused_queue_is_told_everywhere(run: Run) -> None:
     findings = run("inspect", job_id, "--json").json["findings"]
     assert findings[0]["code"] == "paused"
     assert f"was paused by {paused['by']}" in run("pause", "email").out
-    assert run("resume", "email").out == "queue 'email' goes on\n"
+    assert run("resume", "email").out == "queue 'email' is resumed\n"
     assert "Paused" not in run("status").out
 
 
@@ -536,7 +536,7 @@ def test_pausing_a_queue_that_nothing_names_says_so(run: Run) -> None:
     )
     ran = run("resume", "email")
     assert (ran.code, ran.out) == (1, "")
-    assert "queue 'email' is not paused (paused are: emial)" in ran.err
+    assert "queue 'email' is not paused (paused queues: emial)" in ran.err
 
 
 def test_revoke_by_id(run: Run) -> None:

@@ -175,7 +175,7 @@ def test_a_second_signal_gives_back_what_runs_and_says_so(project: Project) -> N
     _, err = worker.communicate(timeout=PATIENCE)
     assert worker.returncode == 130
     assert "1 left running, to run again" in err
-    assert "gave 1 running job back, to run again" in err
+    assert "released 1 running job, to run again" in err
     assert "Traceback" not in err
 
 

@@ -195,7 +195,7 @@ def test_pause_tells_who_was_first(run: Run) -> None:
     run("schedule", "add", "x", "tasks.send", "--every", "60")
     assert run("schedule", "pause", "nightly", "x").out.count("is paused") == 2
     assert f"was paused by {whoami()} " in run("schedule", "pause", "x").out
-    assert run("schedule", "resume", "nightly", "x").out.count("goes on") == 2
+    assert run("schedule", "resume", "nightly", "x").out.count("is resumed") == 2
 
 
 def test_next_of_an_expression_needs_no_store(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -247,7 +247,7 @@ def test_pause_and_resume(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["status", "--json"]) == 0
     (pause,) = json.loads(capsys.readouterr().out)["paused_workflows"]
     assert (pause["workflow"], pause["reason"]) == (flow.id, "wrong prices")
-    assert run("resume", flow.id).out == f"workflow {flow.id} goes on\n"
+    assert run("resume", flow.id).out == f"workflow {flow.id} is resumed\n"
     work()
     assert flow.status().state.value == "SUCCEEDED"
     for command, message in (("resume", "is not paused"), ("pause", "has ended")):

@@ -52,11 +52,12 @@ def paused_workflows(store: Transport) -> list[PausedWorkflow]:
 def revoke_where(
     store: JobStore, wanted: JobFilter, *, terminate: bool = False, by: str = ""
 ) -> int:
-    """Revoke every unfinished job that matches, in batches; how many were (see `JobStore.revoke`).
+    """Revoke every unfinished job that matches, in batches. Return the count (see
+    `JobStore.revoke`).
 
-    ``wanted`` says ``task``, ``queue``, ``key`` or ``workflow``, or several of them: all have to
-    match. Raises `ConfigError` if it says none: that would be everything. Each batch is atomic, the
-    whole is not; jobs that are submitted meanwhile may or may not be among them.
+    ``wanted`` must set at least one of ``task``, ``queue``, ``key`` and ``workflow``, or
+    `ConfigError` is raised; a job must match all that are set. Each batch is atomic, but the whole
+    call is not: jobs submitted meanwhile may or may not be revoked.
     """
     if all(getattr(wanted, name) is None for name in SELECTION):
         raise ConfigError(f"no jobs selected: pass at least one of {', '.join(SELECTION)}")

@@ -106,13 +106,13 @@ class DeadLetterBox:
             raise UnknownJob(f"no dead letter {job_id}")
 
     def replay_all(self, *, queue: str | None = None, task: str | None = None) -> int:
-        """Queue every dead letter again, as `replay` does; how many there were."""
+        """Queue every dead letter again, as `replay` does. Return the count."""
         return self.replay_letters(list(self.list(queue=queue, task=task)))
 
     def replay_letters(self, letters: Sequence[JobRecord]) -> int:
         """Queue these dead letters again, unchanged. Return how many were still dead letters.
 
-        Those whose arguments were not kept stay, with a warning.
+        Dead letters without stored arguments are left in place, with a warning.
         """
         whole = [letter for letter in letters if not _lacks_arguments(letter)]
         if skipped := len(letters) - len(whole):
@@ -170,7 +170,7 @@ class DeadLetterBox:
 
 @dataclass(frozen=True)
 class _Edit:
-    """What a replay changes; ``None`` leaves it."""
+    """The changes that a replay makes; ``None`` keeps the stored value."""
 
     args: Sequence[Any] | None = None
     kwargs: Mapping[str, Any] | None = None

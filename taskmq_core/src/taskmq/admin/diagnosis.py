@@ -103,8 +103,8 @@ def _workflow_paused(pause: PausedWorkflow, now: float) -> Finding:
     text = (
         f"its workflow was paused by {pause.by} {format_duration(now - pause.paused_at)} ago{why}"
     )
-    go_on = f"to resume: taskmq workflow resume {pause.workflow}"
-    return Finding("workflow_paused", f"{text}; {go_on}")
+    how_to_resume = f"to resume: taskmq workflow resume {pause.workflow}"
+    return Finding("workflow_paused", f"{text}; {how_to_resume}")
 
 
 def _held(held: Held) -> Finding:
@@ -134,10 +134,10 @@ def _parked(job: JobRecord, situation: Situation) -> list[Finding]:
     text = f"it is parked{since}: {PARKED.get(reason, reason)}"
     findings = [Finding("parked", f"{text}; it is offered again in {format_duration(again)}")]
     if reason == "unknown_task":
-        knowing = [worker for worker in situation.live() if job.task in worker.tasks]
-        if knowing:
-            text = f"{_names(knowing)} knows the task {job.task!r}"
-            if not any(job.queue in worker.queues for worker in knowing):
+        with_task = [worker for worker in situation.live() if job.task in worker.tasks]
+        if with_task:
+            text = f"{_names(with_task)} knows the task {job.task!r}"
+            if not any(job.queue in worker.queues for worker in with_task):
                 text += f", but does not serve the queue {job.queue!r}"
             findings.append(Finding("task_known_elsewhere", text))
         else:

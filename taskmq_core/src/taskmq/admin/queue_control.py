@@ -21,7 +21,7 @@ class QueueOperations:
 
     @property
     def job_store(self) -> Transport:
-        """The store, with the jobs that are on their way to it."""
+        """The store, including jobs that are still in the outbox."""
         return self.transport
 
     def pause(self, queue: str, *, reason: str = "") -> bool:

@@ -20,7 +20,7 @@ __all__ = ["confirm", "inspect", "purge"]
 
 
 def inspect(arguments: argparse.Namespace) -> int:
-    """All that is known of one job, and why it is not running."""
+    """Show a job's details, and why it is not running."""
     app = open_store(arguments)
     job = look_up(app.transport, arguments.job)
     findings = diagnose(job, situation_of(app.transport, job, app.clock.now()))
@@ -30,8 +30,10 @@ def inspect(arguments: argparse.Namespace) -> int:
         raise UnknownJob(f"no job {arguments.job}: {findings[0].text}")
     printer = Printer(timezone=app.config.timezone)
     if arguments.json:
-        told = [{"code": each.code, "text": each.text} for each in findings]
-        printer.json({"job": as_document(job), "progress": progress_of(app, job), "findings": told})
+        shown = [{"code": each.code, "text": each.text} for each in findings]
+        printer.json(
+            {"job": as_document(job), "progress": progress_of(app, job), "findings": shown}
+        )
         return Exit.OK
     show_facts(job, printer, app)
     printer.line()
@@ -56,7 +58,7 @@ def _in_outbox(app: App, job_id: str) -> tuple[JobRecord, list[Finding]] | None:
 
 
 def purge(arguments: argparse.Namespace) -> int:
-    """Delete what waits in a queue."""
+    """Delete the waiting jobs of a queue."""
     app = open_store(arguments)
     (depth, *_) = [*app.transport.stats([arguments.queue]), QueueStats(queue=arguments.queue)]
     waiting = depth.ready + depth.delayed
@@ -68,7 +70,7 @@ def purge(arguments: argparse.Namespace) -> int:
 def confirm(
     arguments: argparse.Namespace, question: str, risk: str = "this permanently deletes jobs"
 ) -> None:
-    """Go on only if the answer is yes. Raises `CommandFailed`."""
+    """Ask for confirmation. Raises `CommandFailed` unless the answer is yes."""
     if arguments.yes:
         return
     if not sys.stdin.isatty():

@@ -59,8 +59,8 @@ def run_front_end(command: str, arguments: argparse.Namespace) -> int | None:
 
 
 def open_store(arguments: argparse.Namespace) -> App:
-    """An app for commands that only look at the store: a bare one around ``--transport``, or the
-    one that `open_app` finds. Raises `ConfigError`."""
+    """Open an app for commands that only need the store: a bare app for ``--transport``, or the app
+    that `open_app` finds. Raises `ConfigError`."""
     spec = _spec(arguments)
     if arguments.transport:
         plugins = plugins_of(arguments)
@@ -73,7 +73,8 @@ def open_store(arguments: argparse.Namespace) -> App:
 
 
 def _bare_app(config: Config) -> App:
-    """An installed package may add a broker's own queues to what the URL shows."""
+    """Build an app without tasks for a URL. An installed package may add the broker's own
+    queues."""
     url = normalized(config.transport)
     if url.startswith(("redis", "amqp", "pyamqp")):
         for point in entry_points(BROKERS):
@@ -83,14 +84,14 @@ def _bare_app(config: Config) -> App:
 
 
 def program_of(arguments: argparse.Namespace) -> str:
-    """What the program is called whose app it is, however its path is written; empty without."""
+    """The name of the program that owns the app, normalized from its path; empty without an app."""
     spec = _spec(arguments)
     return spec if not spec or ":" in spec else f"{spec}:app"
 
 
 def plugins_of(arguments: argparse.Namespace) -> tuple[str, ...]:
-    """The plugins of ``TASKMQ_PLUGINS`` and ``--plugins``: where a program runs decides on them,
-    whatever its own configuration says. The current directory is on the path."""
+    """The plugins in ``TASKMQ_PLUGINS`` and ``--plugins``. They belong to the deployment, so they
+    apply whatever the app's configuration says. The current directory is on the path."""
     _import_from_here()
     named = (*Config.from_env().plugins, *(getattr(arguments, "plugins", None) or ()))
     return tuple(dict.fromkeys(named))
@@ -150,7 +151,7 @@ def find_object(spec: str) -> Any:
 
 @contextmanager
 def explain_import(spec: str) -> Iterator[None]:
-    """Tell what went wrong in the user's modules, and where, in one line."""
+    """Report an error in the user's modules, with its location, in one line."""
     name = spec.partition(":")[0]
     try:
         yield
@@ -162,12 +163,12 @@ def explain_import(spec: str) -> Iterator[None]:
             f"no module {missing!r} (looked in {Path.cwd()} and Python's path)"
         ) from error
     except ConfigError as error:
-        place = _place(error)
+        place = _failing_line(error)
         if place is None:
-            raise  # ours alone: nothing of the user's was running
+            raise  # raised by taskmq itself, outside user code
         raise ConfigError(f"{error} ({place})") from error
     except TaskmqError:
-        raise  # a store that does not answer has its own exit code, wherever it was asked
+        raise  # an unavailable store keeps its own exit code, even during an import
     except Exception as error:
         raise _failed(name, error) from error
     except SystemExit as error:
@@ -176,7 +177,7 @@ def explain_import(spec: str) -> Iterator[None]:
 
 
 def _failed(name: str, error: Exception) -> ConfigError:
-    text, place = str(error), _place(error)
+    text, place = str(error), _failing_line(error)
     if isinstance(error, SyntaxError):
         line = (error.text or "").strip()
         text, place = error.msg, f"{_short(error.filename or '?')} line {error.lineno}: {line}"
@@ -184,9 +185,9 @@ def _failed(name: str, error: Exception) -> ConfigError:
     return ConfigError(f"importing {name!r} failed: {type(error).__name__}: {text}{where}")
 
 
-def _place(error: BaseException) -> str | None:
-    """The user's own line that failed: the last one below the current directory, or else the last
-    one that is neither ours nor the import system's."""
+def _failing_line(error: BaseException) -> str | None:
+    """The failing line of user code: the last frame below the current directory, or else the last
+    frame outside taskmq and the import system."""
     ours = str(Path(__file__).parents[1])
     here = str(Path.cwd())
     frames = [
@@ -206,6 +207,6 @@ def _place(error: BaseException) -> str | None:
 
 
 def _short(filename: str) -> str:
-    """A path as the user knows it: from the current directory, where it is below that."""
+    """The path relative to the current directory, if it is below it."""
     path = Path(filename)
     return str(path.relative_to(Path.cwd())) if path.is_relative_to(Path.cwd()) else filename

@@ -29,11 +29,11 @@ logger = logging.getLogger("taskmq.scheduler")
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 CLEANUP_TIMEOUT = 2.0
-"""Seconds that a scheduler has to give up the lead when its process ends. The lease ends soon."""
+"""Seconds for a scheduler to release leadership at exit. Otherwise its lease soon expires."""
 
 
 def beat(arguments: argparse.Namespace) -> int:
-    """Run a scheduler alone until it is told to stop, or look once with ``--once``."""
+    """Run a scheduler without a worker until it is stopped, or for one pass with ``--once``."""
     if arguments.state is not None:
         raise ConfigError(
             "remove --state: schedule state is kept in the job store, where every scheduler "
@@ -41,7 +41,7 @@ def beat(arguments: argparse.Namespace) -> int:
         )
     if arguments.schedule:
         app, schedules = load_schedules(arguments)
-        # Under a program name of their own, or the app's workers would remove them as undefined.
+        # Use a separate program name, or the app's workers would remove them as undefined.
         others = {f"beat --schedule {arguments.schedule}": schedules}
     elif (code := run_front_end("beat", arguments)) is not None:
         return code
@@ -81,14 +81,14 @@ def _run(scheduler: Scheduler) -> int:
 
 @contextmanager
 def _signals(scheduler: Scheduler) -> Iterator[None]:
-    """While inside, SIGTERM and SIGINT stop the scheduler; a second one ends the process."""
-    heard = 0
+    """Stop the scheduler on SIGTERM or SIGINT. A second signal ends the process."""
+    received = 0
 
     def trap(number: int, frame: FrameType | None) -> None:
-        nonlocal heard
-        heard += 1
+        nonlocal received
+        received += 1
         scheduler.stop()
-        if heard > 1:
+        if received > 1:
             os._exit(Exit.INTERRUPTED)
 
     previous = {number: signal.signal(number, trap) for number in SIGNALS}
@@ -100,25 +100,25 @@ def _signals(scheduler: Scheduler) -> Iterator[None]:
 
 
 class EmbeddedScheduler(WorkerHook):
-    """Lets a scheduler run as long as a worker does, in a thread of its own. It gives up the lead
-    as soon as the worker begins to stop, if whoever hears of that calls `stop`."""
+    """Runs a scheduler in a thread for the lifetime of a worker. Call `stop` when the worker begins
+    to stop, to release leadership early."""
 
     def __init__(self, app: App, program: str) -> None:
         self._scheduler = Scheduler(app, program=program)
 
     def on_ready(self, worker: Worker) -> None:
-        # Not before: a pool that forks wants to do so while there is no other thread.
+        # Start only now: a forking pool must fork while the process has a single thread.
         self._scheduler.start()
 
     def on_stop(self, worker: Worker, report: WorkerReport) -> None:
         self.end()
 
     def stop(self) -> None:
-        """Ask it to end. From any thread, and from a signal handler."""
+        """Ask the scheduler to stop. Safe from any thread or signal handler."""
         self._scheduler.stop()
 
     def end(self) -> None:
-        """Before the store is closed."""
+        """Stop the scheduler and wait for it. Call this before closing the store."""
         self._scheduler.stop()
         if not self._scheduler.join(CLEANUP_TIMEOUT):
             logger.warning("the scheduler is blocked in a store call; its lease will expire")

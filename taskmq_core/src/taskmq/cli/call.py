@@ -1,4 +1,4 @@
-"""``taskmq call``: submit one job, and wait for it if asked to; or run it here and now."""
+"""``taskmq call``: submit a job and optionally wait for it, or run it in this process."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ __all__ = ["call"]
 
 
 def call(arguments: argparse.Namespace) -> int:
-    """See the module's text."""
+    """Submit the job, or run it in this process with ``--local``."""
     app = open_app(arguments)
     request = _request(app, arguments)
     if arguments.local:
-        return _run_here(app, app.seal(request, app.clock.now()).envelope)
+        return _run_locally(app, app.seal(request, app.clock.now()).envelope)
     result = request.submit()
     if not result.created:
         sys.stderr.write(f"taskmq: {result.id} already has that key; no new job was stored\n")
@@ -82,8 +82,8 @@ def _wait_for(app: App, result: Result[Any], timeout: float | None) -> int:
     return Exit.OK
 
 
-def _run_here(app: App, envelope: Envelope) -> int:
-    """Through the executor, as a worker would, with nothing stored."""
+def _run_locally(app: App, envelope: Envelope) -> int:
+    """Run the job through the executor, as a worker would, without storing it."""
     delivery = Delivery(
         job_id=envelope.id,
         queue=envelope.queue,
@@ -101,11 +101,11 @@ def _run_here(app: App, envelope: Envelope) -> int:
         kept = settlement.result
         Printer().line(payload_text(shown_result(app, kept)) if kept else "null")
         return Exit.OK
-    raise CommandFailed(_ended(settlement))
+    raise CommandFailed(_describe_settlement(settlement))
 
 
-def _ended(settlement: Settlement) -> str:
-    """What a worker would have told the store; the traceback is for whoever debugs the task."""
+def _describe_settlement(settlement: Settlement) -> str:
+    """Describe the settlement that a worker would have stored, with the traceback."""
     if isinstance(settlement, (DeadLetter, RetryLater)):
         sys.stderr.write(printable(settlement.failure.traceback))
     if isinstance(settlement, RetryLater):

@@ -21,12 +21,12 @@ __all__ = ["pause", "resume", "revoke", "revoked"]
 
 
 def pause(arguments: argparse.Namespace) -> int:
-    """Let no worker take jobs from a queue."""
+    """Stop workers from reserving jobs from a queue."""
     app = open_store(arguments)
     queue: str = arguments.queue
     if app.pause(queue, reason=arguments.reason):
         Printer().line(f"queue {queue!r} is paused; to resume: taskmq resume {queue}")
-        _tell_if_unknown(app, queue)
+        _warn_if_unknown(app, queue)
         return Exit.OK
     for known in app.paused():
         if known.queue == queue:
@@ -35,8 +35,8 @@ def pause(arguments: argparse.Namespace) -> int:
     return Exit.OK
 
 
-def _tell_if_unknown(app: App, queue: str) -> None:
-    """A name that was mistyped pauses nothing that there is."""
+def _warn_if_unknown(app: App, queue: str) -> None:
+    """Warn if nothing uses the queue name, which is probably a typo."""
     store = app.transport
     known = {*app.queues(), *(stats.queue for stats in store.stats())}
     known.update(name for worker in store.workers() for name in worker.queues)
@@ -46,18 +46,18 @@ def _tell_if_unknown(app: App, queue: str) -> None:
 
 
 def resume(arguments: argparse.Namespace) -> int:
-    """End a pause."""
+    """Resume a paused queue."""
     app = open_store(arguments)
     if not app.resume(arguments.queue):
         names = ", ".join(each.queue for each in app.paused()) or "none"
-        text = f"queue {arguments.queue!r} is not paused (paused are: {names})"
+        text = f"queue {arguments.queue!r} is not paused (paused queues: {names})"
         raise CommandFailed(text)
-    Printer().line(f"queue {arguments.queue!r} goes on")
+    Printer().line(f"queue {arguments.queue!r} is resumed")
     return Exit.OK
 
 
 def revoke(arguments: argparse.Namespace) -> int:
-    """Take out the jobs that are named, or all that match."""
+    """Revoke the named jobs, or all jobs that match the filters."""
     wanted = {name: getattr(arguments, name) for name in ("task", "queue", "key", "workflow")}
     given = {name: value for name, value in wanted.items() if value is not None}
     if bool(arguments.jobs) == bool(given):
@@ -69,15 +69,15 @@ def revoke(arguments: argparse.Namespace) -> int:
         for job_id, done in zip(arguments.jobs, answers, strict=True):
             printer.line(f"{job_id} {'revoked' if done else 'is finished or unknown'}")
         return Exit.OK if all(answers) else Exit.FAILED
-    what = ", ".join(f"{name} {value!r}" for name, value in given.items())
+    selection = ", ".join(f"{name} {value!r}" for name, value in given.items())
     risk = "revoking jobs cannot be undone"
-    confirm(arguments, f"Revoke every unfinished job of {what}?", risk)
+    confirm(arguments, f"Revoke every unfinished job of {selection}?", risk)
     printer.line(f"{counted(app.revoke(**given, terminate=terminate), 'job')} revoked")
     return Exit.OK
 
 
 def revoked(arguments: argparse.Namespace) -> int:
-    """List what was revoked, by whom and when."""
+    """List revoked jobs, with who revoked them and when."""
     app = open_store(arguments)
     printer, now = Printer(timezone=app.config.timezone), app.clock.now()
     wanted = {name: getattr(arguments, name) for name in ("task", "queue", "key", "workflow")}

@@ -64,7 +64,7 @@ def show(arguments: argparse.Namespace) -> int:
 
 
 def replay(arguments: argparse.Namespace) -> int:
-    """Queue dead letters again: those named, changed if asked to, or all that match."""
+    """Replay the named dead letters, optionally with new arguments, or all that match."""
     edits = (arguments.args, arguments.kwargs)
     if arguments.all == bool(arguments.jobs):
         raise ConfigError("name the dead letters to replay, or pass --all")
@@ -78,7 +78,7 @@ def replay(arguments: argparse.Namespace) -> int:
         printer.line(f"{counted(count, 'job')} queued again")
         return Exit.OK
     if len(arguments.jobs) > 1 and any(edits):
-        raise ConfigError("--args and --kwargs change one dead letter: name only that")
+        raise ConfigError("--args and --kwargs change one dead letter: name only one")
     args = parse_json("--args", arguments.args, list)
     kwargs = parse_json("--kwargs", arguments.kwargs, dict)
     for job_id in arguments.jobs:
@@ -88,7 +88,7 @@ def replay(arguments: argparse.Namespace) -> int:
 
 
 def purge_letters(arguments: argparse.Namespace) -> int:
-    """Delete dead letters for good."""
+    """Delete dead letters permanently."""
     if not (arguments.all or arguments.queue or arguments.task):
         raise ConfigError("no dead letters selected: pass --queue, --task or --all")
     if arguments.all and (arguments.queue or arguments.task):
@@ -101,6 +101,6 @@ def purge_letters(arguments: argparse.Namespace) -> int:
 
 
 def _question(arguments: argparse.Namespace) -> str:
-    where = f" of queue {arguments.queue!r}" if arguments.queue else ""
-    what = f" of task {arguments.task!r}" if arguments.task else ""
-    return f"Delete all dead letters{where}{what}?"
+    of_queue = f" of queue {arguments.queue!r}" if arguments.queue else ""
+    of_task = f" of task {arguments.task!r}" if arguments.task else ""
+    return f"Delete all dead letters{of_queue}{of_task}?"

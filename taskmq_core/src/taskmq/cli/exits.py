@@ -1,4 +1,4 @@
-"""Exit codes, and how an error becomes one line and one of them."""
+"""Exit codes, and the conversion of an error to a message and an exit code."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ __all__ = ["CommandFailed", "Exit", "exit_for", "one_line"]
 
 
 class Exit(IntEnum):
-    """What the process says when it ends."""
+    """The exit codes of the command line."""
 
     OK = 0
     FAILED = 1
-    """The command did what it was asked, and the answer is no: a job failed, a "no" at a prompt."""
+    """The command ran, but its outcome is negative: a job failed, or a prompt was declined."""
     USAGE = 2
     """Arguments, a setting, or the app's module are wrong."""
     UNAVAILABLE = 3
@@ -45,15 +45,16 @@ class Exit(IntEnum):
     UNKNOWN = 6
     """There is no such job, dead letter, task, schedule or workflow."""
     TIMEOUT = 7
-    """The job was not finished in time. It is still there."""
+    """The job did not finish in time. It is still stored."""
     REFUSED = 8
-    """The job cannot be stored: too large, not encodable, or its key stands for another."""
+    """The job cannot be stored: it is too large, not encodable, or its idempotency key
+    conflicts."""
     BUG = 70
     """An error that taskmq did not expect."""
     INTERRUPTED = 130
     """Ctrl-C."""
     PIPE = 141
-    """Whoever read the output stopped reading."""
+    """The reader closed the output pipe."""
 
 
 # The first match counts, so subclasses come before their base.
@@ -93,7 +94,7 @@ def exit_for(error: Exception) -> Exit:
 
 
 def one_line(error: Exception) -> str:
-    """What to tell people of an error, whatever its text looks like."""
+    """Format an error as a single line."""
     if isinstance(error, RemoteError):
         text = f"{error.type}: {error.message}" if error.message else error.type
     else:

@@ -124,7 +124,7 @@ def _envelope(data: bytes) -> Envelope | None:
     try:
         return load(data)
     except MessageError:
-        return None  # of a success, whose envelope is not kept, or damaged
+        return None  # the job succeeded, so its envelope was deleted; or the envelope is damaged
 
 
 def _arguments(envelope: Envelope | None, name: str) -> str:

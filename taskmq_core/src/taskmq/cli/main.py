@@ -17,7 +17,7 @@ __all__ = ["main"]
 
 
 def main(argv: Sequence[str] | None = None, *, app: App | None = None) -> int:
-    """Run one command; its exit code. Never raises on account of what the user did.
+    """Run one command and return its exit code. User errors are reported, never raised.
 
     With ``app``, ``--app`` only names the program and is not imported.
     """
@@ -26,14 +26,14 @@ def main(argv: Sequence[str] | None = None, *, app: App | None = None) -> int:
         words = sys.argv[1:] if argv is None else argv
         arguments = build_parser(words).parse_args(words)
         arguments.loaded_app = app
-        Config.from_env()  # a setting that is misspelt there is told before anything is done
+        Config.from_env()  # report a misspelt setting before doing anything
         code = int(arguments.command(arguments))
         sys.stdout.flush()
         return code
     except KeyboardInterrupt:
         return Exit.INTERRUPTED
     except BrokenPipeError:
-        # Python flushes once more at its end: let it flush into nothing
+        # Python flushes stdout again at exit, so redirect it
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return Exit.PIPE
     except Exception as error:

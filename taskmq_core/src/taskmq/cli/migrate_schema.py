@@ -12,7 +12,7 @@ __all__ = ["migrate_schema"]
 
 
 def migrate_schema(arguments: argparse.Namespace) -> int:
-    """Make or update the schema; with ``--check`` only say what would be done."""
+    """Create or upgrade the schema. With ``--check``, only report what is pending."""
     app, printer = open_store(arguments), Printer()
     code = _migrate_store(app.transport, arguments, printer)
     if app.outbox is None or not app.outbox.table.create(check_only=arguments.check):

@@ -12,7 +12,7 @@ __all__ = ["shown_envelope", "shown_result"]
 
 
 def shown_envelope(app: App, envelope: Envelope) -> tuple[Envelope, str]:
-    """An envelope with its arguments, wherever they are, and what is to be said of that."""
+    """The envelope with any offloaded arguments loaded, and a note on where they are stored."""
     if envelope.codec != OFFLOADED:
         return envelope, ""
     where = bytes(envelope.args).decode(errors="backslashreplace")
@@ -23,7 +23,7 @@ def shown_envelope(app: App, envelope: Envelope) -> tuple[Envelope, str]:
 
 
 def shown_result(app: App, payload: Payload) -> Payload:
-    """A result, wherever it is; the reference if it cannot be read."""
+    """The result, loaded from the payload store if offloaded; its reference if that fails."""
     if payload.codec != OFFLOADED or app.offload is None:
         return payload
     try:

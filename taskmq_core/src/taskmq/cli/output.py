@@ -66,8 +66,7 @@ class Printer:
         self.line(self.style("bold", text))
 
     def table(self, headers: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
-        """Columns as wide as they need to be; a column of numbers stands to the right. Only the
-        last column may be styled."""
+        """Print aligned columns; numbers are right-aligned. Only the last column may be styled."""
         if not rows:
             self.line("  none")
             return
@@ -83,7 +82,7 @@ class Printer:
             self.line("  " + (self.style("dim", text) if number == 0 else text))
 
     def facts(self, facts: Mapping[str, object]) -> None:
-        """Names and values below each other; those without a value are left out."""
+        """Print one name and value per line, omitting empty values."""
         shown = {name: value for name, value in facts.items() if value not in (None, "")}
         width = max(map(len, shown), default=0)
         for name, value in shown.items():
@@ -93,6 +92,6 @@ class Printer:
         """Epoch seconds in the app's time zone."""
         try:
             moment = datetime.datetime.fromtimestamp(at, self._zone)
-        except (OverflowError, OSError, ValueError):  # beyond the calendar
+        except (OverflowError, OSError, ValueError):  # outside the range of datetime
             return f"{at:g} s after 1970"
         return moment.strftime("%Y-%m-%d %H:%M:%S %Z")

@@ -2,9 +2,9 @@
 
     curl --unix-socket /run/taskmq.sock http://worker/live
 
-``/live`` and ``/ready`` answer 200 or 503, with a line of JSON. It is served by threads of its own
-that only look at what the worker's loop noted down, so that an answer needs neither the loop nor
-the store.
+``/live`` and ``/ready`` answer 200 or 503, with a line of JSON. The server has its own threads,
+which only read state that the worker loop has recorded, so a reply needs neither the loop nor the
+store.
 """
 
 from __future__ import annotations
@@ -26,32 +26,32 @@ from .exits import CommandFailed, Exit
 
 __all__ = ["HealthServer", "ask", "health"]
 
-LONGEST_PATH = 100
-"""What fits into the address of a Unix socket on every system."""
-LINE = 4096
-PATIENCE = 1.0
-"""Seconds for a request to come in whole."""
+MAX_PATH_LENGTH = 100
+"""The longest Unix socket path that every system accepts."""
+READ_SIZE = 4096
+REQUEST_TIMEOUT = 1.0
+"""Seconds to wait for a complete request."""
 
 
 def health(arguments: argparse.Namespace) -> int:
-    """Whether a worker lives, or takes jobs: for probes."""
+    """Check a worker's liveness or readiness."""
     question = "ready" if arguments.ready else "live"
     try:
-        good, answer = ask(arguments.socket, question, arguments.timeout)
+        is_healthy, answer = ask(arguments.socket, question, arguments.timeout)
     except OSError as error:
         raise CommandFailed(
             f"no answer from a worker at {arguments.socket}: {error}", Exit.UNAVAILABLE
         ) from None
-    print(f"{'' if good else 'not '}{question}: {answer.status}")
-    return Exit.OK if good else Exit.FAILED
+    print(f"{'' if is_healthy else 'not '}{question}: {answer.status}")
+    return Exit.OK if is_healthy else Exit.FAILED
 
 
 class HealthServer:
-    """Answers at ``path`` with what ``health`` says. Raises `ConfigError` if it cannot be there."""
+    """Serves ``health`` on the socket ``path``. Raises `ConfigError` if it cannot listen there."""
 
     def __init__(self, path: Path, health: Callable[[], Health]) -> None:
         self._path = path
-        _make_room(path)
+        _remove_stale_socket(path)
         try:
             self._server = _Server(str(path), health)
         except OSError as error:
@@ -64,7 +64,7 @@ class HealthServer:
         self._thread.start()
 
     def stop(self) -> None:
-        """End it and remove the socket."""
+        """Stop the server and remove the socket."""
         if self._thread.ident is not None:
             self._server.shutdown()
             self._thread.join()
@@ -81,22 +81,28 @@ class _Server(socketserver.ThreadingUnixStreamServer):
         super().__init__(address, _Handler)
 
     def handle_error(self, request: object, client_address: object) -> None:
-        """Whoever asked has gone: nobody to tell."""
+        """Ignore the error: the client has disconnected."""
 
 
 class _Handler(socketserver.StreamRequestHandler):
-    timeout = PATIENCE
+    timeout = REQUEST_TIMEOUT
     server: _Server
 
     def handle(self) -> None:
-        words = self.rfile.readline(LINE).split()
-        while self.rfile.readline(LINE).strip():
-            pass  # headers: what is not read would make the answer an error
+        words = self.rfile.readline(READ_SIZE).split()
+        while self.rfile.readline(READ_SIZE).strip():
+            pass  # read the headers: closing with unread data would reset the connection
         wanted = words[1].decode(errors="replace") if len(words) > 1 else ""
         health = self.server.health()
         answers = {"/live": health.live, "/ready": health.ready}
-        good = answers.get(wanted)
-        code = "404 Not Found" if good is None else "200 OK" if good else "503 Service Unavailable"
+        is_healthy = answers.get(wanted)
+        code = (
+            "404 Not Found"
+            if is_healthy is None
+            else "200 OK"
+            if is_healthy
+            else "503 Service Unavailable"
+        )
         body = msgspec.json.encode(health) + b"\n"
         head = f"HTTP/1.0 {code}\r\nContent-Type: application/json\r\nContent-Length: {len(body)}"
         self.wfile.write(head.encode() + b"\r\n\r\n" + body)
@@ -109,7 +115,7 @@ def ask(path: Path, question: str, timeout: float) -> tuple[bool, Health]:
         client.connect(str(path))
         client.sendall(f"GET /{question} HTTP/1.0\r\n\r\n".encode())
         answer = b""
-        while part := client.recv(LINE):
+        while part := client.recv(READ_SIZE):
             answer += part
     head, _, body = answer.partition(b"\r\n\r\n")
     try:
@@ -118,13 +124,13 @@ def ask(path: Path, question: str, timeout: float) -> tuple[bool, Health]:
         raise OSError(f"the process that answers at {path} is not a taskmq worker") from None
 
 
-def _make_room(path: Path) -> None:
-    """Remove the socket of a worker that is gone."""
-    if len(str(path)) > LONGEST_PATH:
-        raise ConfigError(f"--health-socket: {path} is longer than {LONGEST_PATH} characters")
+def _remove_stale_socket(path: Path) -> None:
+    """Remove a stale socket left by a worker that has exited."""
+    if len(str(path)) > MAX_PATH_LENGTH:
+        raise ConfigError(f"--health-socket: {path} is longer than {MAX_PATH_LENGTH} characters")
     if not path.is_socket():
-        return  # nothing there, or something that is not ours to remove: binding tells
+        return  # missing, or not ours to remove; bind() reports any problem
     with contextlib.suppress(OSError):
-        ask(path, "live", PATIENCE)
+        ask(path, "live", REQUEST_TIMEOUT)
         raise ConfigError(f"--health-socket: another worker answers at {path}")
     path.unlink(missing_ok=True)

@@ -38,14 +38,14 @@ SETTINGS = (
 
 
 def worker(arguments: argparse.Namespace) -> int:
-    """Run a worker until it is told to stop, or with ``--until-idle`` until nothing is left."""
+    """Run a worker until it is stopped, or with ``--until-idle`` until no job is left."""
     if (code := run_front_end("worker", arguments)) is not None:
         return code
     return _run(open_app(arguments), arguments, arguments.queues)
 
 
 def dev(arguments: argparse.Namespace) -> int:
-    """A worker with what one wants while developing: every queue, and all that happens."""
+    """Run a development worker, which consumes every queue and logs verbosely."""
     app = open_app(arguments)
     tasks = ", ".join(app.tasks.names()) or "no tasks"
     url = without_passwords(app.config.transport)
@@ -69,12 +69,12 @@ def _run(app: App, arguments: argparse.Namespace, queues: Sequence[str] | None) 
     )
     made = Worker(app, queues=queues, name=arguments.name, config=config, hook=worker_process)
     if arguments.health_socket is not None:
-        from .probe import HealthServer  # with a server of Python's, for those who want one
+        from .probe import HealthServer  # imported lazily: it loads socketserver
 
         worker_process.probe = HealthServer(arguments.health_socket, worker_process.health)
     for warning in _warnings(app, made.queues):
         _note(f"warning: {warning}")
-    with app, worker_process.beside(made), _scheduler(app, arguments, worker_process):
+    with app, worker_process.managing(made), _scheduler(app, arguments, worker_process):
         return worker_process.leave(made.run_until_idle() if arguments.until_idle else made.run())
 
 
@@ -82,7 +82,7 @@ def _run(app: App, arguments: argparse.Namespace, queues: Sequence[str] | None) 
 def _scheduler(
     app: App, arguments: argparse.Namespace, worker_process: WorkerProcess
 ) -> Iterator[None]:
-    """While inside, a scheduler runs beside the worker, unless that is not wanted."""
+    """Run a scheduler alongside the worker, unless it is disabled."""
     if arguments.no_scheduler or arguments.until_idle:
         yield
         return
@@ -100,7 +100,7 @@ def _settings(app: App, arguments: argparse.Namespace) -> dict[str, Any]:
     settings = {name: value for name, value in given.items() if value is not None}
     lease = settings.get("lease", app.config.lease)
     if 0 < lease < app.config.heartbeat_interval:
-        settings["heartbeat_interval"] = lease / 3  # it has to be heard within its lease
+        settings["heartbeat_interval"] = lease / 3  # the heartbeat must fit within the lease
     return settings
 
 
@@ -133,7 +133,7 @@ def _warnings(app: App, served: Sequence[str]) -> list[str]:
 
 
 def _unread_variables(config: Config) -> list[str]:
-    """Variables that say something else than the app, whose own Config did not read them."""
+    """Warnings for environment variables that differ from a `Config` that did not read them."""
     environment = Config.from_env()
     return [
         f"{variable} has no effect: the app sets its Config itself ({name}="
@@ -146,5 +146,5 @@ def _unread_variables(config: Config) -> list[str]:
 
 
 def _note(text: str) -> None:
-    """To people, not to whatever reads the output."""
+    """Write a message to standard error, apart from the command's output."""
     sys.stderr.write(f"taskmq: {printable(text)}\n")

@@ -59,7 +59,7 @@ def list_schedules(arguments: argparse.Namespace) -> int:
 
 
 def show_schedule(arguments: argparse.Namespace) -> int:
-    """All that is known of one."""
+    """Show the details of one schedule."""
     app = open_store(arguments)
     info = Schedules(app).get(arguments.name)
     printer, now = Printer(timezone=app.config.timezone), app.clock.now()
@@ -77,7 +77,7 @@ def show_schedule(arguments: argparse.Namespace) -> int:
 
 
 def next_runs(arguments: argparse.Namespace) -> int:
-    """The next instants of a schedule, or of a rule that is given."""
+    """Print the next run times of a schedule or cron expression."""
     count: int = arguments.count
     if arguments.cron is not None:
         if arguments.name is not None:
@@ -101,28 +101,28 @@ def next_runs(arguments: argparse.Namespace) -> int:
 
 
 def add_schedule(arguments: argparse.Namespace) -> int:
-    """Store a schedule, whose task has to be the app's."""
+    """Store a schedule for one of the app's tasks."""
     app = open_app(arguments)
     made = _schedule(arguments, app)
     Schedules(app).add(made, replace=arguments.replace)
     following = Schedules(app).get(made.name).next_run
     if following is not None:
-        told = f"next run {_in_zone(following)}"
+        summary = f"next run {_in_zone(following)}"
     else:
-        told = "due at once" if isinstance(made.rule, At) else "never due"
-    Printer().line(f"schedule {made.name!r} is stored: {told}")
+        summary = "due at once" if isinstance(made.rule, At) else "never due"
+    Printer().line(f"schedule {made.name!r} is stored: {summary}")
     return Exit.OK
 
 
 def remove_schedule(arguments: argparse.Namespace) -> int:
-    """Take out one that was added."""
+    """Remove a schedule that was created with ``schedule add``."""
     Schedules(open_store(arguments)).remove(arguments.name)
     Printer().line(f"schedule {arguments.name!r} was removed")
     return Exit.OK
 
 
 def pause_schedules(arguments: argparse.Namespace) -> int:
-    """Enqueue nothing of these."""
+    """Pause schedules."""
     app = open_store(arguments)
     schedules, printer = Schedules(app), Printer()
     for name in arguments.names:
@@ -137,12 +137,12 @@ def pause_schedules(arguments: argparse.Namespace) -> int:
 
 
 def resume_schedules(arguments: argparse.Namespace) -> int:
-    """End pauses, and let those try again that had disabled themselves."""
+    """Resume paused or disabled schedules."""
     schedules, printer = Schedules(open_store(arguments)), Printer()
     for name in arguments.names:
         if not schedules.resume(name):
             raise CommandFailed(f"schedule {name!r} is not paused")
-        printer.line(f"schedule {name!r} goes on")
+        printer.line(f"schedule {name!r} is resumed")
     return Exit.OK
 
 
@@ -152,7 +152,7 @@ def run_schedule(arguments: argparse.Namespace) -> int:
     return Exit.OK
 
 
-# -- reading what was typed ------------------------------------------------------------------------
+# -- parsing arguments ------------------------------------------------------------------------
 
 
 def _schedule(arguments: argparse.Namespace, app: App) -> Schedule:
@@ -205,7 +205,7 @@ def _instants(rule: Rule, count: int) -> list[datetime]:
     return found
 
 
-# -- what is shown ---------------------------------------------------------------------------------
+# -- formatting -------------------------------------------------------------------------------
 
 
 def _in_zone(instant: datetime) -> str:

@@ -22,7 +22,7 @@ __all__ = ["discard_spooled", "flush_spool", "list_spooled", "report_forwarded",
 
 
 def list_spooled(arguments: argparse.Namespace) -> int:
-    """How many jobs wait, and those that the store refused."""
+    """Count the waiting jobs, and list those that the store refused."""
     spool = _spool(arguments)
     return show_backlog(arguments, "path", str(spool.file.path), spool.file)
 
@@ -51,7 +51,7 @@ def show_backlog(
 
 
 def flush_spool(arguments: argparse.Namespace) -> int:
-    """Store everything that waits. Exit code 1 if something is left."""
+    """Store all waiting jobs. Exit code 1 if any remain."""
     spool = _spool(arguments)
     if arguments.refused:
         spool.file.reconsider()

@@ -29,7 +29,7 @@ CLEAR = "\x1b[H\x1b[2J"
 
 
 def status(arguments: argparse.Namespace) -> int:
-    """Show it once, or again and again with ``--watch``."""
+    """Print the status once, or repeatedly with ``--watch``."""
     app = open_store(arguments)
     printer = Printer(timezone=app.config.timezone)
     while True:
@@ -63,7 +63,7 @@ class Snapshot:
         self.parked = store.find(JobFilter(parked=True, limit=PARKED_LIMIT)) if any_parked else []
 
     def document(self) -> dict[str, Any]:
-        """For scripts."""
+        """The snapshot as a JSON document."""
         return {
             "store": {"url": self.url, **msgspec.structs.asdict(self.capabilities)},
             "workers": [
@@ -82,7 +82,7 @@ class Snapshot:
         }
 
     def show(self, printer: Printer, *, by_priority: bool) -> None:
-        """For people."""
+        """Print the snapshot as text."""
         self._show_store(printer)
         self._show_workers(printer)
         self._show_queues(printer)
@@ -164,20 +164,20 @@ class Snapshot:
                 printer.line(f"  {printer.style('red', 'unavailable')}  {each.error}")
 
     def _show_paused(self, printer: Printer) -> None:
-        rows = [(each.queue, *self._who(each)) for each in self.paused]
+        rows = [(each.queue, *self._pause_columns(each)) for each in self.paused]
         printer.line()
         printer.heading("Paused queues")
         printer.table(("QUEUE", "BY", "SINCE", "REASON"), rows)
         printer.line("  to resume: taskmq resume QUEUE")
 
     def _show_paused_workflows(self, printer: Printer) -> None:
-        rows = [(each.workflow, *self._who(each)) for each in self.paused_workflows]
+        rows = [(each.workflow, *self._pause_columns(each)) for each in self.paused_workflows]
         printer.line()
         printer.heading("Paused workflows")
         printer.table(("WORKFLOW", "BY", "SINCE", "REASON"), rows)
         printer.line("  to resume: taskmq workflow resume WORKFLOW")
 
-    def _who(self, pause: PausedQueue | PausedWorkflow) -> tuple[str, str, str]:
+    def _pause_columns(self, pause: PausedQueue | PausedWorkflow) -> tuple[str, str, str]:
         since = f"{format_duration(self.now - pause.paused_at)} ago"
         return pause.by, since, shorten(pause.reason, 60)
 

@@ -13,9 +13,9 @@ MICROSECONDS = 1_000_000
 
 
 class ServiceManager:
-    """Who started this process and listens at ``address``, if anybody.
+    """The service manager that listens at ``address``, if there is one.
 
-    ``watchdog`` is how many seconds it may be without a sign of life, if that is watched.
+    ``watchdog`` is its watchdog timeout in seconds, if enabled.
     """
 
     def __init__(self, address: str | None = None, watchdog: float | None = None) -> None:
@@ -24,8 +24,8 @@ class ServiceManager:
 
     @classmethod
     def from_env(cls, environ: MutableMapping[str, str] | None = None) -> ServiceManager:
-        """As the environment says. Takes the variables out, so that processes that tasks start do
-        not speak for the worker."""
+        """Read the environment and remove the variables, so that subprocesses of tasks cannot send
+        notifications as the worker."""
         environ = os.environ if environ is None else environ
         address = environ.pop("NOTIFY_SOCKET", None)
         interval, pid = environ.pop("WATCHDOG_USEC", ""), environ.pop("WATCHDOG_PID", "")
@@ -35,30 +35,30 @@ class ServiceManager:
 
     @property
     def listens(self) -> bool:
-        """Whether there is one."""
+        """Whether a service manager is listening."""
         return self._address is not None
 
     def ready(self, status: str) -> None:
-        """Jobs are taken from now on."""
-        self._tell(f"READY=1\nSTATUS={status}")
+        """Report that the worker is accepting jobs."""
+        self._notify(f"READY=1\nSTATUS={status}")
 
     def alive(self, status: str) -> None:
-        """A sign of life."""
-        self._tell(f"WATCHDOG=1\nSTATUS={status}")
+        """Send a watchdog keep-alive."""
+        self._notify(f"WATCHDOG=1\nSTATUS={status}")
 
     def status(self, status: str) -> None:
-        """For people."""
-        self._tell(f"STATUS={status}")
+        """Set the status text that ``systemctl status`` shows."""
+        self._notify(f"STATUS={status}")
 
     def stopping(self, status: str, seconds: float) -> None:
-        """The end begins, and may take so long, whatever the unit's own limit is."""
+        """Report that shutdown has begun, and extend the unit's stop timeout to ``seconds``."""
         limit = int(seconds * MICROSECONDS)
-        self._tell(f"STOPPING=1\nSTATUS={status}\nEXTEND_TIMEOUT_USEC={limit}")
+        self._notify(f"STOPPING=1\nSTATUS={status}\nEXTEND_TIMEOUT_USEC={limit}")
 
-    def _tell(self, message: str) -> None:
+    def _notify(self, message: str) -> None:
         if self._address is None:
             return
-        # Nobody there, or its buffer is full: no reason for a worker to stop, or to wait.
+        # No listener, or its buffer is full. Neither should stop or block the worker.
         with (
             contextlib.suppress(OSError),
             socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender,

@@ -47,7 +47,7 @@ def parse_instant(option: str, text: str | None) -> float | datetime.datetime | 
 
 
 def payload_text(payload: Payload) -> str:
-    """JSON as it is; of other bytes only how many."""
+    """JSON text unchanged; for other codecs, only the size."""
     if payload.codec in BUILT_IN:
         return payload.data.decode(errors="backslashreplace")
     if payload.codec == SKIPPED:

@@ -1,9 +1,9 @@
 """Run a worker as a process: signals, health probes, systemd notifications and forced exit.
 
-Signal handlers of Python run in the main thread, between two of its instructions. A job of the solo
-pool may keep it from ever coming to the next one. So signals are heard twice: in the handler, and
-by a thread to which the interpreter's own C handler writes. Either may be late; neither counts one
-signal as two.
+Python runs signal handlers in the main thread, between bytecode instructions, so a job in the solo
+pool can delay them indefinitely. Signals are therefore received twice: in the handler, and in a
+thread that reads the interpreter's wakeup file descriptor. Either may be late; each keeps its own
+count, so one signal is never counted as two.
 """
 
 from __future__ import annotations
@@ -37,26 +37,25 @@ __all__ = ["WorkerProcess"]
 logger = logging.getLogger("taskmq.worker")
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
-TRAPPED, OVER = 0, 255
-"""What else is written to the thread; signals have other numbers."""
+WAKE_UP, STOP_THREAD = 0, 255
+"""Bytes that wake the thread, besides signal numbers. No signal has these numbers."""
 FOREVER = float("inf")
 STATUS_INTERVAL = 10.0
-AT_ONCE = 0.5
-"""Seconds that a worker has to end by itself when it is to stop now."""
-SOONER = 0.25
-"""Seconds before the end of the grace at which a process is ended whose worker should have ended
-by itself a moment ago."""
+IMMEDIATE_STOP_TIMEOUT = 0.5
+"""Seconds for a worker to exit by itself after an immediate stop request."""
+FORCED_EXIT_MARGIN = 0.25
+"""Seconds before the end of the grace period at which an overdue worker is forced to exit."""
 CLEANUP_TIMEOUT = 4.0
-"""Seconds for what is left to say to the store when the process ends."""
-NAMED = 3
+"""Seconds for the last store calls before the process exits."""
+MAX_NAMED_JOBS = 3
 
 
 class WorkerProcess(WorkerHook):
-    """One for each process. ``leave`` does not return where jobs still run: it ends the process.
+    """Manages the process of one worker. If jobs are still running, ``leave`` exits the process.
 
     >>> worker_process = WorkerProcess(ServiceManager.from_env(), grace=30.0)
     >>> worker = Worker(app, hook=worker_process)
-    >>> with worker_process.beside(worker):
+    >>> with worker_process.managing(worker):
     ...     code = worker_process.leave(worker.run())
     """
 
@@ -79,35 +78,35 @@ class WorkerProcess(WorkerHook):
 
         self._reader, self._writer = socket.socketpair()
         self._writer.setblocking(False)
-        self._trapped = self._heard = 0  # signals so far, by either way
-        self._told = 0
+        self._seen_by_handler = self._seen_by_thread = 0  # signal counts
+        self._signals_handled = 0
         self._force_at = FOREVER
         self._report_at = FOREVER
         self._previous_fd: int | None = None
         self._thread = threading.Thread(
             target=self._watch, name="taskmq-worker_process", daemon=True
         )
-        self._end = threading.Lock()
-        self._over = False
+        self._exit_lock = threading.Lock()
+        self._is_done = False
 
     def health(self) -> Health:
-        """Of the worker."""
+        """The worker's health."""
         return self._worker.health(self._stuck_after)
 
     @contextmanager
-    def beside(self, worker: Worker) -> Iterator[None]:
-        """While inside, SIGTERM and SIGINT stop the worker, and probes are answered."""
+    def managing(self, worker: Worker) -> Iterator[None]:
+        """Stop the worker on SIGTERM or SIGINT, and answer health probes."""
         self._worker = worker
         previous = {number: signal.signal(number, self._trap) for number in SIGNALS}
         try:
             yield
         finally:
-            self._retire()
+            self._stop_thread()
             for number, handler in previous.items():
                 signal.signal(number, handler)
 
     def on_ready(self, worker: Worker) -> None:
-        # Not before: a pool that forks wants to do so while there is no other thread.
+        # Start only now: a forking pool must fork while the process has a single thread.
         self._previous_fd = signal.set_wakeup_fd(self._writer.fileno(), warn_on_full_buffer=False)
         if self._manager.listens:
             self._report_at = 0.0
@@ -117,35 +116,35 @@ class WorkerProcess(WorkerHook):
             self.probe.start()
 
     def leave(self, report: WorkerReport) -> int:
-        """After the run: the exit code. Where jobs still run, give them back and end the process,
-        which is the only way to end them."""
+        """Return the exit code of a run. If jobs are still running, release them and exit the
+        process, which is the only way to stop them."""
         code = Exit.INTERRUPTED if self._signals > 1 else Exit.OK
-        with self._end:  # waits for ever if the process is about to end already
-            self._over = True
+        with self._exit_lock:  # blocks forever if another thread is already exiting the process
+            self._is_done = True
             if report.abandoned:
                 self._finish(code)
         return code
 
     @property
     def _signals(self) -> int:
-        return max(self._trapped, self._heard)
+        return max(self._seen_by_handler, self._seen_by_thread)
 
     # -- signals -----------------------------------------------------------------------------
 
     def _trap(self, number: int, frame: FrameType | None) -> None:
-        self._trapped += 1
-        self._obey()
-        self._ring(TRAPPED)
+        self._seen_by_handler += 1
+        self._request_stop()
+        self._wake_thread(WAKE_UP)
 
-    def _obey(self) -> None:
+    def _request_stop(self) -> None:
         if self._signals > 1:
             self._worker.stop_now()
         elif self._signals:
             self._worker.stop()
 
-    def _ring(self, what: int) -> None:
-        with contextlib.suppress(OSError):  # full: it is awake anyway
-            self._writer.send(bytes([what]))
+    def _wake_thread(self, byte: int) -> None:
+        with contextlib.suppress(OSError):  # the buffer is full, so the thread will wake anyway
+            self._writer.send(bytes([byte]))
 
     # -- the thread --------------------------------------------------------------------------
 
@@ -155,15 +154,15 @@ class WorkerProcess(WorkerHook):
             timeout = None if until == FOREVER else max(0.001, until - time.monotonic())
             self._reader.settimeout(timeout)
             try:
-                heard = self._reader.recv(4096)
+                received = self._reader.recv(4096)
             except TimeoutError:
-                heard = b""
-            if OVER in heard:
+                received = b""
+            if STOP_THREAD in received:
                 return
-            self._heard += sum(number in SIGNALS for number in heard)
-            self._obey()
-            if self._signals > self._told:
-                self._told = self._signals
+            self._seen_by_thread += sum(number in SIGNALS for number in received)
+            self._request_stop()
+            if self._signals > self._signals_handled:
+                self._signals_handled = self._signals
                 self._begin_to_stop()
             now = time.monotonic()
             if now >= self._force_at:
@@ -172,14 +171,14 @@ class WorkerProcess(WorkerHook):
                 self._report_at = now + self._report()
 
     def _begin_to_stop(self) -> None:
-        if self._told > 1:
-            self._force_at = min(self._force_at, time.monotonic() + AT_ONCE)
+        if self._signals_handled > 1:
+            self._force_at = min(self._force_at, time.monotonic() + IMMEDIATE_STOP_TIMEOUT)
             return
-        self._force_at = time.monotonic() + self._grace - min(SOONER, self._grace / 20)
+        self._force_at = time.monotonic() + self._grace - min(FORCED_EXIT_MARGIN, self._grace / 20)
         held = self._worker.in_flight()
         text = "stops"
         if held:
-            text = f"is stopping; waiting up to {self._grace:g} s for {_named(held)}"
+            text = f"is stopping; waiting up to {self._grace:g} s for {_describe_jobs(held)}"
         if sys.stderr.isatty():
             sys.stderr.write(f"taskmq: {text} (Ctrl-C again: stop now)\n")
         else:
@@ -188,7 +187,7 @@ class WorkerProcess(WorkerHook):
         self.on_stopping()
 
     def _report(self) -> float:
-        """To the service manager; seconds until the next time."""
+        """Notify the service manager. Return the seconds until the next notification."""
         health = self.health()
         if self._manager.watchdog is None:
             self._manager.status(health.status)
@@ -199,16 +198,16 @@ class WorkerProcess(WorkerHook):
             self._manager.status(health.status)
         return min(STATUS_INTERVAL, self._manager.watchdog / 2)
 
-    # -- the end -----------------------------------------------------------------------------
+    # -- exiting ------------------------------------------------------------------------------
 
-    def _retire(self) -> None:
-        with self._end:
-            self._over = True
+    def _stop_thread(self) -> None:
+        with self._exit_lock:
+            self._is_done = True
         if self._previous_fd is not None:
             signal.set_wakeup_fd(self._previous_fd)
         if self._thread.ident is not None:
             self._reader.settimeout(None)
-            self._ring(OVER)
+            self._wake_thread(STOP_THREAD)
             self._thread.join()
         if self.probe is not None:
             self.probe.stop()
@@ -216,30 +215,30 @@ class WorkerProcess(WorkerHook):
         self._writer.close()
 
     def _force(self) -> None:
-        """The worker has not ended by itself: a job has its thread."""
+        """Force the exit of a worker whose thread is blocked by a job."""
         self._force_at = FOREVER
-        with self._end:
-            if not self._over:
+        with self._exit_lock:
+            if not self._is_done:
                 self._finish(Exit.INTERRUPTED if self._signals > 1 else Exit.OK)
 
     def _finish(self, code: int) -> None:
-        """End the process, with what can be said in a few seconds."""
+        """Make the final store calls, for a few seconds at most, then exit the process."""
         codes = [int(Exit.FAILED)]
 
-        def last_words() -> None:
-            if self._hand_over():
+        def clean_up() -> None:
+            if self._release_jobs():
                 codes.append(code)
             for stream in (sys.stdout, sys.stderr):
                 with contextlib.suppress(OSError, ValueError):
                     stream.flush()
 
-        # In a thread that need not come back: what still runs may hold any lock.
-        speaker = threading.Thread(target=last_words, daemon=True)
-        speaker.start()
-        speaker.join(CLEANUP_TIMEOUT)
+        # Use a thread that can be abandoned: running jobs may hold any lock.
+        cleanup_thread = threading.Thread(target=clean_up, daemon=True)
+        cleanup_thread.start()
+        cleanup_thread.join(CLEANUP_TIMEOUT)
         self._end_process(codes[-1])
 
-    def _hand_over(self) -> bool:
+    def _release_jobs(self) -> bool:
         try:
             count = self._worker.hand_over()
         except TransportError as error:
@@ -250,14 +249,14 @@ class WorkerProcess(WorkerHook):
             )
             return False
         text = f"{count} running job" + ("" if count == 1 else "s")
-        logger.info("%s gave %s back, to run again", self._worker.name, text)
+        logger.info("%s released %s, to run again", self._worker.name, text)
         return True
 
 
-def _named(deliveries: list[Delivery]) -> str:
-    """What they are, in words."""
-    first = ", ".join(f"{_task_of(each)} {each.job_id}" for each in deliveries[:NAMED])
-    more = len(deliveries) - NAMED
+def _describe_jobs(deliveries: list[Delivery]) -> str:
+    """Describe deliveries for a message."""
+    first = ", ".join(f"{_task_of(each)} {each.job_id}" for each in deliveries[:MAX_NAMED_JOBS])
+    more = len(deliveries) - MAX_NAMED_JOBS
     count = "1 job" if len(deliveries) == 1 else f"{len(deliveries)} jobs"
     return f"{count}: {first}" + (f" and {more} more" if more > 0 else "")
 

@@ -54,7 +54,7 @@ STYLES = {
 
 
 def list_workflows(arguments: argparse.Namespace) -> int:
-    """One line for each, newest first."""
+    """List workflows, newest first."""
     app = open_store(arguments)
     printer, now = Printer(timezone=app.config.timezone), app.clock.now()
     limit: int = arguments.limit
@@ -81,7 +81,7 @@ def list_workflows(arguments: argparse.Namespace) -> int:
 
 
 def show_workflow(arguments: argparse.Namespace) -> int:
-    """How one goes: once, or with ``--watch`` until it has ended."""
+    """Show a workflow's status once, or with ``--watch`` until it ends."""
     app = open_store(arguments)
     run = Workflows(app).get(arguments.workflow)
     if arguments.watch is None:
@@ -98,7 +98,7 @@ def show_workflow(arguments: argparse.Namespace) -> int:
 
 
 def draw_workflow(arguments: argparse.Namespace) -> int:
-    """Its graph, as text or as a picture."""
+    """Render a workflow's graph as text or SVG."""
     app = open_store(arguments)
     text = DRAW[arguments.format](Workflows(app).get(arguments.workflow).status())
     if arguments.output is None:
@@ -126,7 +126,7 @@ def submit_workflow(arguments: argparse.Namespace) -> int:
 
 
 def cancel_workflow(arguments: argparse.Namespace) -> int:
-    """Revoke all of it that has not ended."""
+    """Revoke a workflow's unfinished jobs."""
     app = open_store(arguments)
     run = Workflows(app).get(arguments.workflow)
     confirm(
@@ -139,7 +139,7 @@ def cancel_workflow(arguments: argparse.Namespace) -> int:
 
 
 def pause_workflow(arguments: argparse.Namespace) -> int:
-    """Let nothing more of it be begun."""
+    """Stop workers from starting a workflow's jobs."""
     app, printer = open_store(arguments), Printer()
     run = Workflows(app).get(arguments.workflow)
     if run.is_finished():
@@ -156,17 +156,17 @@ def pause_workflow(arguments: argparse.Namespace) -> int:
 
 
 def resume_workflow(arguments: argparse.Namespace) -> int:
-    """End a pause."""
+    """Resume a paused workflow."""
     app = open_store(arguments)
     run = Workflows(app).get(arguments.workflow)
     if not run.resume():
         raise CommandFailed(f"workflow {run.id} is not paused")
-    Printer().line(f"workflow {run.id} goes on")
+    Printer().line(f"workflow {run.id} is resumed")
     return Exit.OK
 
 
 def retry_workflow(arguments: argparse.Namespace) -> int:
-    """Replay its dead letters, so that it goes on."""
+    """Replay a workflow's dead letters, so that it continues."""
     app = open_store(arguments)
     run = Workflows(app).get(arguments.workflow)
     count = run.retry(arguments.nodes or ())
@@ -177,12 +177,12 @@ def retry_workflow(arguments: argparse.Namespace) -> int:
     return Exit.OK
 
 
-# -- what is shown ---------------------------------------------------------------------------------
+# -- formatting -------------------------------------------------------------------------------
 
 
 class _Screen:
-    """Shows a status in place of the last one: with rich, where that is installed and the output
-    is a terminal; else the screen is cleared in between."""
+    """Redraws a status in place: with rich if it is installed and the output is a terminal,
+    otherwise by clearing the screen."""
 
     def __init__(self, app: App, arguments: argparse.Namespace) -> None:
         self._app = app
@@ -202,7 +202,7 @@ class _Screen:
             self._live.__exit__(*error)
 
     def show(self, status: WorkflowStatus) -> None:
-        """Draw it now."""
+        """Draw the status."""
         if self._live is None:
             if self._printer.stream.isatty():
                 self._printer.write(CLEAR)

@@ -19,7 +19,8 @@ __all__ = ["INCLUDED", "announce", "find_app", "set_adopter", "unowned"]
 INCLUDED: WeakValueDictionary[str, App] = WeakValueDictionary()
 """The first app that named each module in ``include=``."""
 FRONT_END = "celery._state"
-"""If the program has imported this module, its ``adopt_native_task`` is told of each new task."""
+"""If the program has imported this module, its ``adopt_native_task`` is called for each new
+task."""
 
 _tasks: WeakValueDictionary[int, Task[..., Any]] = WeakValueDictionary()
 _adopter: App | None = None

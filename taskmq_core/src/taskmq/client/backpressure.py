@@ -40,7 +40,7 @@ def enqueue_or_wait(
         if not _may_wait(full, sealed, queues):
             raise
         deadline = monotonic() + queues[full.queue].block_timeout
-    listener = transport.listen(queues=sorted({one.envelope.queue for one in sealed}))
+    listener = transport.listen(queues=sorted({job.envelope.queue for job in sealed}))
     try:
         while True:
             listener.clear()
@@ -48,15 +48,15 @@ def enqueue_or_wait(
                 with within(publish_timeout):
                     return transport.enqueue(sealed)
             except QueueFull as full:
-                left = deadline - monotonic()
-                if left <= 0 or not _may_wait(full, sealed, queues):
+                remaining = deadline - monotonic()
+                if remaining <= 0 or not _may_wait(full, sealed, queues):
                     raise
-            listener.wait(min(left, MAX_WAIT))
+            listener.wait(min(remaining, MAX_WAIT))
     finally:
         listener.close()
 
 
 def _may_wait(full: QueueFull, sealed: Sequence[Sealed], queues: Mapping[str, QueueConfig]) -> bool:
     declared = queues.get(full.queue)
-    count = Counter(one.envelope.queue for one in sealed)[full.queue]
+    count = Counter(job.envelope.queue for job in sealed)[full.queue]
     return declared is not None and declared.overflow == "block" and count <= full.capacity

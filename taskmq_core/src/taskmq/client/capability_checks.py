@@ -114,18 +114,18 @@ def _of_queues(queues: Mapping[str, QueueConfig]) -> Iterator[Requirement]:
 
 
 def _of_jobs(batch: Sequence[Sealed]) -> Iterator[Requirement]:
-    for one in batch:
-        job = f"a job of {one.envelope.task!r}"
-        if one.envelope.limits:
-            yield f"{job} has a {one.envelope.limits[0].kind} limit", "limits"
-        if one.envelope.fair is not None:
+    for sealed in batch:
+        job = f"a job of {sealed.envelope.task!r}"
+        if sealed.envelope.limits:
+            yield f"{job} has a {sealed.envelope.limits[0].kind} limit", "limits"
+        if sealed.envelope.fair is not None:
             yield f"{job} has a fair_key", "fair_turns"
-        if one.envelope.after:
+        if sealed.envelope.after:
             yield f"{job} waits for other jobs", "dependencies"
-        if one.envelope.run_if != "succeeded" or one.envelope.fail_fast:
+        if sealed.envelope.run_if != "succeeded" or sealed.envelope.fail_fast:
             yield f"{job} has run_if or fail_fast", "workflows"
-        if one.capacity is not None:
-            yield f"queue {one.envelope.queue!r} has a capacity", "capacity"
+        if sealed.capacity is not None:
+            yield f"queue {sealed.envelope.queue!r} has a capacity", "capacity"
 
 
 def _lacks_lua(has: Capabilities) -> bool:
@@ -133,10 +133,10 @@ def _lacks_lua(has: Capabilities) -> bool:
 
 
 def _require(needs: Iterable[Requirement], store: str, has: Capabilities) -> None:
-    for who, capability in needs:
+    for subject, capability in needs:
         if not getattr(has, capability):
             why = "; Lua scripts are off" if capability in NEED_LUA and _lacks_lua(has) else ""
             raise ConfigError(
-                f"{who}, which the store {store} cannot do ({CONSEQUENCES[capability]}{why}): "
+                f"{subject}, which the store {store} cannot do ({CONSEQUENCES[capability]}{why}): "
                 "remove the option or use another store, e.g. sqlite:///jobs.db"
             )

@@ -233,7 +233,7 @@ class EnvelopeBuilder:
 
     def arguments_of(self, envelope: Envelope) -> tuple[list[Any], dict[str, Any]]:
         """The decoded arguments of an envelope. Raises as `fetch` does."""
-        if envelope.codec == JSON:  # as below, with nothing in between: every job comes this way
+        if envelope.codec == JSON:  # fast path for the common case; same result as below
             load_json = self._codecs.load_json
             args, kwargs = load_json(bytes(envelope.args)), load_json(bytes(envelope.kwargs))
             if type(args) is list and type(kwargs) is dict:
@@ -254,7 +254,7 @@ class EnvelopeBuilder:
 
 
 def _is_cacheable(pattern: Pattern) -> bool:
-    """Whether it depends neither on the time nor on the arguments."""
+    """Whether a call's pattern depends on neither the time nor the arguments."""
     envelope = pattern.envelope
     return (
         envelope.eta is None

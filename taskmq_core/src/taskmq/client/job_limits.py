@@ -50,20 +50,19 @@ def _own_limits(call: Call[Any]) -> Iterator[Limit]:
 
 
 def _key(option: str, call: Call[Any]) -> str | None:
-    """The key that the call gives, or that the task's template makes of the arguments."""
+    """The call's own key, or the task's template rendered with the arguments."""
     rules = call.task.flow
     return key_of(option, call, getattr(rules, option) if rules is not None else None)
 
 
 def dedup_of(call: Call[Any]) -> str | None:
-    """The key of a call, or what its task's template makes of the arguments. Raises
+    """The call's own dedup key, or the task's template rendered with the arguments. Raises
     `ConfigError`."""
     return key_of("dedup", call, call.task.policy.dedup)
 
 
 def key_of(option: str, call: Call[Any], template: str | None) -> str | None:
-    """The key that the call gives, or that ``template`` makes of the arguments. Raises
-    `ConfigError`."""
+    """The call's own key, or ``template`` rendered with the arguments. Raises `ConfigError`."""
     given: str | None = getattr(call.with_, option)
     if given is not None or template is None:
         return given

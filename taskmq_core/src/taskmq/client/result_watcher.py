@@ -51,7 +51,7 @@ def unreachable(job_id: str, timeout: float | None, error: BaseException) -> Res
 
 
 def outage_pause(failures: int, error: TransportUnavailable) -> float:
-    """Seconds until the next read, after so many earlier failures. Logs an outage once."""
+    """Seconds until the next read, given the number of earlier failures. Logs an outage once."""
     if failures == 1:
         log.warning("waiting for a result until the store is back: %s", error)
     return OUTAGE_PAUSES[min(failures, len(OUTAGE_PAUSES) - 1)]
@@ -120,13 +120,15 @@ class ResultWatcher:
                 self._replace_listener(None)
                 listened = set()
                 if isinstance(error, TransportUnavailable):
-                    self._sit_out(waiters, error, failures)
+                    self._wait_out_outage(waiters, error, failures)
                     failures += 1
                 else:
                     self._answer([(waiter, error) for waiter in waiters])
 
-    def _sit_out(self, waiters: list[_Waiter], error: TransportUnavailable, failures: int) -> None:
-        """Answer the waiters whose time is up, and pause for the others."""
+    def _wait_out_outage(
+        self, waiters: list[_Waiter], error: TransportUnavailable, failures: int
+    ) -> None:
+        """During an outage, fail the waiters that have timed out, then pause."""
         now = time.monotonic()
         late = [waiter for waiter in waiters if now >= waiter.deadline]
         self._answer([(each, unreachable(each.job_id, each.timeout, error)) for each in late])
@@ -147,12 +149,13 @@ class ResultWatcher:
         return []
 
     def _round(self, waiters: list[_Waiter], listened: set[str]) -> set[str]:
-        """Look at every job, then wait for news. Returns the jobs that are listened to."""
+        """Poll every job, then wait for a wake-up. Return the ids of the jobs being listened
+        for."""
         began, transport = time.monotonic(), self._transport()
         waiting = self._poll(transport, waiters)
         wanted = {waiter.job_id for waiter in waiting}
         is_listening = wanted <= listened
-        if not is_listening:  # no wait yet: a job may have ended before the listener came
+        if not is_listening:  # do not wait yet: a job may have ended before the listener started
             self._replace_listener(transport.listen(jobs=list(wanted)))
         if len(waiting) > THROTTLE_ABOVE:
             time.sleep(min(THROTTLE_FACTOR * (time.monotonic() - began), _time_left(waiting)))
@@ -161,7 +164,7 @@ class ResultWatcher:
         return listened if is_listening else wanted
 
     def _poll(self, transport: Transport, waiters: list[_Waiter]) -> list[_Waiter]:
-        """Answer those whose wait is over; returns the others."""
+        """Resolve the waiters that are done, and return the rest."""
         waiting = []
         for start in range(0, len(waiters), PAGE):
             page, now = waiters[start : start + PAGE], time.monotonic()

@@ -39,7 +39,7 @@ class Routing:
         self.active = True
 
     def apply(self, call: Call[R]) -> Call[R]:
-        """The call with the options of its route, except those that it or its task sets."""
+        """Add the route's options to the call, except options that the call or its task sets."""
         policy = call.task.policy
         for router in self._routers_of(policy):
             if isinstance(router, Mapping):

@@ -77,7 +77,8 @@ def _decoder_for(hint: Any) -> Callable[[Any], Any] | None:
             text = json.dumps(value)
         except TypeError:  # A registered codec has already restored some of it.
             return validator.validate_python(value, **VALIDATE)
-        return validator.validate_json(text, **VALIDATE)  # Strict models accept dates only so.
+        # Strict models accept dates as text only in JSON mode..
+        return validator.validate_json(text, **VALIDATE)
 
     return decode
 

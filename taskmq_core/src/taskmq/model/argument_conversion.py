@@ -100,7 +100,7 @@ def convert(value: Any, hint: Any, adapters: TypeAdapters = BUILT_IN) -> Any:
 
 
 class _Parameters:
-    """Finds the parameter that each argument of a call goes to, for those that have a hint."""
+    """Maps the arguments of a call to the annotated parameters."""
 
     def __init__(self, function: Callable[..., Any], bound: bool, adapters: TypeAdapters) -> None:
         self.hints: dict[str, Any] = {}
@@ -190,7 +190,7 @@ def argument_check(
 
 
 def _changed_type(sent: Any, received: Any) -> str:
-    """Says which part of a value changes its type on the way. Tuples may become lists."""
+    """Describe the part of a value whose type changes in transit. Tuples may become lists."""
     if isinstance(sent, dict) and isinstance(received, dict):
         sent, received = list(sent.items()), list(received.items())
     is_sequence = type(sent) is tuple or isinstance(sent, list)
@@ -204,15 +204,15 @@ def _changed_type(sent: Any, received: Any) -> str:
 def _conversion_of(
     hint: Any, adapters: TypeAdapters, default: object = inspect.Parameter.empty
 ) -> Any:
-    """The type to convert to, an `Unresolved` where that is beyond msgspec, and ``None`` where
-    JSON changes nothing."""
+    """The type to convert to: `Unresolved` if msgspec does not support it, ``None`` if JSON
+    preserves the value."""
     if isinstance(hint, Unresolved):
         return hint
     try:
         if hint is None or not needs_conversion(hint, (), adapters):
             return None
         if default is None:
-            hint = hint | None  # `when: datetime = None` means it
+            hint = hint | None  # `when: datetime = None` is implicitly optional
         if adapters.decoder(hint) is None:
             msgspec.json.Decoder(hint, dec_hook=adapters.decode)
     except (NameError, NotImplementedError, TypeError) as error:

@@ -68,7 +68,7 @@ def _check_failure(failure: object) -> None:
 
 
 def _clean_text(settlement: msgspec.Struct, field: str) -> None:
-    """A store keeps what it is given: anything but valid text would make the record unreadable."""
+    """Stores do not sanitize text, and invalid text would make the record unreadable."""
     text = getattr(settlement, field)
     if not isinstance(text, str):
         raise TypeError(f"{field} must be a str, got {text!r}")
@@ -76,7 +76,7 @@ def _clean_text(settlement: msgspec.Struct, field: str) -> None:
 
 
 class Delivery(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """One handing of a job to a worker. ``token`` is new with every reservation."""
+    """One delivery of a job to a worker. ``token`` is new with every reservation."""
 
     job_id: str
     queue: str
@@ -128,8 +128,8 @@ class Reservation(msgspec.Struct, frozen=True, kw_only=True):
 class Ack(msgspec.Struct, frozen=True):
     """Succeeded. The result is kept if the envelope says so, and handed to dependents.
 
-    ``spawn`` are jobs to be stored in the same step; whoever waits for this job waits for them,
-    too, and gets their results.
+    ``spawn`` are jobs to be stored in the same step; this job's dependents also wait for them and
+    receive their results.
     """
 
     delivery: Delivery
@@ -243,24 +243,24 @@ def goes_behind(settlement: Settlement) -> bool:
 
 
 class Settled(Enum):
-    """What became of a settlement."""
+    """The status of a settlement."""
 
     DONE = "done"
-    REPEATED = "repeated"  # this very settlement took effect before; nothing changed
+    REPEATED = "repeated"  # this settlement was already applied; nothing changed
     LEASE_LOST = "lease_lost"  # the token is no longer current; nothing changed
 
 
 class LeaseStatus(Enum):
-    """What `Reserver.extend` says of a delivery."""
+    """The status of a delivery, as returned by `Reserver.extend`."""
 
     HELD = "held"
     CANCEL_REQUESTED = "cancel_requested"  # held, and the job was revoked
-    TERMINATE_REQUESTED = "terminate_requested"  # and is to be ended by force, where that can be
+    TERMINATE_REQUESTED = "terminate_requested"  # revoked, and to be killed if the pool can do so
     LOST = "lost"
 
 
 class Enqueued(msgspec.Struct, frozen=True, gc=False):
-    """``created`` is false where the idempotency key already stood for ``job_id``."""
+    """``created`` is false if the idempotency key already belonged to ``job_id``."""
 
     job_id: str
     created: bool

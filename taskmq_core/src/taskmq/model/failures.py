@@ -16,8 +16,8 @@ MAX_ARGUMENTS = 100
 
 
 def describe(error: BaseException) -> Failure:
-    """What a store keeps of an exception that was caught. Its text always fits into a store: it is
-    valid Unicode and of limited size."""
+    """Convert a caught exception to a `Failure`. Its text is valid Unicode of limited size, so
+    every store accepts it."""
     kind = type(error)
     return Failure(
         type=storable(f"{kind.__module__}.{kind.__qualname__}", MAX_ARGUMENT),
@@ -46,7 +46,7 @@ def forget_frames(error: BaseException) -> None:
 
 
 def _members(error: BaseException) -> tuple[object, ...]:
-    """Those of an exception group. Other classes may use that attribute for anything."""
+    """The members of an exception group. Other classes may use that attribute differently."""
     try:
         return tuple(getattr(error, "exceptions", ()))
     except Exception:
@@ -54,19 +54,20 @@ def _members(error: BaseException) -> tuple[object, ...]:
 
 
 def text_of(value: object) -> str:
-    """``str(value)``, whatever that raises."""
+    """``str(value)``, or a placeholder if that raises."""
     try:
-        return str.__str__(str(value))  # of a subclass of str, a plain one
+        return str.__str__(str(value))  # converts a subclass of str to a plain str
     except Exception as problem:
         return f"<no text: str() raised {type(problem).__name__}>"
 
 
 def _traceback(error: BaseException) -> str:
     frames = error.__traceback__
-    inner = (frames.tb_next if frames else None) or frames  # leave the frame that caught it out
+    # Omit the frame that caught the exception.
+    inner = (frames.tb_next if frames else None) or frames
     try:
         return "".join(traceback.format_exception(type(error), error, inner))
-    except Exception:  # an attribute of the exception raised
+    except Exception:  # reading an attribute of the exception failed
         return "".join(traceback.format_tb(inner))
 
 
@@ -74,4 +75,4 @@ def _reprs(error: BaseException) -> tuple[str, ...]:
     try:
         return tuple(storable(repr(value), MAX_ARGUMENT) for value in error.args[:MAX_ARGUMENTS])
     except Exception:
-        return ()  # a __repr__ of the user's failed; the message has to do
+        return ()  # a user's __repr__ failed; keep only the message

@@ -1,9 +1,9 @@
 """Job ids: ULIDs (https://github.com/ulid/spec) or UUIDs of version 7, sortable by creation time.
 
-Behind the milliseconds a process counts, from a random number of 47 bits that it draws when it
-starts, and again in every forked child; the last 32 bits are random for each id. So ids of one
-process ascend even within a millisecond, and a batch of jobs touches few pages of an index. FIFO
-order is the store's own sequence and never depends on them.
+The milliseconds are followed by a per-process counter, which starts at a random 47-bit number and
+is reseeded in every forked child; the last 32 bits are random for each id. So ids of one process
+ascend even within a millisecond, and a batch of jobs touches few pages of an index. FIFO order is
+the store's own sequence and never depends on them.
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ def origin_of(job_id: str) -> str:
 
 
 def timestamp_of(job_id: str) -> float:
-    """Epoch seconds at which a ULID was made. Raises ``ValueError`` if it is none."""
+    """Epoch seconds at which a ULID was made. Raises ``ValueError`` if it is not a ULID."""
     if len(job_id) != ULID_LENGTH:
         raise ValueError(f"not a ULID: {job_id!r} (expected {ULID_LENGTH} characters)")
     value = 0

@@ -62,12 +62,12 @@ class Limit(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def gate(self) -> str:
-        """The name that it shares with the limits of other jobs."""
+        """The name shared by all jobs under this limit."""
         return f"{self.kind}:{self.key}"
 
     @property
     def interval(self) -> float:
-        """Seconds between two jobs that come evenly spaced."""
+        """Seconds between evenly spaced jobs."""
         return self.per / self.amount
 
 
@@ -86,7 +86,7 @@ class Fair(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def concurrency_gate(limits: Iterable[Limit]) -> str | None:
-    """The gate that a job with these limits runs behind."""
+    """The gate of the concurrency limit among ``limits``, if any."""
     return next((limit.gate for limit in limits if limit.kind == "concurrency"), None)
 
 
@@ -150,7 +150,7 @@ class Rate:
 
 
 def rate_of(rate: str | Rate) -> Rate:
-    """A rate that was checked before, as a value."""
+    """Convert an already validated rate to a `Rate`."""
     return Rate.parse(rate) if isinstance(rate, str) else rate
 
 
@@ -172,7 +172,7 @@ def template_names(template: str) -> list[str]:
 
 
 def check_template(name: str, value: object) -> None:
-    """Text with arguments by name in braces."""
+    """Validate a template: text with argument names in braces."""
     try:
         if not isinstance(value, str) or not value:
             raise ValueError

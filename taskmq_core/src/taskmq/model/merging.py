@@ -21,28 +21,32 @@ def remainder(wanted: Reservation, answer: Exchange) -> Reservation:
     return replace(wanted, limit=wanted.limit - len(answer.deliveries), quotas=quotas)
 
 
-def combined(one: Exchange, other: Exchange) -> Exchange:
+def combined(first: Exchange, second: Exchange) -> Exchange:
     """Both answers as one, with the settlement statuses of the first."""
-    due = [at for at in (one.next_due_at, other.next_due_at) if at is not None]
-    waiting = [each for each in (one.waiting_priority, other.waiting_priority) if each is not None]
+    due = [at for at in (first.next_due_at, second.next_due_at) if at is not None]
+    waiting = [
+        each for each in (first.waiting_priority, second.waiting_priority) if each is not None
+    ]
     return Exchange(
-        settled=one.settled,
-        deliveries=[*one.deliveries, *other.deliveries],
-        dropped=[*one.dropped, *other.dropped],
-        readied=[*one.readied, *other.readied],
+        settled=first.settled,
+        deliveries=[*first.deliveries, *second.deliveries],
+        dropped=[*first.dropped, *second.dropped],
+        readied=[*first.readied, *second.readied],
         next_due_at=min(due, default=None),
         waiting_priority=max(waiting, default=None),
     )
 
 
-def added_stats(one: QueueStats, other: QueueStats | None) -> QueueStats:
+def added_stats(first: QueueStats, second: QueueStats | None) -> QueueStats:
     """The depth of a queue that has two sources."""
-    if other is None:
-        return one
-    oldest = [at for at in (one.oldest_ready_at, other.oldest_ready_at) if at is not None]
+    if second is None:
+        return first
+    oldest = [at for at in (first.oldest_ready_at, second.oldest_ready_at) if at is not None]
     return QueueStats(
-        queue=one.queue,
+        queue=first.queue,
         oldest_ready_at=min(oldest, default=None),
-        ready_by_priority=dict(Counter(one.ready_by_priority) + Counter(other.ready_by_priority)),
-        **{name: getattr(one, name) + getattr(other, name) for name in COUNTS},
+        ready_by_priority=dict(
+            Counter(first.ready_by_priority) + Counter(second.ready_by_priority)
+        ),
+        **{name: getattr(first, name) + getattr(second, name) for name in COUNTS},
     )

@@ -7,20 +7,21 @@ import msgspec
 __all__ = ["OFFLOADED", "Reference", "dump_reference", "load_reference"]
 
 OFFLOADED = "offloaded"
-"""The wire name, in place of a codec's, of what is a `Reference`."""
+"""The codec name that marks a payload as a `Reference`."""
 
 
 class Reference(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The name, size and checksum of an offloaded payload."""
 
     name: str
-    """In the payload store; begins with the id of the job that it belongs to."""
+    """The name in the payload store. It begins with the id of the owning job."""
     size: int
     sha256: str
     codec: str
     """The wire name of the codec that reads it."""
     fingerprint: str = ""
-    """What `taskmq.envelope.fingerprint` gave before, in hex; only in envelopes with a key."""
+    """The `taskmq.envelope.fingerprint` before offloading, in hex. Set only in envelopes with a
+    key."""
 
 
 _encode = msgspec.json.Encoder().encode
@@ -32,5 +33,5 @@ def dump_reference(reference: Reference) -> bytes:
 
 
 def load_reference(data: bytes) -> Reference:
-    """Raises ``msgspec.DecodeError`` for bytes that are no reference."""
+    """Raises ``msgspec.DecodeError`` for bytes that are not a reference."""
     return _decode(data)

@@ -22,7 +22,7 @@ PAGE = 1000
 
 
 class Progress(msgspec.Struct, frozen=True):
-    """The last report of a job: what it passed, in which attempt, and when (epoch seconds)."""
+    """A job's last progress report, with its attempt and time (epoch seconds)."""
 
     state: str
     meta: Any

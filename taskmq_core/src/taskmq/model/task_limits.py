@@ -59,7 +59,7 @@ def _check_templates(name: str, policy: TaskPolicy, signature: inspect.Signature
 
 
 def depends_on_arguments(policy: TaskPolicy) -> bool:
-    """Whether limits, turns or the dedup key of a task's jobs depend on their arguments."""
+    """Whether the limits, fairness key or dedup key of a task's jobs depend on their arguments."""
     return (
         policy.rate_key is not None
         or policy.concurrency_key is not None

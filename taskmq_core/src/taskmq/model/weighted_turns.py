@@ -17,7 +17,7 @@ class Turns:
 
     def __init__(self) -> None:
         self._served: dict[str, float] = {}
-        self._present = 0.0  # virtual time of the last turn: no queue in use is behind it
+        self._present = 0.0  # virtual time of the last turn; no active queue is earlier
 
     def first(self, queues: Sequence[str], limit: int) -> Sequence[str]:
         """The queues that can be served within the next ``limit`` jobs, in their given order, so

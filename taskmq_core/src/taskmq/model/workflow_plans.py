@@ -31,11 +31,11 @@ KIND, NODES = "workflow", "workflow.nodes"
 GRACE = 600.0
 """Seconds for which a plan without jobs is kept, because it is stored before them."""
 PAGE = 1000
-"""Jobs that are asked for in one round trip."""
+"""Jobs read per round trip."""
 
 
 class PlannedNode(msgspec.Struct, frozen=True, array_like=True):
-    """A job of a plan, its name for people, its task, and what it waits for (positions)."""
+    """A job in a plan: its id, display name, task and the positions of its dependencies."""
 
     id: str
     name: str
@@ -131,7 +131,7 @@ def drop(store: Transport, workflows: Sequence[str]) -> None:
 
 
 def prune(store: Transport, now: float, among: Sequence[Head] | None = None) -> set[str]:
-    """Delete the plans none of whose jobs is stored any more; which they were."""
+    """Delete the plans that have no stored job left, and return their ids."""
     old = [h for h in (heads(store) if among is None else among) if h.created_at < now - GRACE]
     gone: set[str] = set()
     for start in range(0, len(old), PAGE):

@@ -25,7 +25,7 @@ class Kind(Enum):
 
 
 def name_of(job_id: str, kind: Kind, digest: str, workflow: str | None = None) -> str:
-    """Raises `EncodeError` for an id that no file could be named after."""
+    """Build a payload's name. Raises `EncodeError` if the id cannot be part of a file name."""
     name = f"{_plain(job_id)}.{kind.value}.{digest[:32]}"
     if workflow is not None:
         name += f".{_plain(workflow)}"

@@ -23,7 +23,7 @@ logger = logging.getLogger("taskmq.payloads")
 
 
 class _Arguments(msgspec.Struct, frozen=True):
-    """What is stored of an envelope: its fields, as they were in it."""
+    """The offloaded fields of an envelope, unchanged."""
 
     args: msgspec.Raw
     kwargs: msgspec.Raw
@@ -82,7 +82,7 @@ class Offload:
 
     def fetch(self, envelope: Envelope) -> Envelope:
         """The envelope as it was before `send`. Raises `PayloadLost`, `PayloadUnavailable`, and
-        `DecodeError` for what is no reference."""
+        `DecodeError` for an invalid reference."""
         reference = reference_of(envelope)
         try:
             arguments = _decode_arguments(self._get(reference))
@@ -104,7 +104,7 @@ class Offload:
     def send_result(self, job_id: str, payload: Payload, workflow: str | None = None) -> Payload:
         """A reference to a result, if that is large.
 
-        Where the payload store does not work, the result stays in the job store: the task has run,
+        If the payload store fails, the result stays in the job store: the task has run,
         and running it again would not help.
         """
         if self.above is None or len(payload.data) <= self.above:
@@ -126,7 +126,7 @@ class Offload:
             raise DecodeError(f"invalid payload reference: {error}") from None
         return Payload(reference.codec, self._get(reference))
 
-    # -- both ----------------------------------------------------------------------------------
+    # -- storage ------------------------------------------------------------------------------
 
     def _put(self, name: str, digest: str, data: bytes, codec: str, mark: str = "") -> Reference:
         self.store.put(name, data)

@@ -17,7 +17,7 @@ __all__ = ["FsspecPayloadStore"]
 
 R = TypeVar("R")
 TIMES = ("LastModified", "last_modified", "mtime", "updated", "created")
-"""What file systems call the instant of the last write."""
+"""The keys under which file systems report the modification time."""
 
 
 class FsspecPayloadStore:

@@ -31,7 +31,7 @@ MIN_AGE = 60.0
 
 
 class SweepReport(msgspec.Struct, frozen=True, kw_only=True):
-    """What one sweep did. ``size`` is that of what it deleted, in bytes."""
+    """The result of one sweep. ``size`` is the number of bytes deleted."""
 
     looked_at: int = 0
     young: int = 0
@@ -118,13 +118,13 @@ def _still_used(transport: Transport, results: Sequence[StoredPayload]) -> set[s
             names.update(_own_result(record))
         after = page[-1].id
     if after is not None and transport.get([after])[0] is None:
-        # Nothing follows a job that was deleted meanwhile: this may not have been the end.
+        # Paging stops at a job that was deleted meanwhile, so the scan may be incomplete.
         return {each.name for each in results}
     return used | {each.name for each in results if each.name in names or job_of(each.name) in jobs}
 
 
 def _dependencies(record: JobRecord) -> Iterator[str]:
-    """The jobs whose results one that may run has, or will have."""
+    """The ids of the jobs whose results this job may still need."""
     if record.state in NEVER_RUNS_AGAIN:
         return
     if record.delegated_to is not None:
@@ -132,7 +132,7 @@ def _dependencies(record: JobRecord) -> Iterator[str]:
     try:
         yield from (dependency.job for dependency in load(record.envelope).after)
     except MessageError:
-        return  # nobody can run it
+        return  # an unreadable job can never run
 
 
 def _own_result(record: JobRecord) -> Iterator[str]:

@@ -25,7 +25,7 @@ ALIASES = {
 HORIZON = 45
 """Years to search. The rarest date, 29 February on a given weekday, recurs within 40."""
 LAST = -1
-"""In the place of a day: the last of the month; in that of a week: the last such weekday in it."""
+"""As a day, the last day of the month; as a week, the last such weekday of the month."""
 
 
 def _numbered(names: str, first: int) -> dict[str, int]:
@@ -71,8 +71,8 @@ class Fields:
     follows_clock: bool
 
     def next_wall(self, start: datetime) -> datetime | None:
-        """The first wall time from ``start`` on, itself included; naive, at a whole minute.
-        ``None`` if there is none within 45 years."""
+        """The first matching wall time at or after ``start``: naive, at a whole minute. ``None`` if
+        there is none within 45 years."""
         day = start.date()
         earliest = time(start.hour, start.minute)
         end = min(start.year + HORIZON, 9998)
@@ -132,7 +132,7 @@ def parse(expression: str) -> Fields:
         fields = _fields(*parts)
     except ValueError as error:
         raise ConfigError(f"cron expression {expression!r}: {error}") from None
-    # From a leap year that begins a cycle of them; what is not found from there never comes.
+    # Search from the leap year that starts a cycle: if no date matches, none ever will.
     if fields.next_wall(datetime(2000, 1, 1)) is None:
         raise ConfigError(f"cron expression {expression!r}: it matches no date")
     return fields
@@ -150,7 +150,7 @@ def _alias(expression: str, text: str) -> str:
 
 
 def _fields(minute: str, hour: str, day: str, month: str, weekday: str) -> Fields:
-    """Raises `ValueError` with what is wrong."""
+    """Parse the five fields. Raises `ValueError`."""
     both_days = day.startswith("*") or weekday.startswith(("*", "+"))
     weekday = weekday.removeprefix("+")
     days = {LAST if item == "l" else item for item in _items(DAY, day, plain={"l"})}
@@ -187,8 +187,8 @@ def _items(field: _Field, text: str, plain: set[str]) -> Iterator[int | str]:
 
 
 def _values(field: _Field, part: str) -> range:
-    """Of ``*``, ``a``, ``a-b``, and any of them with a step behind it; ``a/n`` goes on to the
-    field's end."""
+    """Expand ``*``, ``a`` or ``a-b``, each with an optional step. ``a/n`` runs to the field's
+    maximum."""
     span, slash, step = part.partition("/")
     first, last = _span(field, part, span)
     if not slash:
@@ -235,7 +235,7 @@ def _value(field: _Field, part: str, text: str) -> int:
 
 
 def _nth(part: str) -> tuple[int, int] | None:
-    """Of ``fri#2`` (the second Friday) and ``friL`` (the last one)."""
+    """Parse ``fri#2`` (the second Friday) or ``friL`` (the last Friday)."""
     name, hash, week = part.partition("#")
     if hash:
         if not week.isdecimal() or not 1 <= int(week) <= 5:

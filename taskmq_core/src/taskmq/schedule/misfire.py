@@ -9,17 +9,17 @@ from .definition import Schedule
 
 __all__ = ["due_between", "runs_due"]
 
-SKIPS_AFTER = 60.0
-"""Seconds after which a run is late where late ones are skipped, unless the schedule says."""
+DEFAULT_SKIP_GRACE = 60.0
+"""The default ``grace`` in seconds with ``misfire="skip"``."""
 WINDOWS = [timedelta(minutes=1) * 8**power for power in range(9)]
-"""How far back the latest run is looked for: a minute, eight, an hour, …, 31 years."""
+"""Growing look-back windows for finding the latest run: a minute, 8 minutes, …, 31 years."""
 
 
 def runs_due(schedule: Schedule, after: datetime, now: datetime) -> list[datetime]:
-    """The instants in ``(after, now]`` whose runs are to be enqueued, in order.
+    """The due times in ``(after, now]`` to enqueue, in order.
 
-    Those that came in time are among them, too: of several, all with ``misfire="run_all"``, the
-    latest otherwise.
+    This includes runs that are on time. If several are due, ``misfire="run_all"`` returns all, and
+    the other policies the latest.
     """
     if schedule.misfire == "run_all":
         found = list(due_between(schedule, after, now, schedule.most))
@@ -27,15 +27,15 @@ def runs_due(schedule: Schedule, after: datetime, now: datetime) -> list[datetim
         found = list(due_between(schedule, after, now, 1))
     grace = schedule.grace
     if grace is None and schedule.misfire == "skip":
-        grace = SKIPS_AFTER
+        grace = DEFAULT_SKIP_GRACE
     if grace is None:
         return found
     return [due for due in found if now - due <= timedelta(seconds=grace)]
 
 
 def due_between(schedule: Schedule, after: datetime, now: datetime, most: int) -> deque[datetime]:
-    """The latest ``most`` due instants in ``(after, now]``, in order. However many there were in
-    a long time, only a part of it is looked at."""
+    """The latest ``most`` due times in ``(after, now]``, in order. Only the end of a long period is
+    searched."""
     found: deque[datetime] = deque(maxlen=most)
     for window in WINDOWS:
         begin = max(after, now - window)

@@ -36,7 +36,7 @@ class Cron(msgspec.Struct, frozen=True, tag="cron"):
     of minute and hour runs once on each of its days, at the end of a gap if need be; any other one
     follows the clock.
 
-    Raises `ConfigError` for an expression or zone that is none.
+    Raises `ConfigError` for an invalid expression or zone.
     """
 
     expression: str

@@ -20,7 +20,7 @@ UTC = timezone.utc
 MINUTE = timedelta(minutes=1)
 SECOND = timedelta(seconds=1)
 NEAR = timedelta(hours=25)
-"""More than clocks are ever put back by."""
+"""Longer than any backward change of clocks."""
 
 
 def next_instant(fields: Fields, after: datetime, zone: tzinfo) -> datetime | None:
@@ -38,7 +38,7 @@ def _next_elapsed(fields: Fields, after: datetime, zone: tzinfo) -> datetime | N
         if wall is None:
             return None
         found = (wall - offset).replace(tzinfo=UTC)
-        # Clocks that are put back soon bring wall times again that are before ``earliest``.
+        # If clocks are set back soon, wall times before ``earliest`` will occur again.
         for limit in (min(found, start + NEAR), found):
             if _offset(limit, zone) != offset:
                 start = _change(start, limit, zone)
@@ -62,7 +62,7 @@ def _next_time_of_day(fields: Fields, after: datetime, zone: tzinfo) -> datetime
 
 
 def _change(before: datetime, after: datetime, zone: tzinfo) -> datetime:
-    """The instant between two, to the second, from which on the offset is no longer the first's."""
+    """The instant between two others, to the second, at which the UTC offset changes."""
     offset = _offset(before, zone)
     low, high = 0, int((after - before) / SECOND) + 1
     while high - low > 1:

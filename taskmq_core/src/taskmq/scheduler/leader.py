@@ -40,7 +40,7 @@ class Leadership:
 
     @property
     def is_trusted(self) -> bool:
-        """Whether nobody else can have the lease now."""
+        """Whether the lease is certainly still held."""
         return self._since is not None and self._age() < TTL - MARGIN
 
     def hold(self) -> bool:

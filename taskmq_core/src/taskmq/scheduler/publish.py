@@ -85,7 +85,7 @@ def _write(
         since = old.since if old.schedule.rule == schedule.rule else now
         entry = msgspec.structs.replace(old, schedule=schedule, at=now, since=since)
     entry = msgspec.structs.replace(entry, template=template, program=program, disabled=disabled)
-    # Refused where another process of the program writes at the same time: the same, or newer.
+    # The write fails if another process of the program has just stored the same or a newer version.
     store.write(schedule.name, entry, record.revision if record is not None else None)
 
 
@@ -105,7 +105,8 @@ def _same(old: Entry, schedule: Schedule, template: Template | None, program: st
 
 
 def _as_read(entry: Entry) -> bytes:
-    """As it is encoded once it has been stored: defaults are left out by identity."""
+    """Encode an entry as it would be after loading it, because msgspec omits defaults by
+    identity."""
     return msgspec.json.encode(msgspec.json.decode(msgspec.json.encode(entry), type=Entry))
 
 

@@ -24,7 +24,7 @@ logger = logging.getLogger("taskmq.scheduler")
 FATAL_ERRORS = (StoreCorrupt, SchemaMismatch)
 """Retrying does not fix these, so they stop the scheduler."""
 RETRY_DELAY = 2.0
-"""Seconds after which a store that did not answer is asked again."""
+"""Seconds before retrying an unavailable store."""
 MIN_POLL_GAP, MAX_POLL_GAP = 0.25, 0.75
 """Bounds in seconds on the gap between reloads, because a listener may wake often."""
 POLL_TIME_SHARE = 0.02
@@ -84,7 +84,7 @@ class Scheduler:
         return len(self._records)
 
     def start(self) -> None:
-        """Run in a thread of its own; again, if it was stopped."""
+        """Run in a new thread. A stopped scheduler can be started again."""
         self._stopping = False
         self._thread = threading.Thread(
             target=self._run_in_thread, name="taskmq-scheduler", daemon=True
@@ -120,8 +120,8 @@ class Scheduler:
                 listener.close()
 
     def run_once(self) -> bool:
-        """Enqueue what is due now, unless another scheduler leads; whether this one did. Raises
-        `TransportError`."""
+        """Enqueue the due runs, unless another scheduler is the leader. Return whether this one was
+        the leader. Raises `TransportError`."""
         try:
             self._step()
             if self._records and not self._lead.is_trusted:
@@ -140,7 +140,7 @@ class Scheduler:
             time.sleep(min(seconds, MIN_POLL_GAP))
             return
         if listener.wait(seconds) and not self._stopping:
-            self._stale = True  # something was changed, perhaps
+            self._stale = True  # a schedule may have changed
             time.sleep(
                 min(
                     seconds,
@@ -191,7 +191,7 @@ class Scheduler:
             self._reload()
             self._next = None
         now = self.app.clock.now()
-        # A clock that was put back must not leave us waiting for what was next before.
+        # If the clock was set back, recompute the next due time.
         if self._next is None or self._next <= now or now < self._ticked_at:
             if not self._lead.is_trusted:
                 return 0.0  # the lease may have expired meanwhile

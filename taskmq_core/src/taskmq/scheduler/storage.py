@@ -71,7 +71,7 @@ class Journal(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class ScheduleRecord(msgspec.Struct, kw_only=True):
-    """One document: an entry that cannot be read says why in ``broken``."""
+    """A schedule's document. If the entry is unreadable, ``broken`` says why."""
 
     name: str
     revision: str
@@ -95,7 +95,7 @@ class ScheduleStore:
         return [_record(document) for document in self._store.documents(SCHEDULES, names)]
 
     def changed(self, known: Sequence[ScheduleRecord]) -> list[ScheduleRecord] | None:
-        """The schedules of a store, if they are not those that are known; only what is new is
+        """The store's schedules, if they differ from the known ones. Only changed documents are
         decoded."""
         before = {(record.name, record.revision): record for record in known}
         documents = self._store.documents(SCHEDULES)

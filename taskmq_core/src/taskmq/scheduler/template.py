@@ -88,8 +88,8 @@ def _call_of(app: App, schedule: Schedule) -> Call[Any]:
 def job_of(
     app: App, schedule: Schedule, template: Template, due: datetime, now: float
 ) -> ScheduledJob:
-    """The run of an instant, enqueued at ``now``. Raises `MessageError`, `PayloadUnavailable`
-    and `RunRefused`."""
+    """Build the job for a due time, enqueued at ``now``. Raises `MessageError`,
+    `PayloadUnavailable` and `RunRefused`."""
     return _job(
         app,
         schedule,

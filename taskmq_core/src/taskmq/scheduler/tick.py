@@ -35,7 +35,7 @@ REJECTED_RETRY_DELAY = 5.0
 """Seconds after which a run that was refused is tried again."""
 JOURNAL_RUNS = 2
 """Runs that a journal remembers."""
-OVER_FOR = 7 * 86_400.0
+FINISHED_RETENTION = 7 * 86_400.0
 """Seconds for which an added schedule is kept after its last run."""
 
 
@@ -67,8 +67,8 @@ class Tick:
         self._schedules = ScheduleStore(app.transport)
 
     def take(self, records: Sequence[ScheduleRecord], now: float) -> float | None:
-        """Enqueue what is due at ``now``; when the next run is due, if any is. Raises
-        `TransportError`, after which it may be called again."""
+        """Enqueue the runs due at ``now``, and return the next due time, if any. Raises
+        `TransportError`; the call can then be retried."""
         instant = datetime.fromtimestamp(now, UTC)
         journals = self._schedules.journals()
         due: list[_Due] = []
@@ -78,7 +78,7 @@ class Tick:
             if entry is None or not entry.is_active:
                 continue
             if entry.template is None:
-                self._disable(record, "no program that has its task has made it ready")
+                self._disable(record, "no program that has its task has stored its job template")
                 continue
             journal, revision = journals.get(record.name, (None, None))
             try:
@@ -160,7 +160,8 @@ class Tick:
             return [self._store_one(one, job) for one, _, job in batch]
 
     def _store_one(self, one: _Due, job: ScheduledJob) -> str | None:
-        """A queue that is full, for instance, must not keep the others from being enqueued."""
+        """Store one schedule's runs, so that a rejection such as a full queue does not block the
+        others."""
         try:
             return enqueue(self._app, [job])[0]
         except IdempotencyConflict as error:  # already enqueued with other arguments
@@ -246,7 +247,7 @@ def processed_until(entry: Entry, journal: Journal | None, now: float) -> float:
     """The time up to which runs have been handled. It is after ``now`` only if a clock was set
     back."""
     rule = entry.schedule.rule
-    if isinstance(rule, At):  # it may have passed before somebody wanted it
+    if isinstance(rule, At):  # a one-off run may already be due when it is added
         return rule.instant.timestamp() - 1.0 if journal is None else journal.seen
     if journal is None:
         return min(entry.since, now)
@@ -255,7 +256,9 @@ def processed_until(entry: Entry, journal: Journal | None, now: float) -> float:
 
 def _is_finished(entry: Entry, journal: Journal | None, now: float) -> bool:
     """Whether an added schedule has had no run for long enough to be deleted."""
-    return entry.origin == "added" and journal is not None and now - journal.seen > OVER_FOR
+    return (
+        entry.origin == "added" and journal is not None and now - journal.seen > FINISHED_RETENTION
+    )
 
 
 def _would_overlap(schedule: Schedule, ahead: int) -> bool:

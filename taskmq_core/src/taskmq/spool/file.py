@@ -79,7 +79,7 @@ class SpoolFile:
         self.path = Path(path).absolute()
 
     def put(self, jobs: Sequence[Sealed]) -> None:
-        """Keep a batch. A job that is there already stays as it is."""
+        """Store a batch. Jobs that are already spooled are left unchanged."""
         now = time.time()
         with self._open(write=True) as connection:
             (last,) = connection.execute("SELECT coalesce(max(batch), 0) FROM jobs").fetchone()
@@ -130,7 +130,7 @@ class SpoolFile:
         return self._change(f"DELETE FROM jobs WHERE id IN ({marks})", *job_ids)  # noqa: S608  # question marks
 
     def holds_any(self, job_ids: Sequence[str]) -> bool:
-        """Whether one of these waits."""
+        """Whether any of these jobs is waiting in the spool."""
         if not self.exists or not job_ids:
             return False
         marks = ", ".join("?" * len(job_ids))
@@ -139,7 +139,7 @@ class SpoolFile:
             return connection.execute(query, job_ids).fetchone() is not None
 
     def waiting(self) -> int:
-        """How many jobs wait; those that were refused do not."""
+        """The number of waiting jobs, excluding refused ones."""
         if not self.exists:
             return 0
         with self._open() as connection:

@@ -33,7 +33,7 @@ JOB_ERRORS = (BatchRefused, IdempotencyConflict, UnknownDependency, UnsupportedJ
 
 @dataclass(frozen=True)
 class Forwarded:
-    """What became of the jobs in a backlog. ``waiting`` are still there."""
+    """The counts of a forwarding pass. ``waiting`` jobs are still in the backlog."""
 
     stored: int = 0
     refused: int = 0
@@ -68,7 +68,7 @@ class Forwarder:
     def forward_all(self, should_stop: Callable[[], bool] = lambda: False) -> Forwarded:
         """Forward until only jobs for full queues remain. Raises `TransportError` in an outage."""
         stored = refused = after = 0
-        full: set[str] = set()  # queues whose jobs have to wait; those behind them as well
+        full: set[str] = set()  # full queues; their later jobs must wait too
         # Reading restarts at the first batch until one has to stay: in the outbox, a batch with a
         # lower number appears when its transaction commits.
         while not should_stop() and (batches := self._backlog.batches(after, CHUNK)):
@@ -84,7 +84,7 @@ class Forwarder:
         return Forwarded(stored, refused, self._backlog.waiting())
 
     def _store(self, batches: Sequence[Batch]) -> bool:
-        """Store them all at once; false if one of them is in the way."""
+        """Store the batches in one call. Return false if any is rejected."""
         try:
             self._send(batches)
         except (QueueFull, *JOB_ERRORS):

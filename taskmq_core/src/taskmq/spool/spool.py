@@ -42,7 +42,7 @@ class Spool:
         self._pid = os.getpid()
         self._lock = threading.Lock()
         self._spooling = False
-        self._looked = False
+        self._checked_file = False
         self._closing = threading.Event()
         self._thread: threading.Thread | None = None
 
@@ -55,8 +55,8 @@ class Spool:
         """
         if self._pid != os.getpid():
             self._begin()  # the thread is the parent's
-        if not self._looked:
-            self._looked = True
+        if not self._checked_file:
+            self._checked_file = True
             self.look()
         while True:
             why: TransportError | None = None
@@ -71,7 +71,7 @@ class Spool:
                     why = error
             with self._lock:
                 if why is not None or self._spooling:
-                    self._keep(jobs, why)
+                    self._spool_jobs(jobs, why)
                     return [Enqueued(each.envelope.id, True) for each in jobs]
 
     def look(self) -> None:
@@ -101,9 +101,9 @@ class Spool:
             thread.join(JOIN_TIMEOUT)
         self._begin()
 
-    # -- keeping -----------------------------------------------------------------------------
+    # -- spooling -----------------------------------------------------------------------------
 
-    def _keep(self, jobs: Sequence[Sealed], why: TransportError | None) -> None:
+    def _spool_jobs(self, jobs: Sequence[Sealed], why: TransportError | None) -> None:
         try:
             self.file.put(jobs)
         except TransportError as error:

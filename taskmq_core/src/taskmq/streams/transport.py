@@ -174,7 +174,7 @@ class StreamTransport(ForwardingTransport):
         if store_leads:
             self._turns.serve(None)
         sources = [each for each in self._order(active) if each is not None or not store_leads]
-        with suppress(TransportError):  # the next exchange raises it, with nothing at stake
+        with suppress(TransportError):  # the next exchange raises it, before any entry is taken
             if active or not total.deliveries:
                 self._paused = {each.queue for each in self.inner.paused()}
             for source in sources:

@@ -39,8 +39,8 @@ class _Cursor:
 
 
 class BridgedConnection:
-    """The blocking face of an async connection, for one submit. ``driver`` is the connection of
-    psycopg, asyncpg or aiosqlite, whose attributes can be read from the thread."""
+    """A blocking wrapper of an async connection, for one submit. ``driver`` is the psycopg, asyncpg
+    or aiosqlite connection, whose attributes can be read from the thread."""
 
     def __init__(self, driver: AsyncDriver) -> None:
         import asyncio  # imported lazily: sync programs do not need it

@@ -3,7 +3,7 @@
 >>> with within(5.0):
 ...     transport.enqueue(sealed)
 
-A transport asks `left` before each step that waits. One that does not keeps to its own timeouts.
+A transport asks `left` before each step that waits. Other transports use their own timeouts.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class within:  # noqa: N801  # read as a statement
     """Limit the store calls in this block to ``seconds`` in total, or less if an outer block ends
     earlier."""
 
-    # A class: each call to a store is in such a block, and a generator costs twice as much.
+    # A class, because every store call enters such a block and a generator costs twice as much.
     __slots__ = ("_seconds", "_token")
 
     def __init__(self, seconds: float) -> None:

@@ -19,10 +19,10 @@ SCHEME_ALIASES = {
     "valkeys": "rediss",
 }
 LOGIN = re.compile(r"(?<=://)([^:/?#\[]*):")
-"""Up to the colon behind a user name, or behind a host."""
+"""Matches up to the colon after a user name or a host."""
 PORTS_THEN_QUERY = re.compile(r"\d+(?:,[^/?#@]*)?(?:/[^?#@]*)?(?:[?;]|$)")
 LAST_HOST = re.compile(r"[^?]*@|.*?@", re.DOTALL)
-"""To the last @ before the query; else, for a password with a question mark, to the first."""
+"""Matches up to the last @ before the query, or the first @ if the password has a question mark."""
 IN_NESTED_URL = re.compile(r"(?<=%3A%2F%2F)([^&\s]*?)%3A[^&\s]*?(?=%40)", re.IGNORECASE)
 OPTIONS = re.compile(r"((?:^|[?&;])[^=&]*(?:password|secret|token)[^=&]*=)[^&;\s]*", re.IGNORECASE)
 STRAY_PERCENT = re.compile(r"%(?![0-9A-Fa-f]{2})")
@@ -57,15 +57,15 @@ def normalized(url: str) -> str:
         return url
     url = f"{SCHEME_ALIASES.get(scheme.lower(), scheme.lower())}://{rest}"
     begin, end = _password_at(url, 0) or (0, 0)
-    if url.count("://", 0, begin) != 1:  # none, or that of a URL among the options
+    if url.count("://", 0, begin) != 1:  # no password, or one in a URL nested in the options
         return url
     password = quote(STRAY_PERCENT.sub("%25", url[begin:end]), safe="%")
     return url[:begin] + password + url[end:]
 
 
 def without_passwords(url: str) -> str:
-    """The same, with ``***`` in place of passwords: those before a host, those in options, and
-    those of URLs that are options.
+    """The URL with ``***`` in place of every password: before a host, in options, and in nested
+    URLs.
 
     >>> without_passwords("redis://ann:secret@host/0")
     'redis://ann:***@host/0'

@@ -44,7 +44,7 @@ def nearest(name: str, known: Iterable[str]) -> str:
 
 
 def optional(check: Check) -> Check:
-    """``check``, and ``None`` passes."""
+    """Wrap ``check`` so that it accepts ``None``."""
 
     def checked(name: str, value: object) -> None:
         if value is not None:
@@ -54,7 +54,7 @@ def optional(check: Check) -> Check:
 
 
 def number(name: str, value: object) -> float:
-    """A finite number, which it gives back."""
+    """Check for a finite number, and return it."""
     if isinstance(value, bool) or not isinstance(value, (int, float)):
         raise ConfigError(f"{name} must be a number, got {value!r}")
     if isinstance(value, int) and abs(value) > INT_MAX:

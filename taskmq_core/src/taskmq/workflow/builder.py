@@ -59,7 +59,7 @@ class Workflow:
         self.nodes: list[Node] = []
         self._members: set[Node] = set()
         self._names: set[str] = set()
-        self._numbers: dict[str, int] = {}  # of the last one with a name
+        self._numbers: dict[str, int] = {}  # the last number given to each name
         self._result: Node | None = None
 
     def __repr__(self) -> str:
@@ -163,8 +163,8 @@ class Workflow:
     def expand(
         self, workflow: str, make_id: Callable[[], str] = new_id
     ) -> tuple[list[Call[Any]], str]:
-        """Its calls as a part of a workflow with this id, each with an id of its own; and the id
-        of the job whose result is the workflow's. (`taskmq.call.Expandable`.)"""
+        """Return the calls, with ids, as members of ``workflow``, and the id of the result job
+        (`taskmq.call.Expandable`)."""
         result = self.result_node()
         self._check_order()
         ids = {node: node.call.with_.id or make_id() for node in self.nodes}
@@ -185,7 +185,7 @@ class Workflow:
                 after=node.dependencies(ids),
                 run_if=node.run_if,
                 workflow=workflow,
-                fail_fast=fail_fast and not node.sees_to,
+                fail_fast=fail_fast and not node.is_handler,
                 feeds=node in feeding,
                 id=ids[node],
             )
@@ -199,7 +199,7 @@ class Workflow:
             return self._result
         if not self.nodes:
             raise ConfigError(f"workflow {self.name!r} has no nodes")
-        parts = [node for node in self.nodes if not node.sees_to] or self.nodes
+        parts = [node for node in self.nodes if not node.is_handler] or self.nodes
         awaited = {slot.source for node in parts for slot in node.slots}
         ends = [node for node in parts if node not in awaited]
         if len(ends) > 1:
@@ -208,7 +208,7 @@ class Workflow:
             self._result = ends[0]
         return self._result
 
-    # -- inside ------------------------------------------------------------------------------
+    # -- internals ----------------------------------------------------------------------------
 
     def _add_call(
         self, call: Call[Any], waits: Sequence[Node], name: str | None, run_if: RunIf | None
@@ -232,7 +232,7 @@ class Workflow:
         self, call: Call[Any], of: Node | Iterable[Node], run_if: RunIf, *, losses: bool
     ) -> Node:
         watched = [of] if isinstance(of, Node) else list(of)
-        watched = watched or [node for node in self.nodes if not node.sees_to]
+        watched = watched or [node for node in self.nodes if not node.is_handler]
         if not watched:
             raise ConfigError(f"workflow {self.name!r} has no nodes yet: add them first")
         own, slots = take_nodes(call)
@@ -240,7 +240,7 @@ class Workflow:
             slots = [Slot(each, 0, collect=True) for each in watched] + slots
         else:
             slots += [Slot(each) for each in watched]
-        return self._add(Node(self._name(call.task.name), own, slots, run_if, sees_to=True))
+        return self._add(Node(self._name(call.task.name), own, slots, run_if, is_handler=True))
 
     def _nest(self, other: Workflow, waits: Sequence[Node], name: str | None) -> Node:
         result = other.result_node()
@@ -267,7 +267,8 @@ class Workflow:
         return name
 
     def _check_order(self) -> None:
-        """Nodes are added after what they wait for, so that there is no cycle; except by hand."""
+        """Check that each node comes after its dependencies. Only editing nodes directly can break
+        this order and create a cycle."""
         seen: set[Node] = set()
         for node in self.nodes:
             if node.slots and not seen.issuperset(node.sources()):

@@ -28,7 +28,7 @@ Step: TypeAlias = "Call[Any] | Partial[Any] | Composition"
 
 @dataclass(frozen=True, slots=True)
 class _Output:
-    """What a step hands to the next: its result or results, and the nodes to wait for."""
+    """The output of a step: its result or results, and the nodes that the next step waits for."""
 
     value: Node | list[Node] | None = None
     ends: tuple[Node, ...] = ()

@@ -121,38 +121,38 @@ class _Reader:
     # -- one node ----------------------------------------------------------------------------
 
     def _check(self, name: str, node: Any, nodes: Mapping[str, Any]) -> list[str]:
-        """Note what is wrong with it; the nodes that it waits for."""
-        who = f"node {name!r}"
+        """Record a node's errors, and return the names of its dependencies."""
+        label = f"node {name!r}"
         if not isinstance(node, Mapping):
-            self.mistakes.append(f"{who} must be a table with {', '.join(FIELDS)}")
+            self.mistakes.append(f"{label} must be a table with {', '.join(FIELDS)}")
             return []
-        self._known(who, node, FIELDS)
+        self._known(label, node, FIELDS)
         task = node.get("task")
         if not isinstance(task, str):
-            self.mistakes.append(f"{who}: task is missing: the name of a task, e.g. shop.fetch")
+            self.mistakes.append(f"{label}: task is missing: the name of a task, e.g. shop.fetch")
         elif task not in self.app.tasks:
             hint = nearest(task, self.app.tasks.names())
-            self.mistakes.append(f"{who}: the app has no task {task!r}{hint}")
+            self.mistakes.append(f"{label}: the app has no task {task!r}{hint}")
         kinds = {"args": list, "kwargs": Mapping, "options": Mapping, "collects": list}
         for field, kind in kinds.items():
             if field in node and not isinstance(node[field], kind):
                 word = "list" if kind is list else "table"
-                self.mistakes.append(f"{who}: {field} must be a {word}, got {node[field]!r}")
+                self.mistakes.append(f"{label}: {field} must be a {word}, got {node[field]!r}")
         run_if = node.get("run_if", "succeeded")
         if run_if not in get_args(RunIf):
             choices = ", ".join(get_args(RunIf))
-            self.mistakes.append(f"{who}: run_if must be one of {choices}, got {run_if!r}")
+            self.mistakes.append(f"{label}: run_if must be one of {choices}, got {run_if!r}")
         if "map" in node and (
             extra := [
                 each for each in FIELDS if each in node and each not in ("task", "map", "options")
             ]
         ):
-            self.mistakes.append(f"{who}: map takes no {', '.join(extra)}")
+            self.mistakes.append(f"{label}: map takes no {', '.join(extra)}")
         sources = []
         for field, source in self._references(node):
             if source not in nodes:
                 hint = nearest(str(source), nodes)
-                self.mistakes.append(f"{who}: {field}: no node {source!r}{hint}")
+                self.mistakes.append(f"{label}: {field}: no node {source!r}{hint}")
             else:
                 sources.append(source)
         return sources
@@ -197,12 +197,12 @@ class _Reader:
         run_if = node.get("run_if")
         return flow.add(call, after=waits, name=name, run_if=run_if)
 
-    # -- all of them -------------------------------------------------------------------------
+    # -- the whole graph ----------------------------------------------------------------------
 
-    def _known(self, who: str, data: Mapping[str, Any], fields: tuple[str, ...]) -> None:
+    def _known(self, label: str, data: Mapping[str, Any], fields: tuple[str, ...]) -> None:
         for field in data:
             if field not in fields:
-                self.mistakes.append(f"{who} has no field {field!r}{nearest(str(field), fields)}")
+                self.mistakes.append(f"{label} has no field {field!r}{nearest(str(field), fields)}")
 
     def _order(self, sources: Mapping[str, list[str]]) -> list[str]:
         try:

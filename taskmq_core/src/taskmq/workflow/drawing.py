@@ -30,7 +30,7 @@ DOT_ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "&": "&amp;"})
 
 
 def to_mermaid(status: WorkflowStatus) -> str:
-    """For pages that render Mermaid: a flowchart, coloured by state."""
+    """Render a Mermaid flowchart, coloured by state."""
     lines = ["flowchart TD"]
     for number, node in enumerate(status.nodes):
         text = "<br/>".join(_mermaid_text(each) for each in _label(node))
@@ -43,7 +43,7 @@ def to_mermaid(status: WorkflowStatus) -> str:
 
 
 def to_dot(status: WorkflowStatus) -> str:
-    """In Graphviz's language."""
+    """Render in Graphviz's DOT language."""
     lines = [
         f"digraph {_dot_text(status.name)} {{",
         "    node [shape=box, style=filled];",
@@ -57,7 +57,7 @@ def to_dot(status: WorkflowStatus) -> str:
 
 
 def to_svg(status: WorkflowStatus) -> str:
-    """Drawn by Graphviz. Raises `ConfigError` where that is not installed."""
+    """Render SVG with Graphviz. Raises `ConfigError` if it is not installed."""
     try:
         graphviz = importlib.import_module("graphviz")
     except ModuleNotFoundError:

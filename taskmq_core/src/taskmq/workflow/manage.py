@@ -42,7 +42,7 @@ class Workflows:
         return list(zip(found, state_of(store, found), strict=True))
 
     def get(self, workflow_id: str) -> WorkflowRun:
-        """The handle of one. Raises `UnknownWorkflow`."""
+        """The handle of a workflow. Raises `UnknownWorkflow`."""
         return WorkflowRun.find(self._app, workflow_id)
 
     def prune(self) -> int:

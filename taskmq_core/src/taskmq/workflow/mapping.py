@@ -15,7 +15,7 @@ __all__ = ["collect_call", "map_call"]
 
 
 def map_call(task: Task[..., Any], over: Node, options: Mapping[str, Any]) -> Call[Any]:
-    """Runs a task for each item of what a node gives. Raises `ConfigError`."""
+    """A call that runs a task for each item of a node's result. Raises `ConfigError`."""
     Options.of(options)
     queue = options.get("queue") or task.policy.queue
     mapper = task.app.tasks[MAP]

@@ -24,7 +24,7 @@ class Slot(msgspec.Struct, frozen=True):
 
 
 PLAIN = frozenset({int, str, float, bool, bytes, type(None)})
-"""Types of arguments that hold no node: mostly all there are, and quickly told."""
+"""Common argument types that cannot contain a node, for a fast check."""
 
 
 if TYPE_CHECKING:
@@ -42,18 +42,18 @@ class Node(_Placeholder):  # type: ignore[misc]  # it stands in for an argument 
     call: Call[Any]
     slots: list[Slot] = field(default_factory=list)
     run_if: RunIf = "succeeded"
-    sees_to: bool = False
+    is_handler: bool = False
     """Whether this is an error or cleanup handler, which does not contribute to the result."""
 
     def __repr__(self) -> str:
         return f"<node {self.name}>"
 
     def sources(self) -> Iterable[Node]:
-        """What it waits for, each once."""
+        """The nodes that this node depends on, without duplicates."""
         return dict.fromkeys([slot.source for slot in self.slots]) if self.slots else ()
 
     def dependencies(self, ids: Mapping[Node, str]) -> tuple[Dependency, ...]:
-        """As the envelope has them."""
+        """The dependencies in the envelope's form."""
         if not self.slots:
             return ()
         return tuple([Dependency(ids[s.source], s.into, s.collect) for s in self.slots])

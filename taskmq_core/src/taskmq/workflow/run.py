@@ -63,7 +63,7 @@ class WorkflowRun:
         return await self.result.aget(timeout)
 
     def jobs(self) -> list[JobRecord]:
-        """Every job of it that is stored, added ones included, in store order."""
+        """All stored jobs of the workflow, including those added at run time, in store order."""
         return list(jobs_of(self.app.job_store, self.id))
 
     def status(self) -> WorkflowStatus:
@@ -77,7 +77,7 @@ class WorkflowRun:
         return {node.name: known.get(node.id, JobState.UNKNOWN) for node in self.plan.nodes}
 
     def is_finished(self) -> bool:
-        """Whether no job of it runs, or will."""
+        """Whether all of the workflow's jobs have ended."""
         return not any(jobs_of(self.app.job_store, self.id, UNFINISHED))
 
     def pause(self, *, reason: str = "", by: str | None = None) -> bool:

@@ -48,27 +48,27 @@ class WorkflowState(str, Enum):
 
 
 class NodeStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """A node. Instants are epoch seconds; those of the last attempt."""
+    """The status of a node. Instants are epoch seconds and refer to the last attempt."""
 
     name: str
     id: str
     task: str
     state: JobState
     after: tuple[str, ...] = ()
-    """The names of what it waits for."""
+    """The names of its dependencies."""
     attempt: int = 0
     queued_at: float | None = None
-    """When all that it waits for had ended."""
+    """When its last dependency ended."""
     started_at: float | None = None
     finished_at: float | None = None
     worker: str | None = None
     error: str = ""
-    """Of its last attempt that failed; one line."""
+    """The error of its last failed attempt, on one line."""
     added: Mapping[str, int] = {}
     """Counts by state of the jobs that this node added, directly or indirectly."""
 
     def seconds(self, now: float) -> float:
-        """From when it could run until it ended, or until now."""
+        """Seconds from becoming ready until it ended, or until now."""
         if self.queued_at is None:
             return 0.0
         return max(0.0, (now if self.finished_at is None else self.finished_at) - self.queued_at)
@@ -91,10 +91,10 @@ class WorkflowStatus(msgspec.Struct, frozen=True, kw_only=True):
     created_at: float
     finished_at: float | None
     done: int
-    """Jobs that have ended, of ``total``; added ones included."""
+    """Jobs that have ended, out of ``total``, including those added at run time."""
     total: int
     counts: Mapping[str, int]
-    """How many jobs are in which state."""
+    """The number of jobs in each state."""
     nodes: tuple[NodeStatus, ...]
     paused: PausedWorkflow | None
     """Who paused the workflow, when and why; ``None`` if it is not paused."""
@@ -109,7 +109,7 @@ class WorkflowStatus(msgspec.Struct, frozen=True, kw_only=True):
 def jobs_of(
     store: Transport, workflow: str, states: tuple[JobState, ...] = ()
 ) -> Iterator[JobRecord]:
-    """Its jobs in store order, page by page."""
+    """The workflow's jobs in store order, read page by page."""
     after = None
     while True:
         page = store.find(JobFilter(workflow=workflow, states=states, after=after, limit=PAGE))
@@ -120,7 +120,7 @@ def jobs_of(
 
 
 def state_of(store: Transport, heads: Sequence[Head]) -> list[WorkflowState]:
-    """The state of each, in a few look-ups that do not read all of their jobs."""
+    """The state of each workflow, from a few look-ups instead of reading all of their jobs."""
     if not heads:
         return []
     results = store.get([head.result for head in heads])
@@ -132,7 +132,7 @@ def state_of(store: Transport, heads: Sequence[Head]) -> list[WorkflowState]:
 
 
 def status_of(store: Transport, plan: Plan, now: float) -> WorkflowStatus:
-    """Reads each job once, in pages."""
+    """Compute a workflow's status. Reads each job once, in pages."""
     planned = {node.id for node in plan.nodes}
     records: dict[str, JobRecord] = {}
     added: dict[str, Counter[str]] = {}
@@ -223,14 +223,15 @@ def _node(
 
 
 def _queued_at(job: JobRecord) -> float | None:
-    """``None`` for a job that still waits for others, or ended so."""
+    """When the job became ready; ``None`` if it is waiting for dependencies, or ended while
+    waiting."""
     if job.started_at is not None:
         return min(job.visible_at, job.started_at)
     return job.visible_at if job.state in (JobState.QUEUED, JobState.RETRYING) else None
 
 
 def _critical(plan: Plan, nodes: Sequence[NodeStatus], now: float) -> tuple[Leg, ...]:
-    """Each node stands behind what it waits for: one walk finds the longest chain."""
+    """Find the longest chain in one pass; nodes are in dependency order."""
     length: list[float] = []
     before: list[int | None] = []
     last: int | None
@@ -247,7 +248,7 @@ def _critical(plan: Plan, nodes: Sequence[NodeStatus], now: float) -> tuple[Leg,
 
 
 def _without_idle(path: Iterable[NodeStatus]) -> list[NodeStatus]:
-    """What has not begun has taken no time yet."""
+    """Drop the nodes that have not started, and so have taken no time."""
     return [node for node in path if node.queued_at is not None]
 
 

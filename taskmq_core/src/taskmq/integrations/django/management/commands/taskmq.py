@@ -23,7 +23,7 @@ class Command(BaseCommand):  # type: ignore[misc]  # Django has no type annotati
         parser.add_argument("args", nargs=argparse.REMAINDER, help="a command and its options")
 
     def run_from_argv(self, argv: list[str]) -> None:
-        """Keep Django's own options, wherever they stand, and pass all other words to taskmq."""
+        """Keep Django's own options, in any position, and pass all other words to taskmq."""
         parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
         for option in DJANGO_OPTIONS:  # manage.py has applied them already
             parser.add_argument(option)
