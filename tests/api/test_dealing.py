@@ -13,9 +13,18 @@ def module_of(name: str) -> str | None:
 def test_every_part_begins_with_as_many_long_ones() -> None:
     items = ["a1", "A1", "A2", "b1", "B1", "c1", "c2", "C1", "d1", "d2", "d3", "d4"]
     assert dealt(items, 3, module_of) == [
-        *("A1", "A2", "a1", "b1"),
-        *("B1", "c1", "c2", "d1"),
-        *("C1", "d2", "d3", "d4"),
+        "A1",
+        "A2",
+        "a1",
+        "b1",
+        "B1",
+        "c1",
+        "c2",
+        "d1",
+        "C1",
+        "d2",
+        "d3",
+        "d4",
     ]
 
 

@@ -15,14 +15,21 @@ from taskmq.worker import Worker
 pytestmark = pytest.mark.integration
 
 TEXTS = [
-    *("plain", "\0", "a\0b", "\ud800", "\x1b[2J", "'; --", '"{\\,}', "%s", "NULL", "\\u0000"),
-    *(
-        "a\nb",
-        "😀",
-        "é" * 300,
-        "x" * 5000,
-        "".join(uuid.UUID(int=n**40 % 2**128).hex for n in range(200)),
-    ),
+    "plain",
+    "\0",
+    "a\0b",
+    "\ud800",
+    "\x1b[2J",
+    "'; --",
+    '"{\\,}',
+    "%s",
+    "NULL",
+    "\\u0000",
+    "a\nb",
+    "😀",
+    "é" * 300,
+    "x" * 5000,
+    "".join(uuid.UUID(int=n**40 % 2**128).hex for n in range(200)),
 ]
 NUMBERS = [0, -1, 1e-300, -1e300, 1e300, 2**63, 10**30, float("inf"), float("nan"), True]
 

@@ -98,10 +98,23 @@ class Redis(Service):
         key = self.folder / "key.pem"
         self.run(
             find_program("openssl"),
-            *("req", "-x509", "-nodes", "-days", "2", "-subj", "/CN=localhost"),
-            *("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1"),
-            *("-addext", f"subjectAltName=IP:{HOST},DNS:localhost"),
-            *("-keyout", key, "-out", self.certificate),
+            "req",
+            "-x509",
+            "-nodes",
+            "-days",
+            "2",
+            "-subj",
+            "/CN=localhost",
+            "-newkey",
+            "ec",
+            "-pkeyopt",
+            "ec_paramgen_curve:prime256v1",
+            "-addext",
+            f"subjectAltName=IP:{HOST},DNS:localhost",
+            "-keyout",
+            key,
+            "-out",
+            self.certificate,
         )
         return {
             "port": 0,

@@ -16,8 +16,20 @@ from .service import HOST
 Command = list[bytes]
 
 ADDED_IN_6_2 = (
-    *("BLMOVE", "COPY", "GETDEL", "GETEX", "HRANDFIELD", "LMOVE", "SMISMEMBER", "XAUTOCLAIM"),
-    *("ZDIFF", "ZINTER", "ZMSCORE", "ZRANDMEMBER", "ZRANGESTORE", "ZUNION"),
+    "BLMOVE",
+    "COPY",
+    "GETDEL",
+    "GETEX",
+    "HRANDFIELD",
+    "LMOVE",
+    "SMISMEMBER",
+    "XAUTOCLAIM",
+    "ZDIFF",
+    "ZINTER",
+    "ZMSCORE",
+    "ZRANDMEMBER",
+    "ZRANGESTORE",
+    "ZUNION",
 )
 ADDED_IN_7 = ("BLMPOP", "BZMPOP", "EVALSHA_RO", "EVAL_RO", "EXPIRETIME", "LMPOP", "ZMPOP")
 OPTIONS_IN_6_2 = {

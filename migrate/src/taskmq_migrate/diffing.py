@@ -11,6 +11,8 @@ __all__ = ["diff", "split_lines"]
 
 CONTEXT = 3
 NO_NEWLINE = b"\n\\ No newline at end of file\n"
+PRINTABLE = range(ord(" "), ord("~") + 1)
+ESCAPES = dict(zip(b'\t\n\r"\\', (b"\\t", b"\\n", b"\\r", b'\\"', b"\\\\"), strict=True))
 
 
 def split_lines(raw: bytes) -> list[bytes]:
@@ -55,11 +57,10 @@ def _range(start: int, stop: int) -> str:
 def _quoted(path: str) -> bytes:
     """A path as git writes it: quoted if it has anything but plain characters."""
     raw = path.encode("utf-8", "surrogateescape")
-    if all(32 <= each < 127 and each not in b'"\\' for each in raw):
+    if all(each in PRINTABLE and each not in b'"\\' for each in raw):
         return raw + (b"\t" if b" " in raw else b"")
-    escapes = {9: b"\\t", 10: b"\\n", 13: b"\\r", 34: b'\\"', 92: b"\\\\"}
     out = b"".join(
-        escapes.get(each) or (bytes([each]) if 32 <= each < 127 else b"\\%03o" % each)
+        ESCAPES.get(each) or (bytes([each]) if each in PRINTABLE else b"\\%03o" % each)
         for each in raw
     )
     return b'"' + out + b'"'

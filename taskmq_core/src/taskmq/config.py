@@ -75,9 +75,21 @@ NOT_SETTINGS = re.compile(r"APP|DEBUG|WEB_PASSWORD|CELERY_.*|(SERVICE|PORT)(_.*)
 """``TASKMQ_`` variables that are not settings: the CLI's, taskmq-celery's, and those that
 Kubernetes injects for a service named ``taskmq``."""
 DURATIONS = (
-    *("lease", "heartbeat_interval", "shutdown_timeout", "publish_timeout", "block_timeout"),
-    *("result_ttl", "key_ttl", "dedup_ttl", "park_ttl", "dead_letter_ttl"),
-    *("task_timeout", "task_hard_timeout", "poll_interval", "max_poll_interval", "idle_interval"),
+    "lease",
+    "heartbeat_interval",
+    "shutdown_timeout",
+    "publish_timeout",
+    "block_timeout",
+    "result_ttl",
+    "key_ttl",
+    "dedup_ttl",
+    "park_ttl",
+    "dead_letter_ttl",
+    "task_timeout",
+    "task_hard_timeout",
+    "poll_interval",
+    "max_poll_interval",
+    "idle_interval",
 )
 SIZES = ("max_memory_per_child", "max_message_bytes", "max_result_bytes", "offload_above")
 URLS = ("transport", "result", "outbox", "payload_store", "celery_result_backend")
@@ -405,7 +417,7 @@ def _built_in_or_plugin(*choices: str) -> Check:
     built_in = one_of(*choices, "plugin:NAME")
 
     def check(name: str, value: object) -> None:
-        if not isinstance(value, str) or not value.startswith("plugin:") or len(value) < 8:
+        if not isinstance(value, str) or not value.startswith("plugin:") or value == "plugin:":
             built_in(name, value)
 
     return check

@@ -113,8 +113,19 @@ def test_call_prints_the_id_alone(run: Run) -> None:
 def test_call_takes_every_option(run: Run) -> None:
     job_id = submitted(
         run,
-        *("tasks.add", "--kwargs", '{"x": 1}', "--queue", "other", "--eta", "60"),
-        *("--expires", "2030-01-31T09:00:00Z", "--priority", "-3", "--key", "order-42"),
+        "tasks.add",
+        "--kwargs",
+        '{"x": 1}',
+        "--queue",
+        "other",
+        "--eta",
+        "60",
+        "--expires",
+        "2030-01-31T09:00:00Z",
+        "--priority",
+        "-3",
+        "--key",
+        "order-42",
     )
     document = run("inspect", job_id, "--json").json["job"]
     assert (document["queue"], document["priority"]) == ("other", -3)

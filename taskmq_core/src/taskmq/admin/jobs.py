@@ -19,6 +19,9 @@ from .diagnosis import Situation
 
 __all__ = ["SearchPage", "dependencies_of", "look_up", "search", "situation_of"]
 
+MAX_POSITION_DIGITS = 18
+"""A position of this length still fits a signed 64-bit integer."""
+
 
 @dataclass(frozen=True)
 class SearchPage:
@@ -45,7 +48,7 @@ def search(store: Transport, wanted: JobScan, cursor: str = "") -> SearchPage:
     Raises `ConfigError` for a cursor that no earlier page returned.
     """
     kind, _, position = cursor.partition(":")
-    is_position = position.isascii() and position.isdigit() and len(position) < 19
+    is_position = position.isascii() and position.isdigit() and len(position) <= MAX_POSITION_DIGITS
     if cursor and kind != "after" and not (kind == "before" and is_position):
         raise ConfigError(f"cursor {cursor!r} is not valid: start the search again")
     if kind != "after":

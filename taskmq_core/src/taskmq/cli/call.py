@@ -25,6 +25,8 @@ from .values import parse_instant, parse_json, payload_text
 
 __all__ = ["call"]
 
+MAX_LISTED_TASKS = 8
+
 
 def call(arguments: argparse.Namespace) -> int:
     """Submit the job, or run it in this process with ``--local``."""
@@ -64,8 +66,9 @@ def _find(app: App, name: str) -> Task[..., Any]:
         return app.tasks[name]
     except UnknownTask as error:
         names = app.tasks.names()
-        known = ", ".join(names[:8]) or "none"
-        raise UnknownTask(f"{error} (the app has: {known}{', …' * (len(names) > 8)})") from None
+        known = ", ".join(names[:MAX_LISTED_TASKS]) or "none"
+        more = ", …" if len(names) > MAX_LISTED_TASKS else ""
+        raise UnknownTask(f"{error} (the app has: {known}{more})") from None
 
 
 def _wait_for(app: App, result: Result[Any], timeout: float | None) -> int:

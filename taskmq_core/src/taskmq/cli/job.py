@@ -21,6 +21,8 @@ from .values import payload_text, shorten
 
 __all__ = ["as_document", "progress_of", "show_facts", "show_history"]
 
+MAX_RAW_BYTES = 200
+
 
 def show_facts(job: JobRecord, printer: Printer, app: App) -> None:
     """State, counters, arguments and instants."""
@@ -52,7 +54,7 @@ def show_facts(job: JobRecord, printer: Printer, app: App) -> None:
             "key": envelope.key if envelope else "",
             "dedup": envelope.dedup if envelope else "",
             "headers": envelope.headers or "" if envelope else "",
-            "raw bytes": "" if envelope or not job.envelope else repr(job.envelope[:200]),
+            "raw bytes": "" if envelope or not job.envelope else repr(job.envelope[:MAX_RAW_BYTES]),
             "enqueued": instant(job.enqueued_at),
             "visible": instant(job.visible_at) if job.finished_at is None else "",
             "expires": instant(job.expires_at),

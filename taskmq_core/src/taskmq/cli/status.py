@@ -139,7 +139,7 @@ class Snapshot:
         printer.heading("Queues")
         names = ["NAME", "READY", "DELAYED", "PARKED", "WAITING", "RUNNING", "DEAD", "OLDEST"]
         if any_held:
-            names.insert(4, "HELD")
+            names.insert(names.index("WAITING"), "HELD")
         printer.table(tuple(names), rows)
 
     def _show_streams(self, printer: Printer) -> None:

@@ -51,6 +51,8 @@ STYLES = {
     WorkflowState.REVOKED: "yellow",
     WorkflowState.SUCCEEDED: "green",
 }
+LEGS_AT_EACH_END = 4
+"""A long critical path is shown by this many nodes from its start and from its end."""
 
 
 def list_workflows(arguments: argparse.Namespace) -> int:
@@ -263,8 +265,9 @@ def _counts(counts: Any) -> str:
 
 def _path(status: WorkflowStatus) -> str:
     legs = [f"{leg.name} {format_duration(leg.waited + leg.ran)}" for leg in status.critical_path]
-    if len(legs) > 8:
-        legs = [*legs[:4], f"… {len(legs) - 8} more …", *legs[-4:]]
+    omitted = len(legs) - 2 * LEGS_AT_EACH_END
+    if omitted > 0:
+        legs = [*legs[:LEGS_AT_EACH_END], f"… {omitted} more …", *legs[-LEGS_AT_EACH_END:]]
     return f"{format_duration(status.critical_seconds)}: {' > '.join(legs)}" if legs else ""
 
 

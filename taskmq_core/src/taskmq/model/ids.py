@@ -59,6 +59,7 @@ def new_id(at: float | None = None) -> str:
     26
     """
     milliseconds = int((time.time() if at is None else at) * 1000)
+    # From the highest bit: 48 bits of milliseconds, 48 of the counter, 32 random ones.
     return _text(milliseconds << 80 | next(_count) << 32 | _random.getrandbits(32))
 
 
@@ -71,6 +72,8 @@ def new_ids(at: float, count: int) -> list[str]:
     milliseconds = int(at * 1000)
     numbers = list(itertools.islice(_count, count))
     entropy = memoryview(_random.randbytes(4 * count)).cast("I")
+    # The last 10 characters hold 50 bits: the counter's low 18 bits and the 32 random bits.
+    # The first 16 are the same for the whole batch, unless the counter carries past those 18.
     if count < MIN_BATCH or numbers[0] >> 18 != numbers[-1] >> 18:
         return [
             _text(milliseconds << 80 | number << 32 | bits)
@@ -93,6 +96,7 @@ def new_uuid(at: float | None = None) -> str:
     """
     milliseconds = int((time.time() if at is None else at) * 1000)
     number = next(_count)
+    # The version (7) and the variant (2) split the counter into fields of 12 and 30 bits.
     high, low = number >> 30 & 0xFFF, number & 0x3FFF_FFFF
     bits = milliseconds << 80 | 7 << 76 | high << 64 | 2 << 62 | low << 32 | random_bits(32)
     text = f"{bits:032x}"
@@ -105,6 +109,7 @@ def new_uuids(at: float, count: int) -> list[str]:
 
 
 def _text(n: int) -> str:
+    """Encode 128 bits in Crockford's base 32, ten bits (two characters) per look-up."""
     p = _PAIRS
     return (
         f"{p[n >> 120 & 1023]}{p[n >> 110 & 1023]}{p[n >> 100 & 1023]}{p[n >> 90 & 1023]}"

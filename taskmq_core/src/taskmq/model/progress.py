@@ -19,6 +19,8 @@ KIND = "progress"
 KEPT_FOR = 600.0
 """Seconds for which the progress of a finished job stays readable, at least."""
 PAGE = 1000
+PRUNE_CHANCE_BITS = 10
+"""A job's first report also prunes old reports, once in ``2 ** PRUNE_CHANCE_BITS`` jobs."""
 
 
 class Progress(msgspec.Struct, frozen=True):
@@ -49,7 +51,7 @@ def save(store: Transport, report: Report) -> None:
         if store.write([_change(report.job_id, data, expected)])[0]:
             break
     # Workers that exit before their first periodic prune must not let reports pile up.
-    if not old and random_bits(10) == 0:
+    if not old and random_bits(PRUNE_CHANCE_BITS) == 0:
         prune(store, report.at)
 
 

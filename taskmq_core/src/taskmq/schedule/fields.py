@@ -5,7 +5,7 @@ from __future__ import annotations
 from calendar import monthrange
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from datetime import date, datetime, time, timedelta
+from datetime import MAXYEAR, date, datetime, time, timedelta
 from functools import lru_cache
 
 from taskmq.errors import ConfigError
@@ -75,7 +75,7 @@ class Fields:
         there is none within 45 years."""
         day = start.date()
         earliest = time(start.hour, start.minute)
-        end = min(start.year + HORIZON, 9998)
+        end = min(start.year + HORIZON, MAXYEAR - 1)
         while day.year <= end:
             if day.month not in self.months:
                 day, earliest = _first_of_next_month(day), time()

@@ -118,7 +118,10 @@ class Forwarder:
         self._backlog.refuse(batch, str(error))
         self._logger.error(
             "%s: %d jobs were refused and remain in the %s: %s",
-            *(self._name, len(batch.jobs), self._name, error),
+            self._name,
+            len(batch.jobs),
+            self._name,
+            error,
         )
         return Forwarded(refused=len(batch.jobs))
 

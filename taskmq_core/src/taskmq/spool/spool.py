@@ -146,6 +146,8 @@ class Spool:
         if done.stored or done.refused:
             logger.info(
                 "spool: %d jobs stored, %d refused, %d waiting",
-                *(done.stored, done.refused, done.waiting),
+                done.stored,
+                done.refused,
+                done.waiting,
             )
         return done

@@ -57,8 +57,15 @@ class ConsumerGroup:
     def read(self, consumer: bytes, count: int) -> list[RawEntry]:
         """Take up to ``count`` new entries, without blocking."""
         reply = self.server.call(
-            *("XREADGROUP", "GROUP", self.name, consumer, "COUNT", str(count)),
-            *("STREAMS", self.server.stream, ">"),
+            "XREADGROUP",
+            "GROUP",
+            self.name,
+            consumer,
+            "COUNT",
+            str(count),
+            "STREAMS",
+            self.server.stream,
+            ">",
         )
         return reply[0][1] if reply else []
 

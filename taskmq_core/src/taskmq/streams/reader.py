@@ -31,6 +31,8 @@ logger = logging.getLogger("taskmq.streams")
 
 MIN_BACKOFF, MAX_BACKOFF = 0.25, 10.0
 """Seconds for which a stream is skipped after an error. Slow failures are retried less often."""
+BACKOFF_FACTOR = 5
+"""The backoff, as a multiple of the time that the failed command took."""
 
 
 class Reader:
@@ -84,7 +86,9 @@ class Reader:
             if not self._retry_at:
                 logger.warning("cannot consume a stream, retrying until it recovers: %s", error)
             self._reclaimer.failed_at = now = time.monotonic()
-            self._retry_at = now + min(MAX_BACKOFF, max(MIN_BACKOFF, 5 * (now - began)))
+            self._retry_at = now + min(
+                MAX_BACKOFF, max(MIN_BACKOFF, BACKOFF_FACTOR * (now - began))
+            )
         else:
             if self._retry_at and self.is_available:
                 logger.info("stream %r is available again", self.subscription.stream)

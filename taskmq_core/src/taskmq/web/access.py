@@ -29,6 +29,7 @@ HEADERS = {
     "x-content-type-options": "nosniff",
 }
 PROXY_HEADERS = ("forwarded", "x-forwarded-for", "x-real-ip")
+MAX_USER_NAME = 100
 
 
 @dataclass(frozen=True)
@@ -134,4 +135,4 @@ def _basic_user(request: Request, password: str) -> User:
     if scheme.lower() != "basic" or not secrets.compare_digest(given, password.encode()):
         challenge = {"www-authenticate": 'Basic realm="taskmq", charset="UTF-8"'}
         raise HTTPException(401, "Sign in with your name and the dashboard's password.", challenge)
-    return User(name.decode(errors="replace")[:100] or "anonymous")
+    return User(name.decode(errors="replace")[:MAX_USER_NAME] or "anonymous")

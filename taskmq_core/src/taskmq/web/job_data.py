@@ -29,6 +29,7 @@ Redact = Callable[[str, str, Any], Any]
 JSON_CODECS = BUILT_IN | {"kombu-json"}
 MAX_SHOWN = 100_000
 """Characters of one value."""
+MAX_MESSAGE_IN_LIST = 300
 
 
 @dataclass(frozen=True)
@@ -58,7 +59,11 @@ class JobData:
         names = ("id", "task", "queue", "state", "priority", "attempt", "worker", "workflow")
         instants = ("enqueued_at", "started_at", "finished_at")
         fields = {name: getattr(job, name) for name in (*names, *instants)}
-        return {**fields, "error": error_kind(job), "message": message.partition("\n")[0][:300]}
+        return {
+            **fields,
+            "error": error_kind(job),
+            "message": message.partition("\n")[0][:MAX_MESSAGE_IN_LIST],
+        }
 
     def redacted(self, job: JobRecord) -> JobRecord:
         """The job with its error texts redacted."""

@@ -293,9 +293,27 @@ def test_the_stored_format_is_stable(url, stores):
     with Redis.from_url(url) as client:
         record = msgspec.msgpack.decode(client.get("{taskmq}:tx:job:a"))
     assert set(record) == {
-        *("id", "sequence", "state", "enqueued_at", "visible_at", "eta", "key", "workflow"),
-        *("edges", "pending", "run_if", "fail_fast", "task", "queue", "result_ttl", "deliveries"),
-        *("token", "settled_as", "started_at", "finished_at", "worker"),
+        "id",
+        "sequence",
+        "state",
+        "enqueued_at",
+        "visible_at",
+        "eta",
+        "key",
+        "workflow",
+        "edges",
+        "pending",
+        "run_if",
+        "fail_fast",
+        "task",
+        "queue",
+        "result_ttl",
+        "deliveries",
+        "token",
+        "settled_as",
+        "started_at",
+        "finished_at",
+        "worker",
     }
     assert (record["state"], record["settled_as"]) == (JobState.SUCCEEDED.value, "Ack")
 

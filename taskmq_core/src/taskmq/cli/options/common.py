@@ -25,6 +25,7 @@ __all__ = [
 
 AddCommand = Callable[..., argparse.ArgumentParser]
 """``add(subparsers, name, "module.function", help, *examples)`` creates one command."""
+MAX_SECONDS = 1e9
 
 
 def add_filters(parser: argparse.ArgumentParser) -> None:
@@ -61,7 +62,7 @@ def duration(text: str) -> float:
 
 def seconds(text: str) -> float:
     value = duration(text)
-    if not 0 <= value < 1e9:
+    if not 0 <= value < MAX_SECONDS:
         raise argparse.ArgumentTypeError(f"expected {DURATION_EXAMPLE}, got {text!r}")
     return value
 

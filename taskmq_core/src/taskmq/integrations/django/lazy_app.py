@@ -32,8 +32,17 @@ __all__ = ["DjangoApp"]
 R = TypeVar("R")
 
 CONFIGURED = (
-    *("config", "clock", "codecs", "new_id", "offload", "routing", "schedules", "spool"),
-    *("_eager", "_envelope_builder", "_wants_foreign"),
+    "config",
+    "clock",
+    "codecs",
+    "new_id",
+    "offload",
+    "routing",
+    "schedules",
+    "spool",
+    "_eager",
+    "_envelope_builder",
+    "_wants_foreign",
 )
 """The attributes of an app that depend on the settings."""
 
