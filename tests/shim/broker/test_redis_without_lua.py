@@ -145,7 +145,7 @@ def test_the_option_decides_without_a_connection():
     with client(nowhere, broker_transport_options={"lua": False}) as app:
         assert wire_of(app).broker == "kombu"
     with client(f"{nowhere}?lua=on") as app:
-        assert wire_of(app) == ("redis", True, False)
+        assert wire_of(app)[:3] == ("redis", True, False)
     with client(f"{nowhere}?lua=maybe") as app, pytest.raises(ConfigError, match="on, off or auto"):
         wire_of(app)
 

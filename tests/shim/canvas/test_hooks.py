@@ -9,8 +9,10 @@ import pytest
 from tests.waiting import PATIENCE
 
 from celery import Celery, chain, chord, current_task, group, signals
+from celery._bridge.control.doctor import examine
 from celery._bridge.engine import engine_for
 from celery.exceptions import ChordError, Reject, Retry
+from taskmq import JobState
 from taskmq.worker import Worker
 
 
@@ -72,6 +74,79 @@ def test_hooks_that_only_the_worker_has_apply_too(app):
         work(app)
     assert app.ran == [("a", None), ("b", "a"), ("c", "a"), ("d", "c")]
     assert result.get(PATIENCE) == ["a", "a"]
+
+
+@contextmanager
+def hooked_task(app, kind):
+    """A task with a hook of its own, which notes the task that published it."""
+    senders = []
+
+    def note(**_):
+        senders.append(current_task.request.kwargs["label"] if current_task else "client")
+
+    class Noting(app.Task):
+        def apply_async(self, *args, **options):
+            note()
+            return super().apply_async(*args, **options)
+
+    base = Noting if kind == "override" else app.Task
+    task = app.task(name="special", base=base, shared=False)(lambda *_: None)
+    if kind == "signal":
+        signals.before_task_publish.connect(note, sender="special")
+    try:
+        yield task, senders
+    finally:
+        signals.before_task_publish.disconnect(note, sender="special")
+
+
+@pytest.mark.parametrize("kind", ["override", "signal"])
+def test_a_hook_of_another_task_leaves_a_canvas_native(app, kind):
+    with hooked_task(app, kind):
+        result = (app.step("a") | app.step("b") | app.step("c"))()
+        (last,) = engine_for(app).transport.get([result.id])
+        assert last.state is JobState.WAITING
+        assert work(app) == ["a", "b", "c"]
+    assert engine_for(app).transport.get([result.id])[0].enqueued_at == last.enqueued_at
+
+
+@pytest.mark.parametrize("kind", ["override", "signal"])
+@pytest.mark.parametrize(
+    "canvas",
+    [
+        lambda step, special: step("a") | step("b") | special,
+        lambda step, special: step("a") | step("b").set(link=special),
+        lambda step, special: chord([step("a"), step("b")], special),
+        lambda step, special: step("b") | group(each for each in [step("c"), special]),
+    ],
+    ids=["chain", "link", "chord", "generator"],
+)
+def test_a_hook_of_one_task_runs_in_the_task_before_it(app, kind, canvas):
+    with hooked_task(app, kind) as (special, senders):
+        canvas(app.step, special.s()).delay()
+        assert senders == []
+        work(app)
+    assert senders == ["b"]
+
+
+@pytest.mark.parametrize("kind", ["override", "signal"])
+def test_a_hook_that_only_the_worker_has_applies_late_in_a_chain(app, kind):
+    (app.step("a") | app.step("b") | app.signature("special")).delay()
+    with hooked_task(app, kind) as (_, senders):
+        work(app)
+    assert senders == ["b"]
+
+
+def test_doctor_names_the_hook_that_makes_a_canvas_stepwise(app):
+    def routes():
+        return [each.text for each in examine(app) if each.subject == "wire"]
+
+    with hooked_task(app, "override"):
+        _, chains, special = routes()
+        assert "links are native jobs, because" in chains
+        assert "canvases with special are Celery messages in the job store" in special
+        assert "because special overrides apply_async" in special
+        with hooked():
+            assert "because before_task_publish has a receiver" in routes()[1]
 
 
 def test_a_router_function_decides_when_the_turn_comes(app):

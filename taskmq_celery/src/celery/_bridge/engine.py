@@ -246,11 +246,8 @@ class CeleryEngine(taskmq.App):
         self._celery_app = app
         self.result_writer = result_writer
         """The `wire.redis.result_writer.ResultWriter` inside the transport, if there is one."""
-        self.drafts: dict[str, Any] = {}
-        """Cached job templates by task name; see `celery._bridge.publishing.drafts`."""
         self.templates: dict[str, Any] = {}
-        """Cached message templates by task name; see
-        `celery._bridge.publishing.redis_publishing`."""
+        """By task name; see `celery._bridge.publishing.templates`."""
         self.celery_conf = conf = app.conf
         serializer = registry.type_to_name.get(conf.result_serializer, conf.result_serializer)
         self.result_codec = (

@@ -18,7 +18,8 @@ from kombu.connection import Connection
 from kombu.entity import Exchange, Queue
 from kombu.messaging import Consumer, Producer
 
-from celery._bridge.publishing.publish import Sent, arguments_of, publish
+from celery._bridge.publishing.message_builder import arguments_of
+from celery._bridge.publishing.publish import Sent, publish
 from celery._bridge.publishing.republishing import (
     _callback_publish_retry as _callback_publish_retry,
 )

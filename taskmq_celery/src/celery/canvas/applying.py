@@ -7,13 +7,15 @@ from typing import Any
 from kombu.utils.functional import maybe_list
 
 from celery._bridge.publishing.id_reuse import free_ids
-from celery._bridge.publishing.publish import in_messages, publish_canvas
-from celery._bridge.publishing.stepwise import as_steps, in_steps
+from celery._bridge.publishing.job_publishing import publish_canvas
+from celery._bridge.publishing.route import Form, in_messages
+from celery._bridge.publishing.stepwise import as_steps
 from celery._state import get_current_worker_task
 from celery.result import EagerResult, GroupResult
 from celery.states import IGNORED, REJECTED
 
-from .messages import publish_messages, travels_in_messages, travels_in_steps
+from .messages import publish_messages
+from .route import route_of_canvas
 from .signatures import Signature, maybe_signature
 
 __all__ = ("app_of", "apply_in_turn", "below_header", "first_of", "launch", "of_one")
@@ -32,19 +34,20 @@ def launch(
 ) -> Any:
     """Publish a copy of the canvas, and return its result."""
     canvas = canvas.clone()
-    with as_steps(travels_in_steps(canvas.app, canvas, options)):
-        result = _publish(canvas, args, kwargs, options)
+    form = route_of_canvas(canvas.app, canvas, options).form
+    with as_steps(form is Form.STEP):
+        result = _publish(canvas, args, kwargs, options, form)
     parent = get_current_worker_task() if add_to_parent and result is not None else None
     if parent is not None:
         parent.add_trail(first_of(result) if in_messages() else result)
     return result
 
 
-def _publish(canvas: Any, args: Any, kwargs: Any, options: dict[str, Any]) -> Any:
-    is_messages = travels_in_messages(canvas.app, canvas, options)
+def _publish(canvas: Any, args: Any, kwargs: Any, options: dict[str, Any], form: Form) -> Any:
+    is_messages = form is not Form.JOB
     canvas._take_your_time()
     used = [] if is_messages else canvas._ids_in_use()
-    if is_messages and in_steps() and not in_messages():
+    if form is Form.STEP and not in_messages():
         free_ids(canvas.app, canvas._ids_in_use())  # a frozen canvas is applied again
     result = canvas.freeze(options.pop("task_id", None))
     if result is None:

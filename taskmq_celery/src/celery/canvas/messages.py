@@ -5,71 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from celery._bridge.app.configured import properly_configured
-from celery._bridge.publishing.hooks import has_publish_hooks
-from celery._bridge.publishing.publish import as_messages, in_messages, publish_canvas
-from celery._bridge.publishing.stepwise import in_steps
-from celery.utils.sequences import is_concrete
-from taskmq_celery.graph.compiler import SLOW
+from celery._bridge.publishing.job_publishing import publish_canvas
+from celery._bridge.publishing.route import as_messages
 from taskmq_celery.graph.signatures import CHAIN, CHORD, GROUP, listed, tasks_of
-from taskmq_celery.wire.mode import wire_of
 
 from .message_form import Step, as_one_step, message_steps
+from .route import counts_chords
 from .signatures import signature
-from .walking import has_chord, header_of, is_canvas, last_tasks
+from .walking import header_of, last_tasks
 
-__all__ = ("counts_chords", "publish_messages", "travels_in_messages", "travels_in_steps")
+__all__ = ("publish_messages",)
 
 LOCAL_OPTIONS = ("connection", "producer", "publisher", "router")
 """Options of a call that are objects of this process. They apply to the first tasks only."""
-
-
-def counts_chords(app: Any) -> bool:
-    """Whether the result backend can join the parts of a chord that travels in messages."""
-    backend = app.backend
-    try:
-        backend.ensure_chords_allowed()
-    except NotImplementedError:
-        return False
-    return bool(getattr(backend, "written_by_worker", True)) or (
-        in_steps() and backend.stores_chord_parts and not wire_of(app).canvases
-    )
-
-
-def travels_in_steps(app: Any, canvas: Any, options: dict[str, Any]) -> bool:
-    """Whether publish hooks turn what would be a native workflow into steps."""
-    with properly_configured():
-        if wire_of(app).canvases or not has_publish_hooks(app):
-            return False
-    return not travels_in_messages(app, canvas, options)
-
-
-def travels_in_messages(app: Any, canvas: Any, options: dict[str, Any]) -> bool:
-    """Whether a call of ``canvas`` is published as messages rather than as a native workflow."""
-    with properly_configured():
-        wire = wire_of(app)
-    if wire.broker == "store" and not in_steps():
-        return False
-    options = {**canvas["options"], **options}
-    is_group = canvas["task"] == GROUP
-    if wire.canvases or in_messages() or in_steps() or (wire.tasks and options.get("chord")):
-        parts = _available_members(canvas) if is_group else [canvas]
-        return counts_chords(app) or not any(map(has_chord, parts))
-    if not (wire.tasks and is_group) or options.get("link"):
-        return False
-    return all(map(_is_plain, _available_members(canvas)))
-
-
-def _is_plain(member: Any) -> bool:
-    return not is_canvas(member) and not member["options"].get("link")
-
-
-def _available_members(group: Any) -> Iterator[Any]:
-    """The members of a group, without waiting for a slow generator to end."""
-    for member in group.tasks:
-        yield member
-        if not is_concrete(group.tasks) and group.tasks.pace > SLOW:
-            return
 
 
 def publish_messages(

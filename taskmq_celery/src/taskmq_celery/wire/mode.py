@@ -43,6 +43,8 @@ class Wire(NamedTuple):
     """Single tasks and plain groups."""
     canvases: bool
     """Chains, chords, links and retries."""
+    reason: str
+    """Why, for ``celery doctor``."""
 
 
 def wire_of(app: Any) -> Wire:
@@ -63,15 +65,18 @@ def wire_of(app: Any) -> Wire:
             scripting = "allowed" if conf.task_always_eager else detect(app)
         if scripting == "denied":
             broker = "kombu"
-    if broker == "store" or choice == "native":
-        return Wire(broker, tasks=False, canvases=False)
-    if choice == "celery":
-        return Wire(broker, tasks=True, canvases=True)
+    if broker == "store":
+        return Wire(broker, False, False, "the broker is a job store")
+    if choice != "auto":
+        return Wire(broker, choice == "celery", choice == "celery", f"taskmq_wire is {choice!r}")
+    if scripting != "allowed":  # workers with and without Lua can run messages
+        return Wire(broker, True, True, "Redis is not known to run Lua")
     if broker == "redis":
-        # Workers with and without Lua can run messages.
-        return Wire(broker, tasks=True, canvases=scripting != "allowed" or _steps_need_kombu(app))
-    messages = scripting == "denied" or named_store(conf) is None
-    return Wire(broker, tasks=messages, canvases=messages)
+        needed = _kombu_feature(app)
+        return Wire(broker, True, bool(needed), needed or "Redis runs Lua and advances them itself")
+    if named_store(conf) is None:
+        return Wire(broker, True, True, "the broker cannot hold a job store")
+    return Wire(broker, False, False, "the settings name a job store beside the broker")
 
 
 def named_store(conf: Any) -> str | None:
@@ -154,12 +159,16 @@ def _check_scheme(scheme: str) -> None:
         raise ConfigError(f"broker {scheme}:// is not supported: set broker_url to one of {known}")
 
 
-def _steps_need_kombu(app: Any) -> bool:
-    """Whether a native workflow would bypass signing, an exchange, or the write URL."""
+def _kombu_feature(app: Any) -> str | None:
+    """Describe a feature in use that a native workflow would bypass."""
     conf = app.conf
-    if conf.task_serializer == "auth" or conf.broker_read_url != conf.broker_write_url:
-        return True
-    if not conf.task_queues:
-        return bool(conf.task_default_exchange_type != "direct")
-    queues = list(app.amqp.queues.values())
-    return any(queue.bindings or queue.exchange.type != "direct" for queue in queues)
+    if conf.task_serializer == "auth":
+        return "messages are signed"
+    if conf.broker_read_url != conf.broker_write_url:
+        return "the broker's read and write URLs differ"
+    if conf.task_queues:
+        queues = list(app.amqp.queues.values())
+        has_exchange = any(queue.bindings or queue.exchange.type != "direct" for queue in queues)
+    else:
+        has_exchange = conf.task_default_exchange_type != "direct"
+    return "an exchange routes tasks to queues" if has_exchange else None

@@ -8,6 +8,9 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 from kombu.utils.uuid import uuid
 
 from celery._bridge.engine import engine_for
+from celery._bridge.publishing.hooks import task_hooks
+from celery._bridge.publishing.route import Form, Route, route_of
+from celery.canvas.route import route_of_canvas
 from taskmq.support.urls import without_passwords
 from taskmq_celery.configuration.checks import PREFORK_ONLY, check_settings, unused_settings
 from taskmq_celery.configuration.engine_config import is_wanted
@@ -38,6 +41,7 @@ def examine(app: Celery) -> list[Finding]:
     findings = _run(app, "settings", _settings)
     if all(each.level != "error" for each in findings):
         findings += _run(app, "tasks", _tasks)
+        findings += _run(app, "wire", _routes)
         findings += _run(app, "broker", _broker)
         findings += _run(app, "result backend", _backend)
     return findings
@@ -58,18 +62,9 @@ def _settings(app: Celery) -> Iterator[Finding]:
     check_settings(conf)
     if is_redis_without_lua(conf):
         yield Finding("ok", "lua", "not used: workers claim messages with RPOPLPUSH, under a lease")
-    if wire.canvases:
-        yield Finding("ok", "wire", "tasks, canvases and retries travel as Celery messages")
-    else:
-        native = "chains, chords, links and retries" if wire.tasks else "all tasks"
-        advice = "" if wire.broker == "store" else "; set TASKMQ_WIRE=celery while any are left"
-        text = f"{native} are native jobs, which Celery workers cannot run{advice}"
-        yield Finding("differs", "wire", text)
-        if wire.broker == "redis":
-            text = (
-                "celery purge drops the ready steps of a canvas; deleting the Redis list does not"
-            )
-            yield Finding("differs", "purge", text)
+    if wire.broker == "redis" and not wire.canvases:
+        text = "celery purge drops the ready steps of a canvas; deleting the Redis list does not"
+        yield Finding("differs", "purge", text)
     for name, reason in unused_settings(conf).items():
         if name not in PREFORK_ONLY or conf.worker_pool != "prefork":
             yield Finding("differs", name, f"has no effect: {reason}")
@@ -90,6 +85,25 @@ def _tasks(app: Celery) -> Iterator[Finding]:
     if once := list(at_most_once_tasks(app) & tasks.keys()):
         text = "run at most once (acks_late=False), so their workers do not prefetch"
         yield Finding("differs", "delivery", f"these tasks {text}: {_some(once)}")
+
+
+def _routes(app: Celery) -> Iterator[Finding]:
+    """Run after `_tasks`: importing the tasks installs their hooks."""
+    task = app.signature("a task without hooks")
+    yield _route_finding(app, "single tasks", route_of(app, task.task, {}))
+    chains = route_of_canvas(app, task | task, {})
+    yield _route_finding(app, "chains, chords and links", chains)
+    if chains.form is Form.JOB and (hooks := task_hooks(app)):
+        stepwise = Route(Form.STEP, next(iter(hooks.values())))
+        yield _route_finding(app, f"canvases with {_some(list(hooks))}", stepwise)
+
+
+def _route_finding(app: Celery, subject: str, route: Route) -> Finding:
+    text = f"{subject} are {route.form.value}, because {route.reason}"
+    if route.form is Form.MESSAGE:
+        return Finding("ok", "wire", text)
+    advice = "" if wire_of(app).broker == "store" else ": set TASKMQ_WIRE=celery while any are left"
+    return Finding("differs", "wire", f"{text}. Celery workers cannot run them{advice}")
 
 
 def _broker(app: Celery) -> Iterator[Finding]:

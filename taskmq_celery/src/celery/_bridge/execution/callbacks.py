@@ -15,7 +15,7 @@ from celery import canvas, states
 from celery._bridge.execution.context import Context
 from celery._bridge.execution.outages import requeue_on_outage
 from celery._bridge.execution.outcomes import continue_canvas, is_from_message
-from celery._bridge.publishing.hooks import has_publish_hooks
+from celery._bridge.publishing.hooks import publish_hook
 from celery._bridge.publishing.stepwise import as_steps
 from celery.backends.arity import takes_new_style
 from celery.canvas.walking import is_canvas
@@ -44,7 +44,7 @@ def follow_up(app: Any, request: Any, retval: Any, task_id: str) -> None:
     successors = vars(request).get(SUCCESSORS)
     if successors is not None:
         # Where canvases are messages, a native one exists only because messages cannot carry it.
-        has_hooks = has_publish_hooks(app) and not wire_of(app).canvases
+        has_hooks = bool(publish_hook(app, successors.upcoming())) and not wire_of(app).canvases
         take_over_successors(app, request, has_hooks=has_hooks)
     if request.callbacks or request.chain:
         with as_steps(GROWTH in vars(request)):

@@ -14,8 +14,8 @@ from typing import Any, TypeVar
 
 from amqp.exceptions import MessageNacked
 
-from celery._bridge.publishing.publish import as_messages
 from celery._bridge.publishing.republishing import resuming
+from celery._bridge.publishing.route import as_messages
 from celery._bridge.publishing.stepwise import as_steps, is_step, may_repeat
 from celery.exceptions import Reject
 from celery.utils.log import get_logger

@@ -14,7 +14,7 @@ from billiard.einfo import ExceptionInfo
 from kombu.exceptions import EncodeError
 
 from celery import signals
-from celery._bridge.publishing.hooks import has_publish_hooks
+from celery._bridge.publishing.hooks import publish_hook
 from celery._bridge.publishing.stepwise import capture_step, in_steps, is_step
 from celery.exceptions import Reject
 from celery.utils.log import get_logger
@@ -81,9 +81,11 @@ def stores_errors(task: Any, request: Any, *, eager: bool = False) -> bool:
 
 
 def publish_retry(task: Any, request: Any, retry: Any) -> None:
-    """If the app has publish hooks, publish a retry through them now, in the task's context."""
+    """If a publish hook applies to the task, publish its retry now, in the task's context."""
     growth = vars(request).get(GROWTH)
-    if (growth is not None and growth.is_in_workflow) or not has_publish_hooks(task.app):
+    if growth is not None and growth.is_in_workflow:
+        return
+    if not publish_hook(task.app, [{"task": task.name}]):
         return
     if growth is not None or is_step(request):
         retry.next_attempt = capture_step(request.id, retry.sig.apply_async)

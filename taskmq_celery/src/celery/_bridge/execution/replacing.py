@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any
 from kombu.utils.functional import maybe_list
 from kombu.utils.json import dumps, loads
 
-from celery._bridge.publishing.hooks import has_publish_hooks
-from celery._bridge.publishing.publish import graph_of
+from celery._bridge.publishing.hooks import publish_hook
+from celery._bridge.publishing.job_publishing import graph_of
 from celery._bridge.publishing.stepwise import as_steps, is_step
 from celery.backends.added_parts import AFTER_HEADER, record_added
 from celery.canvas import _chain, _chord, group, maybe_signature
@@ -81,18 +81,18 @@ def start_replacement(task: Any, sig: Any) -> Any:
     request = task.request
     if request.is_eager:
         return sig.apply().get()
-    if not _is_replaced_in_engine(task.app, request):
+    if not _is_replaced_in_engine(task.app, request, sig):
         with as_steps(GROWTH in vars(request)):
             continue_canvas(request, sig.delay)
         raise Ignore("Replaced by new task")
     raise Replaced(graph_of(task.app, sig, place=_place(request), taken=frozenset({request.id})))
 
 
-def _is_replaced_in_engine(app: Celery, request: Any) -> bool:
+def _is_replaced_in_engine(app: Celery, request: Any, sig: Any) -> bool:
     if not is_from_message(request):
         growth = vars(request).get(GROWTH)
-        return growth is not None and (growth.is_in_workflow or not has_publish_hooks(app))
-    if is_step(request) or has_publish_hooks(app):
+        return growth is not None and (growth.is_in_workflow or not publish_hook(app, [sig]))
+    if is_step(request) or publish_hook(app, [sig]):
         return False
     wire = wire_of(app)
     return wire.broker == "redis" and not (wire.canvases or request.chain or request.chord)

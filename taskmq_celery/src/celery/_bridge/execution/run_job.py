@@ -30,7 +30,7 @@ from kombu.exceptions import EncodeError
 from celery._bridge.engine import job_named
 from celery._bridge.execution.callbacks import call_errbacks_of
 from celery._bridge.execution.replacing import member_graph
-from celery._bridge.publishing.publish import as_messages
+from celery._bridge.publishing.route import as_messages
 from celery._bridge.publishing.stored_messages import next_attempt
 from celery._bridge.results.meta import upstream_error
 from celery.exceptions import Reject

@@ -9,6 +9,7 @@ the edited ones.
 from __future__ import annotations
 
 import base64
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -52,11 +53,13 @@ class Successors:
 
     def load(self, field: str) -> list[Any] | None:
         """A fresh copy of the signatures. In a chain the next step comes last, as in Celery."""
-        found = []
-        for segment in self._read(field):
-            codec, text = segment.signatures
-            found += self._ctx.app.codecs.decode(Payload(codec, base64.b64decode(text)))
+        found = [each for segment in self._read(field) for each in self._decoded(segment)]
         return (found[::-1] if field == "chain" else found) or None
+
+    def upcoming(self) -> Iterator[Any]:
+        """The signatures of the links and of the next step, which need no read from the store."""
+        for header in filter(None, map(self._ctx.headers.get, (NEXT, LINKS))):
+            yield from self._decoded(Segment(*header))
 
     def take_over(self, field: str, request: dict[str, Any], *, has_hooks: bool) -> Any:
         """The signatures that the worker has to publish, or ``None``. Removes their jobs.
@@ -82,6 +85,10 @@ class Successors:
         if self._detached:
             with suppress(OperationalError):  # it expires
                 custom_states.delete(self._app, custom_states.CANVAS, self._ctx.id)
+
+    def _decoded(self, segment: Segment) -> list[Any]:
+        codec, text = segment.signatures
+        return list(self._ctx.app.codecs.decode(Payload(codec, base64.b64decode(text))))
 
     def _encoded(self, signatures: Any) -> Payload:
         return self._ctx.app.codecs.encode(signatures, self._ctx.envelope.codec)

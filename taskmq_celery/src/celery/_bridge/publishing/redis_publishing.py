@@ -10,7 +10,7 @@ from __future__ import annotations
 import base64
 import os
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
 from kombu.entity import maybe_delivery_mode
@@ -19,20 +19,19 @@ from kombu.utils.json import JSONEncoder
 from celery import signals
 from celery._bridge.engine import engine_for
 from taskmq_celery.codec import JsonCodec
+from taskmq_celery.wire.mode import wire_of
 
-from .drafts import MOST, can_have_draft, sources_of
+from .message_builder import BuiltMessage
 from .message_publishing import wants_task_calls
+from .route import Form
+from .templates import Sent, keep_template
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from celery.app.amqp import task_message
     from celery.app.base import Celery
+    from taskmq_celery.wire.redis.transport import RedisWire
 
-__all__ = ("keep_template", "push_from_template")
+__all__ = ("keep_list_template",)
 
-PER_CALL = dict.fromkeys(("task_id", "root_id", "parent_id", "group_id", "group_index", "reply_to"))
-"""Options that may differ between the calls that share a template."""
 NO_CANVAS = dict.fromkeys(("callbacks", "errbacks", "chain", "chord"))
 TEMPLATE_ROUTING = frozenset({"queue", "priority", "serializer"})
 
@@ -40,99 +39,69 @@ _encode_body = JSONEncoder().encode
 _encode_payload = msgspec.json.Encoder().encode
 
 
-class Template(NamedTuple):
-    """What the messages of one task have in common, and what that was derived from."""
-
-    options: Mapping[str, Any]
-    sources: tuple[Any, ...]
-    queue: str
-    headers: Mapping[str, Any]
-    properties: Mapping[str, Any]
-    push: Callable[[Mapping[str, Any], bytes], bool]
-
-
-def push_from_template(
-    app: Celery, name: str, args: Any, kwargs: Any, options: Mapping[str, Any]
-) -> bool:
-    """Publish a call if it has a template. False: it has to go through kombu."""
-    template: Template | None = app._engine and engine_for(app).templates.get(name)
-    if template is None or template.options != {**options, **PER_CALL}:
-        return False
-    task_id, amqp = options["task_id"], app.amqp
-    if type(task_id) is not str or signals.task_sent.receivers or not amqp.sends_usual_messages:
-        return False
-    if template.sources != sources_of(app, name, options["task_type"], template.queue):
-        return False
-    headers = {
-        **template.headers,
-        "id": task_id,
-        "root_id": options["root_id"] or task_id,
-        "parent_id": options["parent_id"],
-        "group": options["group_id"],
-        "group_index": options["group_index"],
-        "argsrepr": amqp._repr(args, amqp.argsrepr_maxsize),
-        "kwargsrepr": amqp._repr(kwargs, amqp.kwargsrepr_maxsize) if kwargs else "{}",
-    }
-    properties = {
-        **template.properties,
-        "correlation_id": task_id,
-        "reply_to": options["reply_to"] or app.thread_oid,
-        "delivery_tag": os.urandom(16).hex(),
-    }
-    try:
-        message = {
-            "body": base64.b64encode(_encode_body((args, kwargs, NO_CANVAS)).encode()).decode(),
-            "content-encoding": "utf-8",
-            "content-type": "application/json",
-            "headers": headers,
-            "properties": properties,
-        }
-        payload = _encode_payload(message)
-    except Exception:  # kombu's path raises the error that callers expect
-        return False
-    return template.push(message, payload)
-
-
-def keep_template(
-    app: Celery,
-    name: str,
-    options: Mapping[str, Any],
-    message: task_message,
-    routing: Mapping[str, Any],
+def keep_list_template(
+    app: Celery, name: str, options: Mapping[str, Any], built: BuiltMessage
 ) -> None:
     """Remember a message that kombu has published, if later calls can be made from it."""
-    if not _is_plain(app, options, message, routing):
+    wire = wire_of(app)
+    if wire.broker != "redis" or not wire.tasks or not _is_plain(app, built):
         return
-    engine, queue, priority = engine_for(app), routing["queue"], routing.get("priority") or 0
+    amqp, queue, priority = app.amqp, built.routing["queue"], built.routing.get("priority") or 0
+    push = cast("RedisWire", engine_for(app).transport).pusher(queue.name, priority)
     mode = queue.exchange.delivery_mode or app.conf.task_default_delivery_mode
-    if len(engine.templates) >= MOST:
-        engine.templates.clear()
-    engine.templates[name] = Template(
-        options={**options, **PER_CALL},
-        sources=sources_of(app, name, options["task_type"], queue.name),
-        queue=queue.name,
-        headers=dict(message.headers),
-        properties={
-            "delivery_mode": maybe_delivery_mode(mode),
-            "delivery_info": {"exchange": "", "routing_key": queue.name},
-            "priority": priority,
-            "body_encoding": "base64",
-        },
-        push=cast("Any", engine.transport).pusher(queue.name, priority),
-    )
+    shared_headers, ignored = dict(built.message.headers), bool(options.get("ignore_result"))
+    shared_properties = {
+        "delivery_mode": maybe_delivery_mode(mode),
+        "delivery_info": {"exchange": "", "routing_key": queue.name},
+        "priority": priority,
+        "body_encoding": "base64",
+    }
+
+    def send(args: Any, kwargs: Any, options: Mapping[str, Any]) -> Sent | None:
+        if signals.task_sent.receivers or not amqp.sends_usual_messages:
+            return None
+        task_id = options["task_id"]
+        headers = {
+            **shared_headers,
+            "id": task_id,
+            "root_id": options["root_id"] or task_id,
+            "parent_id": options["parent_id"],
+            "group": options["group_id"],
+            "group_index": options["group_index"],
+            "argsrepr": amqp._repr(args, amqp.argsrepr_maxsize),
+            "kwargsrepr": amqp._repr(kwargs, amqp.kwargsrepr_maxsize) if kwargs else "{}",
+        }
+        properties = {
+            **shared_properties,
+            "correlation_id": task_id,
+            "reply_to": options["reply_to"] or app.thread_oid,
+            "delivery_tag": os.urandom(16).hex(),
+        }
+        try:
+            message = {
+                "body": base64.b64encode(_encode_body((args, kwargs, NO_CANVAS)).encode()).decode(),
+                "content-encoding": "utf-8",
+                "content-type": "application/json",
+                "headers": headers,
+                "properties": properties,
+            }
+            payload = _encode_payload(message)
+        except Exception:  # kombu's path raises the error that callers expect
+            return None
+        return Sent(task_id, ignored, True) if push(message, payload) else None
+
+    keep_template(app, name, options, queue.name, Form.MESSAGE, send)
 
 
-def _is_plain(
-    app: Celery, options: Mapping[str, Any], message: task_message, routing: Mapping[str, Any]
-) -> bool:
-    conf, queue, headers = app.conf, routing.get("queue"), message.headers
+def _is_plain(app: Celery, built: BuiltMessage) -> bool:
+    conf, routing, headers = app.conf, built.routing, built.message.headers
+    queue = routing.get("queue")
     if conf.task_protocol == 1 or headers["eta"] or headers["expires"] or queue is None:
         return False
     if any(value is not None for key, value in routing.items() if key not in TEMPLATE_ROUTING):
         return False
     return (
-        can_have_draft(app, {**options, "task_type": None})
-        and app.amqp.sends_usual_messages
+        app.amqp.sends_usual_messages
         and queue.exchange.type == "direct"
         and not (queue.expires or "x-expires" in (queue.queue_arguments or {}))
         and (routing.get("serializer") or conf.task_serializer) == "json"

@@ -1,6 +1,6 @@
 """Publish a canvas step by step into the job store.
 
-This replaces a native workflow when the app has publish hooks. Each step is a Celery message that
+This replaces a native workflow that a publish hook applies to. Each step is a Celery message that
 carries the rest of its canvas and takes Celery's whole publishing path, which ends in the store.
 """
 
@@ -76,7 +76,7 @@ def capture_step(task_id: str, publish: Callable[[], Any]) -> tuple[BrokerMessag
 
 
 def send_step(app: Celery, name: str, message: Any, routing: Mapping[str, Any]) -> None:
-    """Publish what ``build_message`` returned. Raises `kombu.exceptions.OperationalError`."""
+    """Publish what ``broker_message`` returned. Raises `kombu.exceptions.OperationalError`."""
     queue, exchange, key = destination(app.amqp, routing)
     route = {"exchange": exchange, "routing_key": key if exchange else queue}
     once = _once.get()

@@ -1,4 +1,4 @@
-"""Calls that are alike are copies of a draft: whatever it was made from may change."""
+"""Calls that are alike are copies of a template: whatever it was made from may change."""
 
 # mypy: disable-error-code="untyped-decorator"
 # Celery's decorators carry no types.
@@ -25,7 +25,7 @@ TASK = "proj.add"
 
 @pytest.fixture
 def program(app: Any) -> Any:
-    """An app with a task that has been called twice already, so that there is a draft."""
+    """An app with a task that has been called twice already, so that there is a template."""
 
     @app.task(name=TASK)
     def add(x: int, y: int = 2) -> int:
@@ -33,7 +33,7 @@ def program(app: Any) -> Any:
 
     add.delay(1)
     add.delay(2)
-    assert TASK in engine_for(app).drafts
+    assert TASK in engine_for(app).templates
     return app
 
 
@@ -52,7 +52,7 @@ def test_calls_differ_in_id_and_arguments(program: Any) -> None:
     assert bytes(stored(program, second).kwargs) == b'{"y":4}'
 
 
-def test_a_draft_is_made_anew_for_other_options(program: Any) -> None:
+def test_a_template_is_made_anew_for_other_options(program: Any) -> None:
     add = program.tasks[TASK]
     made = []
     to_q = {"queue": "q", "priority": 3}
@@ -198,7 +198,7 @@ def test_messages_of_another_class_are_made_for_each_call(make_app: Callable[...
 def test_names_of_tasks_without_end_are_not_all_kept(
     app: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("celery._bridge.publishing.drafts.MOST", 10)
+    monkeypatch.setattr("celery._bridge.publishing.templates.MAX_TEMPLATES", 10)
     for number in range(25):
         app.send_task(f"made.up.{number}")
-    assert len(engine_for(app).drafts) == 5
+    assert len(engine_for(app).templates) == 5

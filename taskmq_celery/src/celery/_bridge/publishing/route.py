@@ -1,0 +1,70 @@
+"""Decide in which form a call is published. `celery.canvas.route` does the same for a canvas."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
+from enum import Enum
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from taskmq_celery.wire.mode import wire_of
+
+from .hooks import publish_hook
+from .stepwise import in_steps
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
+__all__ = ("AFTER_MESSAGE", "AFTER_STEP", "Form", "Route", "as_messages", "in_messages", "route_of")
+
+AFTER_STEP = "it continues a stepwise canvas"
+AFTER_MESSAGE = "it continues a canvas that travels in messages"
+
+
+class Form(Enum):
+    """The forms in which work is published."""
+
+    MESSAGE = "Celery messages in the broker"
+    STEP = "Celery messages in the job store, each published by the step before"
+    JOB = "native jobs"
+
+
+class Route(NamedTuple):
+    """The form of one publish, and the reason for it."""
+
+    form: Form
+    reason: str
+
+
+_in_messages: ContextVar[bool] = ContextVar("in_messages", default=False)
+in_messages = _in_messages.get
+"""Whether the caller is inside `as_messages`."""
+
+
+@contextmanager
+def as_messages() -> Iterator[None]:
+    """Publish everything as Celery messages in this block, whatever ``taskmq_wire`` says."""
+    token = _in_messages.set(True)
+    try:
+        yield
+    finally:
+        _in_messages.reset(token)
+
+
+def route_of(app: Celery, name: str, options: Mapping[str, Any]) -> Route:
+    """The route of one task and the successors in its options. Raises `taskmq.ConfigError`."""
+    wire = wire_of(app)
+    if wire.canvases:
+        return Route(Form.MESSAGE, wire.reason)
+    if in_steps():
+        return Route(Form.STEP, AFTER_STEP)
+    if in_messages():
+        return Route(Form.STEP if wire.broker == "store" else Form.MESSAGE, AFTER_MESSAGE)
+    links, chain = options.get("link"), options.get("chain")
+    has_successors = links or (chain and not wire.tasks)
+    if has_successors and (hook := publish_hook(app, [{"task": name, "options": options}])):
+        return Route(Form.STEP, hook)
+    if wire.tasks and (chain or options.get("chord") or not links):
+        return Route(Form.MESSAGE, "Celery workers can run them")
+    return Route(Form.JOB, wire.reason)

@@ -1,0 +1,84 @@
+"""Decide in which form a canvas is published."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any
+
+from celery._bridge.app.configured import properly_configured
+from celery._bridge.publishing.hooks import publish_hook
+from celery._bridge.publishing.route import AFTER_MESSAGE, AFTER_STEP, Form, Route, in_messages
+from celery._bridge.publishing.stepwise import as_steps, in_steps
+from celery.utils.sequences import is_concrete
+from taskmq_celery.graph.compiler import SLOW
+from taskmq_celery.graph.signatures import GROUP
+from taskmq_celery.wire.mode import Wire, wire_of
+
+from .walking import has_chord, is_canvas
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
+__all__ = ("counts_chords", "route_of_canvas")
+
+UNCOUNTED_CHORD = Route(Form.JOB, "the result backend cannot join a chord's parts")
+
+
+def route_of_canvas(app: Celery, canvas: Any, options: Mapping[str, Any]) -> Route:
+    """The route of one call of a canvas. Raises `ImproperlyConfigured`."""
+    options = {**canvas["options"], **options}
+    with properly_configured():
+        wire = wire_of(app)
+    reason = None if in_steps() else _reason_for_messages(wire, canvas, options)
+    if reason and _can_join(app, canvas):
+        return Route(Form.MESSAGE, reason)
+    if wire.canvases and not in_steps():
+        return UNCOUNTED_CHORD
+    hook = AFTER_STEP if in_steps() else publish_hook(app, [{**canvas, "options": options}])
+    if hook is None:
+        return Route(Form.JOB, wire.reason)
+    with as_steps():
+        return Route(Form.STEP, hook) if _can_join(app, canvas) else UNCOUNTED_CHORD
+
+
+def counts_chords(app: Celery) -> bool:
+    """Whether the result backend can join the parts of a chord that travels in messages."""
+    backend = app.backend
+    try:
+        backend.ensure_chords_allowed()
+    except NotImplementedError:
+        return False
+    return bool(getattr(backend, "written_by_worker", True)) or (
+        in_steps() and backend.stores_chord_parts and not wire_of(app).canvases
+    )
+
+
+def _reason_for_messages(wire: Wire, canvas: Any, options: Mapping[str, Any]) -> str | None:
+    if wire.broker == "store":
+        return None
+    if wire.canvases:
+        return wire.reason
+    if in_messages() or (wire.tasks and options.get("chord")):
+        return AFTER_MESSAGE
+    is_group = canvas["task"] == GROUP and not options.get("link")
+    if wire.tasks and is_group and all(map(_is_plain, _available_members(canvas))):
+        return "its tasks do not depend on each other"
+    return None
+
+
+def _can_join(app: Celery, canvas: Any) -> bool:
+    """Whether messages can carry the canvas's chords, if it has any."""
+    parts = _available_members(canvas) if canvas["task"] == GROUP else [canvas]
+    return counts_chords(app) or not any(map(has_chord, parts))
+
+
+def _is_plain(member: Any) -> bool:
+    return not is_canvas(member) and not member["options"].get("link")
+
+
+def _available_members(group: Any) -> Iterator[Any]:
+    """The members of a group, without waiting for a slow generator to end."""
+    for member in group.tasks:
+        yield member
+        if not is_concrete(group.tasks) and group.tasks.pace > SLOW:
+            return
