@@ -14,7 +14,7 @@ def main(arguments: list[str] | None = None) -> int:
     """Exit with 0 if all cases pass, 1 if any fails, and 2 if none could run."""
     parser = argparse.ArgumentParser(
         prog="python -m taskmq.testing.conformance",
-        description="Check what a transport promises.",
+        description="Check a transport against the transport contract.",
     )
     parser.add_argument(
         "target",

@@ -21,7 +21,9 @@ from .target import resolve
 __all__ = ["main"]
 
 LEASE = 60.0
-LONGEST_WORK = 0.002  # long enough to let other processes in
+MAX_WORK_SECONDS = 0.002  # long enough to let other processes in
+RELEASE_BELOW, RETRY_BELOW = 0.1, 0.2
+"""Thresholds for a random number: a tenth of deliveries are released, and a tenth retried."""
 
 
 def main(spec: str, name: str, role: str, *arguments: str) -> None:
@@ -45,7 +47,7 @@ def _drain(transport: Transport, number: str) -> None:
         answer = transport.exchange(settlements, wanted)
         began = time.monotonic()
         settlements = [_decide(delivery, choose.random()) for delivery in answer.deliveries]
-        time.sleep(choose.random() * LONGEST_WORK)
+        time.sleep(choose.random() * MAX_WORK_SECONDS)
         ended = time.monotonic()
         log += [Hold(s.delivery.job_id, began, ended, _name(s)) for s in settlements]
         if not settlements:
@@ -56,9 +58,9 @@ def _drain(transport: Transport, number: str) -> None:
 
 
 def _decide(delivery: Delivery, chance: float) -> Settlement:
-    if chance < 0.1:
+    if chance < RELEASE_BELOW:
         return Release(delivery)
-    if chance < 0.2:
+    if chance < RETRY_BELOW:
         return RetryLater(delivery, 0.0, FAILURE)
     return Ack(delivery)
 

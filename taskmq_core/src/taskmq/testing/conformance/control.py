@@ -11,7 +11,7 @@ from .case import case
 from .checks import equal, holds
 from .subject import LEASE, Subject
 
-PLENTY = 10.0
+WAKE_UP_TIMEOUT = 10.0
 
 
 @case()
@@ -132,7 +132,7 @@ def resume_wakes_who_listens(subject: Subject) -> None:
         listener.clear()
         subject.idle()
         subject.open().resume("q")
-        holds(listener.wait(PLENTY), "a wake-up by the resume")
+        holds(listener.wait(WAKE_UP_TIMEOUT), "a wake-up by the resume")
     finally:
         listener.close()
     equal(len(subject.reserve(5)), 1, "reserved")
@@ -161,13 +161,13 @@ def jobs_are_found_by_key_workflow_and_whether_they_stop(subject: Subject) -> No
     subject.transport.revoke([keyed])
 
     def found(**fields: object) -> list[str]:
-        return [job.id for job in subject.transport.find(JobFilter(**fields))]  # type: ignore[arg-type]  # as each case says
+        return [job.id for job in subject.transport.find(JobFilter(**fields))]  # type: ignore[arg-type]  # the fields differ per call
 
     equal(found(key="k"), [keyed], "found by key")
     equal(found(workflow="w"), [node], "found by workflow")
     equal(found(key="k", workflow="w"), [], "found by both")
-    equal(found(stopping=True), [keyed], "found that stop")
-    equal(found(stopping=False), [node], "found that do not")
+    equal(found(stopping=True), [keyed], "found by stopping=True")
+    equal(found(stopping=False), [node], "found by stopping=False")
 
 
 @case()

@@ -84,11 +84,11 @@ def replayed_job_starts_anew(subject: Subject) -> None:
     counters = (record.attempt, record.deliveries, record.reclaims)
     equal(counters, (1, 0, 0), "attempt, deliveries, reclaims")
     unset = (record.dead_reason, record.failure, record.finished_at, record.cancel_requested)
-    equal(unset, (None, None, None, False), "what belonged to its death")
+    equal(unset, (None, None, None, False), "dead_reason, failure, finished_at, cancel_requested")
     near(record.visible_at, subject.clock.now(), "visible_at")
     events = [entry.event for entry in record.history]
-    told = [Event.NACK, Event.RETRY, Event.DEAD, Event.REPLAY]
-    equal(events, [event.value for event in told], "history")
+    expected_events = [Event.NACK, Event.RETRY, Event.DEAD, Event.REPLAY]
+    equal(events, [event.value for event in expected_events], "history")
     delivery = subject.take(job_id)
     equal((delivery.envelope, delivery.yields), (sealed.data, 0), "envelope and yields")
     subject.done(Ack(delivery))
@@ -100,7 +100,7 @@ def replayed_job_has_its_whole_ceiling_again(subject: Subject) -> None:
     job_id = subject.add(max_deliveries=2)
     for _ in range(2):
         for _ in range(2):
-            subject.expect(job_id, JobState.QUEUED, "before its ceiling")
+            subject.expect(job_id, JobState.QUEUED, "before max_deliveries")
             subject.done(Nack(subject.take(job_id)))
         subject.expect(job_id, JobState.FAILED, "after two lost deliveries")
         subject.transport.replay([job_id], {})
@@ -142,13 +142,13 @@ def only_dead_letters_are_replayed(subject: Subject) -> None:
 def settlement_from_before_a_replay_is_refused(subject: Subject) -> None:
     """A delivery from before a replay cannot settle the new run."""
     job_id = subject.add(max_deliveries=1)
-    zombie = subject.take(lease=5.0)
+    stale = subject.take(lease=5.0)
     subject.clock.advance(5)
     subject.exchange(limit=0)
     subject.transport.replay([job_id], {})
-    equal(subject.settle(Ack(zombie)), [Settled.LEASE_LOST], "while it is queued again")
+    equal(subject.settle(Ack(stale)), [Settled.LEASE_LOST], "while it is queued again")
     subject.take(job_id)
-    equal(subject.settle(Ack(zombie)), [Settled.LEASE_LOST], "while another holds it")
+    equal(subject.settle(Ack(stale)), [Settled.LEASE_LOST], "while another worker holds the job")
     subject.expect(job_id, JobState.RUNNING, "after a late ack")
 
 
@@ -157,11 +157,11 @@ def buried_job_is_unknown(subject: Subject) -> None:
     """`bury` deletes dead letters, and only those; it counts them."""
     dead, queued = subject.add_many(2)
     _make_dead_letter(subject, dead)
-    equal(subject.transport.bury([dead, queued, "01UNKNOWN"]), 1, "buried")
-    equal(subject.state(dead), JobState.UNKNOWN, "state of the buried job")
+    equal(subject.transport.bury([dead, queued, "01UNKNOWN"]), 1, "deleted dead letters")
+    equal(subject.state(dead), JobState.UNKNOWN, "state of the deleted dead letter")
     subject.expect(queued, JobState.QUEUED, "after a refused bury")
-    equal(subject.transport.bury([dead]), 0, "buried again")
-    equal(subject.transport.replay([dead], {}), [False], "replay of the buried")
+    equal(subject.transport.bury([dead]), 0, "dead letters deleted by a second call")
+    equal(subject.transport.replay([dead], {}), [False], "replay of a deleted dead letter")
 
 
 @case()

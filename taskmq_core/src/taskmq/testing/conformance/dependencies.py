@@ -16,7 +16,7 @@ from .subject import FAILURE, LEASE, Subject, text
 S = JobState
 
 
-def _die(subject: Subject, job_id: str) -> None:
+def _dead_letter(subject: Subject, job_id: str) -> None:
     subject.done(DeadLetter(subject.take(job_id), "error", FAILURE))
 
 
@@ -66,12 +66,20 @@ def exchange_names_what_it_made_ready(subject: Subject) -> None:
     first, second, third = subject.hold([a, b, c])
     now = subject.clock.now()
     answer = subject.transport.exchange([Ack(first), Ack(third)])
-    equal(list(answer.readied), [Readied(late, "q", 0, now + 60)], "with one of two")
+    equal(
+        list(answer.readied),
+        [Readied(late, "q", 0, now + 60)],
+        "readied after one of two dependencies",
+    )
     subject.clock.advance(5)
     answer = subject.exchange([Ack(second)], limit=0)
-    equal(list(answer.readied), [Readied(join, "other", 3, now + 5)], "with both")
-    equal(list(subject.exchange([Ack(second)], limit=0).readied), [], "of a repeated ack")
-    subject.expect(chained, S.WAITING, "behind it")
+    equal(
+        list(answer.readied),
+        [Readied(join, "other", 3, now + 5)],
+        "readied after both dependencies",
+    )
+    equal(list(subject.exchange([Ack(second)], limit=0).readied), [], "readied by a repeated ack")
+    subject.expect(chained, S.WAITING, "further down the chain")
 
 
 @case("dependencies")
@@ -153,7 +161,7 @@ def results_are_handed_over_again_to_every_delivery(subject: Subject) -> None:
     delivery = subject.take(job_id)
     equal(delivery.inputs, inputs, "inputs after a retry")
     subject.done(Nack(delivery))
-    subject.expect(job_id, S.FAILED, "at its ceiling")
+    subject.expect(job_id, S.FAILED, "at max_deliveries")
     subject.transport.replay([job_id], {})
     equal(subject.take(job_id).inputs, inputs, "inputs after a replay")
 
@@ -188,7 +196,7 @@ def fan_out_and_fan_in(subject: Subject) -> None:
     subject.idle()
     subject.settle(Ack(middle[0], text("left")))
     last = subject.reserve(limit=10)
-    equal([d.job_id for d in last], [bottom], "the end")
+    equal([d.job_id for d in last], [bottom], "the last job")
     equal(last[0].inputs, {left: text("left"), right: text("right")}, "its inputs")
 
 
@@ -203,7 +211,7 @@ def wide_fan_in_is_linear(subject: Subject) -> None:
             break
         subject.settle(*(Ack(delivery, text(delivery.job_id)) for delivery in held))
     inputs = present(held[0].inputs, "inputs")
-    equal(len(inputs), count, "results handed over")
+    equal(len(inputs), count, "number of inputs")
     holds(all(inputs[job_id] == text(job_id) for job_id in ids), "each result is its job's own")
 
 
@@ -248,8 +256,8 @@ def eta_counts_after_the_dependencies(subject: Subject) -> None:
     past = subject.add(after=[first], eta=start + 5)
     subject.clock.advance(10)
     _succeed(subject, first)
-    near(subject.record(later).visible_at, start + 50, "visible_at of an eta to come")
-    near(subject.record(past).visible_at, start + 10, "visible_at of an eta gone by")
+    near(subject.record(later).visible_at, start + 50, "visible_at with a future eta")
+    near(subject.record(past).visible_at, start + 10, "visible_at with a past eta")
     subject.take(past)
     subject.idle()
     subject.clock.advance(40)
@@ -292,4 +300,4 @@ def replacement_envelope_keeps_dependents_and_inputs(subject: Subject) -> None:
     delivery = subject.take(second, queues=["other"])
     equal(delivery.inputs, {first: text("value")}, "inputs")
     subject.done(Ack(delivery, text("second")))
-    equal(subject.take(third).inputs, {second: text("second")}, "inputs of the next")
+    equal(subject.take(third).inputs, {second: text("second")}, "inputs of the dependent")

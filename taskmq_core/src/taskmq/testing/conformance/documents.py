@@ -32,11 +32,15 @@ def documents_are_kept_by_kind_and_name(subject: Subject) -> None:
         for each in changes
     )
     transport = subject.open()
-    equal(transport.documents("k"), [a, b, c], "of a kind")
-    equal(transport.documents("k", ["c", "unknown", "a", "a"]), [a, c], "of some names")
-    equal(transport.documents("k", []), [], "of no names")
-    equal(transport.documents("l"), [other], "of the other kind")
-    equal(transport.documents("unknown"), [], "of an unknown kind")
+    equal(transport.documents("k"), [a, b, c], "documents of one kind")
+    equal(
+        transport.documents("k", ["c", "unknown", "a", "a"]),
+        [a, c],
+        "documents with the given names",
+    )
+    equal(transport.documents("k", []), [], "documents for an empty list of names")
+    equal(transport.documents("l"), [other], "documents of the other kind")
+    equal(transport.documents("unknown"), [], "documents of an unknown kind")
     equal(transport.write([]), [], "nothing written")
 
 
@@ -50,10 +54,10 @@ def document_is_written_over_only_by_who_knows_it(subject: Subject) -> None:
     changes = [change("a", b"4"), unknown, known, change("b", b"5"), change("a", b"6", new_id())]
     equal(transport.write(changes), [False, False, True, True, False], "written")
     found = [(each.name, each.data, each.revision) for each in transport.documents("k")]
-    equal(found[0], ("a", b"3", known.revision), "the one that was known")
-    equal(found[1][:2], ("b", b"5"), "the new one")
+    equal(found[0], ("a", b"3", known.revision), "the updated document")
+    equal(found[1][:2], ("b", b"5"), "the new document")
     late = change("a", b"7", expected=first.revision)
-    equal(transport.write([late]), [False], "written by who knows what was there before")
+    equal(transport.write([late]), [False], "write with an outdated revision")
 
 
 @case()
@@ -63,13 +67,17 @@ def document_is_deleted_only_by_who_knows_it(subject: Subject) -> None:
     """
     transport, first = subject.transport, change("a", b"1")
     transport.write([first])
-    equal(transport.write([change("a", None)]), [False], "deleted by who believes in none")
-    equal(transport.write([change("a", None, new_id())]), [False], "deleted by who knows another")
+    equal(transport.write([change("a", None)]), [False], "delete without a revision")
+    equal(transport.write([change("a", None, new_id())]), [False], "delete with a wrong revision")
     equal(transport.write([change("a", None, first.revision)]), [True], "deleted")
     equal(transport.documents("k"), [], "left")
-    equal(transport.write([change("a", None)]), [True], "deleted what is not there")
-    equal(transport.write([change("a", b"2", first.revision)]), [False], "written over the deleted")
-    equal(transport.write([change("a", b"3")]), [True], "written anew")
+    equal(transport.write([change("a", None)]), [True], "delete of an absent document")
+    equal(
+        transport.write([change("a", b"2", first.revision)]),
+        [False],
+        "write with a deleted revision",
+    )
+    equal(transport.write([change("a", b"3")]), [True], "write after the delete")
 
 
 @case()

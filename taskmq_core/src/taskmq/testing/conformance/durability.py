@@ -51,7 +51,7 @@ def deliveries_outlive_the_handle(subject: Subject) -> None:
     equal(subject.settle(Ack(one, text("value"))), [Settled.REPEATED], "the ack again")
     equal(subject.record(first).result, text("value"), "result")
     subject.clock.advance(99)
-    equal(subject.take(second).reclaims, 1, "reclaims of the other")
+    equal(subject.take(second).reclaims, 1, "reclaims of the second job")
 
 
 @case("durable")
@@ -141,7 +141,7 @@ def settlement_is_whole_whenever_its_process_dies(subject: Subject) -> None:
             done += succeeded
             equal(first.result, text(first_id) if succeeded else None, "result")
             expected = JobState.QUEUED if succeeded else JobState.WAITING
-            equal(second.state, expected, f"state of what waits for a {first.state} job")
+            equal(second.state, expected, f"state of the dependent of a {first.state} job")
     holds(done > 0, "some settlements took effect before the kills")
 
 

@@ -32,17 +32,21 @@ def stored_job_says_what_its_envelope_says(subject: Subject) -> None:
     equal(answers, [Enqueued(sealed.envelope.id, created=True)], "the answer")
     record = subject.expect(sealed.envelope.id, JobState.QUEUED, "after its enqueue")
     equal(record.id, sealed.envelope.id, "id")
-    equal((record.task, record.queue, record.priority), ("demo.mail", "mail", 4), "what and where")
-    equal((record.max_deliveries, record.workflow), (7, "wf"), "ceiling and workflow")
+    equal(
+        (record.task, record.queue, record.priority),
+        ("demo.mail", "mail", 4),
+        "task, queue, priority",
+    )
+    equal((record.max_deliveries, record.workflow), (7, "wf"), "max_deliveries and workflow")
     equal((record.attempt, record.deliveries, record.reclaims), (1, 0, 0), "counters")
     equal((record.pending, record.cancel_requested), (0, False), "pending and cancel_requested")
     near(record.expires_at, subject.clock.now() + 90, "expires_at")
     near(record.enqueued_at, subject.clock.now(), "enqueued_at")
     near(record.visible_at, subject.clock.now(), "visible_at")
     unset = (record.started_at, record.finished_at, record.lease_until, record.worker)
-    equal(unset, (None,) * 4, "what has not happened")
+    equal(unset, (None,) * 4, "started_at, finished_at, lease_until, worker")
     unset_too = (record.result, record.failure, record.dead_reason, record.parked_reason)
-    equal(unset_too, (None,) * 4, "what may never happen")
+    equal(unset_too, (None,) * 4, "result, failure, dead_reason, parked_reason")
     equal(record.history, (), "history")
 
 
@@ -69,15 +73,15 @@ def jobs_of_one_pattern_are_stored_like_any_others(subject: Subject) -> None:
     subject.transport.enqueue(first[:1])
     batch = [*first, subject.job(task="demo.other"), *second, first[5]]
     created = [one.created for one in subject.transport.enqueue(batch)]
-    equal(created, [False, *[True] * 65, False], "which of them are new")
+    equal(created, [False, *[True] * 65, False], "created")
     ids = [one.envelope.id for one in batch[:-1]]
     records = subject.transport.find(JobFilter(limit=100))
     equal([record.id for record in records], ids, "the stored jobs")
     equal([record.envelope for record in records], [one.data for one in batch[:-1]], "envelopes")
     equal([record.priority for record in records], [2] * 63 + [0] * 3, "priorities")
     equal([record.task for record in records[-3:]], ["demo.other"] + ["demo.later"] * 2, "tasks")
-    near(records[-1].visible_at, now + 60, "visible_at of a later one")
-    near(records[0].visible_at, now, "visible_at of others")
+    near(records[-1].visible_at, now + 60, "visible_at of a delayed job")
+    near(records[0].visible_at, now, "visible_at of the other jobs")
 
 
 @case()

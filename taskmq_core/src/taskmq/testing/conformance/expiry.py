@@ -24,7 +24,7 @@ def expired_job_is_never_delivered(subject: Subject) -> None:
     equal(dropped, [(late, "demo.mail", "q", "expired")], "dropped")
     record = subject.expect(late, JobState.EXPIRED, "after its expiry")
     near(record.finished_at, start + 10, "finished_at")
-    equal(record.deliveries, 0, "deliveries that count")
+    equal(record.deliveries, 0, "counted deliveries")
     equal(list(subject.exchange(limit=10).dropped), [], "dropped again")
 
 
@@ -85,7 +85,7 @@ def job_that_is_given_back_may_expire(subject: Subject) -> None:
     answer = subject.exchange(limit=9)
     equal(list(answer.deliveries), [], "deliveries")
     equal(sorted(drop.job_id for drop in answer.dropped), sorted(ids), "dropped")
-    equal(subject.record(lost.job_id).reclaims, 1, "reclaims of the lost one")
+    equal(subject.record(lost.job_id).reclaims, 1, "reclaims of the lost job")
 
 
 @case()
@@ -103,11 +103,11 @@ def job_that_waits_for_others_may_expire(subject: Subject) -> None:
     """A job that still waits for its dependencies at its expiry is EXPIRED."""
     first = subject.add()
     waiting = subject.add(after=[first], expires_at=subject.clock.now() + 5)
-    behind = subject.add(after=[waiting])
+    downstream = subject.add(after=[waiting])
     subject.clock.advance(5)
     equal(subject.transport.maintain().expired, 1, "expired")
     subject.expect(waiting, JobState.EXPIRED, "while it waited")
-    subject.expect(behind, JobState.SKIPPED, "after its dependency expired")
+    subject.expect(downstream, JobState.SKIPPED, "after its dependency expired")
     subject.done(Ack(subject.take(first)))
     subject.idle()
 
@@ -117,14 +117,14 @@ def expired_together_means_expired(subject: Subject) -> None:
     """A dependent that expires in the same step as its dependency is EXPIRED, not skipped, in any
     queue and at any depth.
     """
-    for turn in range(2):
+    for variant in range(2):
         at = subject.clock.now() + 5
-        first = subject.add(queue="ab"[turn], expires_at=at)
-        second = subject.add(queue="ba"[turn], after=[first], expires_at=at)
+        first = subject.add(queue="ab"[variant], expires_at=at)
+        second = subject.add(queue="ba"[variant], after=[first], expires_at=at)
         between = subject.add(after=[second])
-        last = subject.add(queue="ab"[turn], after=[between], expires_at=at)
+        last = subject.add(queue="ab"[variant], after=[between], expires_at=at)
         subject.clock.advance(5)
-        if turn:
+        if variant:
             dropped = {drop.job_id for drop in subject.exchange(queues=["a", "b"]).dropped}
             equal(dropped, {first, second, last}, "dropped")
         else:

@@ -41,9 +41,9 @@ def full_queue_takes_no_more(subject: Subject) -> None:
     try:
         _add(subject, [job], 3)
     except QueueFull as full:
-        equal((full.queue, full.depth, full.capacity), ("q", 3, 3), "what the error says")
+        equal((full.queue, full.depth, full.capacity), ("q", 3, 3), "queue, depth, capacity")
     else:
-        equal("nothing", "QueueFull", "what was raised")
+        equal("nothing", "QueueFull", "the exception")
     equal(subject.state(job.envelope.id), JobState.UNKNOWN, "the refused job")
 
 
@@ -51,7 +51,7 @@ def full_queue_takes_no_more(subject: Subject) -> None:
 def refused_batch_stores_nothing(subject: Subject) -> None:
     """A batch that does not fit is refused as a whole, jobs of other queues included."""
     batch = [subject.job(), subject.job(queue="other"), subject.job()]
-    with raises(QueueFull, "two of three in one place"):
+    with raises(QueueFull, "a batch with two jobs for a queue of capacity 1"):
         _add(subject, batch, 1)
     equal(list(subject.transport.stats()), [], "queues with jobs")
 
@@ -65,7 +65,7 @@ def whatever_waits_takes_room(subject: Subject) -> None:
     subject.add_many(2, limits=one)
     subject.hold([subject.record(subject.add(priority=9)).id])
     subject.exchange(limit=0)
-    _refused(subject, 1, 4, "a fifth where four wait")
+    _refused(subject, 1, 4, "a fifth job while four are waiting")
     _add(subject, [subject.job()], 5)
 
 
@@ -76,7 +76,7 @@ def running_and_finished_jobs_take_no_room(subject: Subject) -> None:
     delivery = subject.take()
     _add(subject, [subject.job()], 1)
     subject.done(Release(delivery))
-    _refused(subject, 1, 2, "a third, when the first is back")
+    _refused(subject, 1, 2, "a third job after the first was released")
     subject.done(Ack(subject.take()))
     _add(subject, [subject.job()], 2)
 
@@ -89,7 +89,7 @@ def stored_jobs_are_not_counted_twice(subject: Subject) -> None:
     (again,) = _add(subject, batch, 1)
     equal(again.created, False, "created by the repetition")
     (same,) = _add(subject, [subject.job(key="k")], 1)
-    equal(same.job_id, batch[0].envelope.id, "the job that the key stands for")
+    equal(same.job_id, batch[0].envelope.id, "the job that owns the key")
 
 
 @case(NEEDS, "fifo")
@@ -100,14 +100,14 @@ def oldest_of_the_lowest_priority_makes_room(subject: Subject) -> None:
     middle = subject.add()
     (added,) = _add(subject, [subject.job()], 4, "drop_oldest")
     equal(added.created, True, "created")
-    record = subject.expect(low, JobState.FAILED, "after it had to make room")
+    record = subject.expect(low, JobState.FAILED, "after it was dropped")
     equal(record.dead_reason, "queue_full", "dead_reason")
     equal(record.history[-1].event, Event.DEAD.value, "history")
     for kept in (urgent, low_too, middle):
-        subject.expect(kept, JobState.QUEUED, "when there is room for it")
+        subject.expect(kept, JobState.QUEUED, "that was not dropped")
     _add(subject, [subject.job(), subject.job()], 4, "drop_oldest")
-    subject.expect(low_too, JobState.FAILED, "after it had to make room")
-    subject.expect(middle, JobState.FAILED, "after it had to make room")
+    subject.expect(low_too, JobState.FAILED, "after it was dropped")
+    subject.expect(middle, JobState.FAILED, "after it was dropped")
     equal(subject.transport.replay([low], {}), [True], "the dead letter can be replayed")
 
 
@@ -118,9 +118,9 @@ def only_ready_jobs_make_room(subject: Subject) -> None:
     """
     delayed = subject.add(eta=subject.clock.now() + 50)
     ready = subject.add()
-    with raises(QueueFull, "two, where one can go"):
+    with raises(QueueFull, "two new jobs when only one can be dropped"):
         _add(subject, [subject.job(), subject.job()], 2, "drop_oldest")
-    with raises(QueueFull, "more than would ever fit"):
+    with raises(QueueFull, "a batch larger than the capacity"):
         _add(subject, [subject.job() for _ in range(9)], 8, "drop_oldest")
     for kept in (delayed, ready):
         subject.expect(kept, JobState.QUEUED, "when nothing was dropped")
@@ -145,7 +145,7 @@ def what_a_dropped_job_makes_ready_stays(subject: Subject) -> None:
     second = subject.add()
     _add(subject, [subject.job()], 1, "drop_oldest")
     for job_id in (first, second):
-        subject.expect(job_id, JobState.FAILED, "after it had to make room")
+        subject.expect(job_id, JobState.FAILED, "after it was dropped")
     subject.expect(late, JobState.QUEUED, "after its dependency was dropped")
 
 
@@ -159,7 +159,7 @@ def what_a_dropped_job_makes_ready_stays_whatever_its_line(subject: Subject) -> 
     third = subject.add(queue="other")
     _add(subject, [subject.job(), subject.job(queue="other")], 1, "drop_oldest")
     for job_id in (first, second, third):
-        record = subject.expect(job_id, JobState.FAILED, "after it had to make room")
+        record = subject.expect(job_id, JobState.FAILED, "after it was dropped")
         equal(record.dead_reason, "queue_full", "dead_reason")
     for job_id in (late, elsewhere):
         subject.expect(job_id, JobState.QUEUED, "after its dependency was dropped")
@@ -176,7 +176,7 @@ def jobs_that_are_dropped_together_fail_together(subject: Subject) -> None:
     kept = subject.add(queue="wide", **fields)
     _add(subject, [subject.job(), subject.job(queue="other")], 1, "drop_oldest")
     for job_id in dropped:
-        record = subject.expect(job_id, JobState.FAILED, "after it had to make room")
+        record = subject.expect(job_id, JobState.FAILED, "after it was dropped")
         equal(record.dead_reason, "queue_full", "dead_reason")
     subject.expect(kept, JobState.REVOKED, "after its workflow failed")
 
@@ -189,4 +189,4 @@ def jobs_that_come_back_are_never_refused(subject: Subject) -> None:
     _add(subject, [subject.job(), subject.job()], 2)
     subject.done(Release(first))
     subject.done(Defer(second, 5.0))
-    _refused(subject, 1, 4, "a fifth")
+    _refused(subject, 1, 4, "a fifth job")

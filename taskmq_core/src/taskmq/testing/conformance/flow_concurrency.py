@@ -37,7 +37,7 @@ def _ids(deliveries: list[Delivery]) -> list[str]:
 def no_more_run_at_once_than_the_limit(subject: Subject) -> None:
     """At most ``amount`` jobs with one key are delivered at once, across all workers."""
     subject.add_many(5, limits=TWO)
-    equal(len(subject.reserve(limit=1, worker="a")), 1, "deliveries of one")
+    equal(len(subject.reserve(limit=1, worker="a")), 1, "deliveries to the first worker")
     equal(len(subject.reserve(limit=9, worker="b")), 1, "deliveries up to the limit")
     subject.transport = subject.open()
     subject.idle(worker="c")
@@ -50,10 +50,10 @@ def held_job_spends_nothing_and_says_why(subject: Subject) -> None:
     subject.reserve(limit=9)
     record = subject.expect(ids[3], JobState.QUEUED, "while held")
     equal((record.deliveries, record.reclaims), (0, 0), "deliveries and reclaims")
-    equal(record.held, Held(limit=TWO[0], running=2), "what holds it")
+    equal(record.held, Held(limit=TWO[0], running=2), "the limit that holds the job")
     (stats,) = subject.transport.stats(["q"])
     equal((stats.held, stats.ready, stats.running), (2, 0, 2), "held, ready, running")
-    equal(subject.record(ids[0]).held, None, "what holds one that runs")
+    equal(subject.record(ids[0]).held, None, "held of a running job")
 
 
 @case(NEEDS)
@@ -73,7 +73,7 @@ def success_lets_the_oldest_follow(subject: Subject) -> None:
     held = subject.take(ids[0])
     for following in ids[1:]:
         (held,) = subject.exchange([Ack(held)], limit=9).deliveries
-        equal(held.job_id, following, "the next of its key")
+        equal(held.job_id, following, "the next job of the key")
     subject.done(Ack(held))
     subject.idle()
 
@@ -170,14 +170,14 @@ def expiry_of_whoever_is_next_lets_another_follow(subject: Subject) -> None:
     """Held jobs expire like any other, and one that was next does not block the others."""
     now = subject.clock.now()
     first = subject.take(subject.add(limits=ONE))
-    fleeting = [subject.add(limits=ONE, expires_at=now + 5) for _ in range(2)]
-    lasting = subject.add(limits=ONE)
+    expiring = [subject.add(limits=ONE, expires_at=now + 5) for _ in range(2)]
+    remaining = subject.add(limits=ONE)
     subject.idle()
     subject.done(Ack(first))
     subject.clock.advance(5)
-    subject.take(lasting)
-    for job_id in fleeting:
-        subject.expect(job_id, JobState.EXPIRED, "after its time")
+    subject.take(remaining)
+    for job_id in expiring:
+        subject.expect(job_id, JobState.EXPIRED, "after its expiry")
 
 
 @case(NEEDS)
@@ -232,6 +232,8 @@ def limits_survive_a_restart(subject: Subject) -> None:
     subject.idle()
     subject.reopen()
     subject.idle()
-    equal(present(subject.record(ids[1]).held, "what holds it").running, 1, "running")
+    equal(
+        present(subject.record(ids[1]).held, "the limit that holds the job").running, 1, "running"
+    )
     subject.clock.advance(30)
-    holds(len(subject.reserve(limit=9)) == 1, "one runs after the lease")
+    holds(len(subject.reserve(limit=9)) == 1, "one job is delivered after the lease expires")

@@ -33,7 +33,7 @@ def few_jobs_do_not_wait_for_many(subject: Subject) -> None:
     many = _fill(subject, 2_000, A)
     few = _fill(subject, 10, B)
     got = _owners(subject, {"a": many, "b": few}, 21)
-    equal(got.count("b"), 10, "jobs of the key that has few")
+    equal(got.count("b"), 10, "jobs of the small key")
 
 
 @case(NEEDS, "fifo")
@@ -43,7 +43,7 @@ def few_that_come_late_do_not_wait_either(subject: Subject) -> None:
     groups = {"a": many}
     equal(_owners(subject, groups, 100).count("a"), 100, "jobs of the only key")
     groups["b"] = _fill(subject, 10, B)
-    equal(_owners(subject, groups, 21).count("b"), 10, "jobs of the key that came late")
+    equal(_owners(subject, groups, 21).count("b"), 10, "jobs of the late key")
 
 
 @case(NEEDS, "fifo")
@@ -56,7 +56,7 @@ def keys_take_turns_in_order(subject: Subject) -> None:
     owner = {job_id: name for name, ids in groups.items() for job_id in ids}
     for start in (0, 3, 6, 9):
         turns = {owner[job_id] for job_id in got[start : start + 3]}
-        equal(turns, {"a", "b", "c"}, f"whose turns are {start} to {start + 2}")
+        equal(turns, {"a", "b", "c"}, f"keys of deliveries {start} to {start + 2}")
 
 
 @case(NEEDS, "fifo")
@@ -64,7 +64,7 @@ def weights_are_shares(subject: Subject) -> None:
     """A key with weight 3 has three turns for each of one with weight 1."""
     groups = {"a": _fill(subject, 100, Fair("a", 3.0)), "b": _fill(subject, 100, B)}
     count = Counter(_owners(subject, groups, 80))
-    holds(58 <= count["a"] <= 62, f"about 60 of 80 are those of weight 3 (they were {count['a']})")
+    holds(58 <= count["a"] <= 62, f"about 60 of 80 deliveries have weight 3, got {count['a']}")
 
 
 @case(NEEDS, "fifo")
@@ -94,7 +94,7 @@ def submitting_one_by_one_gains_nothing(subject: Subject) -> None:
         got += _owners(subject, groups, 1)
         if got[-1] == "a":
             groups["a"] += _fill(subject, 1, A, result_ttl=0.0)
-    holds(18 <= got.count("a") <= 22, f"about half of the turns (they were {got.count('a')})")
+    holds(18 <= got.count("a") <= 22, f"about half of the turns, got {got.count('a')}")
 
 
 @case(NEEDS, "fifo")
@@ -133,7 +133,7 @@ def turns_and_limits_go_together(subject: Subject) -> None:
     one = (Limit("concurrency", "one", 1),)
     groups = {"a": _fill(subject, 30, A, limits=one), "b": _fill(subject, 5, B, limits=one)}
     got = [_owners(subject, groups, 9)[0] for _ in range(11)]
-    equal(got.count("b"), 5, "turns of the key that has few")
+    equal(got.count("b"), 5, "turns of the small key")
 
 
 @case(NEEDS, "fifo", "durable")
@@ -143,4 +143,4 @@ def turns_survive_a_restart(subject: Subject) -> None:
     _owners(subject, groups, 20)
     subject.reopen()
     groups["b"] = _fill(subject, 5, B)
-    equal(_owners(subject, groups, 11).count("b"), 5, "turns of the key that came late")
+    equal(_owners(subject, groups, 11).count("b"), 5, "turns of the late key")

@@ -65,9 +65,9 @@ def job_that_comes_back_to_its_key_is_before_later_ones(subject: Subject) -> Non
     subject.clock.advance(1)
     subject.idle()
     (delivery,) = subject.exchange([Ack(held)], limit=9).deliveries
-    equal(delivery.job_id, first, "the next of its key")
+    equal(delivery.job_id, first, "the next job of the key")
     (delivery,) = subject.exchange([Ack(delivery)], limit=9).deliveries
-    equal(delivery.job_id, second, "the one after it")
+    equal(delivery.job_id, second, "the following job")
 
 
 @case("limits")

@@ -83,7 +83,7 @@ def many_that_become_due_together_do_not_hold_up_others(subject: Subject) -> Non
     plain = subject.add(eta=subject.clock.now() + 5)
     subject.clock.advance(5)
     got = _ids(subject.reserve(limit=3))
-    equal(got[1:], [plain], "deliveries behind the limited one")
+    equal(got[1:], [plain], "deliveries after the rate-limited job")
 
 
 @case(NEEDS)
@@ -95,7 +95,11 @@ def waiting_for_the_rate_spends_nothing(subject: Subject) -> None:
     for job_id in ids[1:]:
         record = subject.expect(job_id, JobState.QUEUED, "while it waits")
         equal(record.deliveries, 0, "deliveries")
-    equal(present(subject.record(ids[2]).held, "what holds it").limit, TEN_A_MINUTE[0], "limit")
+    equal(
+        present(subject.record(ids[2]).held, "the limit that holds the job").limit,
+        TEN_A_MINUTE[0],
+        "limit",
+    )
 
 
 @case(NEEDS)
@@ -169,12 +173,12 @@ def urgent_job_takes_the_next_turn(subject: Subject) -> None:
 def expired_turn_is_taken_by_the_next(subject: Subject) -> None:
     """A job that expires while its turn comes does not block those behind it."""
     subject.take(subject.add(limits=TEN_A_MINUTE))
-    fleeting = subject.add(limits=TEN_A_MINUTE, expires_at=subject.clock.now() + 3)
-    lasting = subject.add(limits=TEN_A_MINUTE)
+    expiring = subject.add(limits=TEN_A_MINUTE, expires_at=subject.clock.now() + 3)
+    remaining = subject.add(limits=TEN_A_MINUTE)
     subject.idle()
     subject.clock.advance(6)
-    subject.take(lasting)
-    subject.expect(fleeting, JobState.EXPIRED, "after its time")
+    subject.take(remaining)
+    subject.expect(expiring, JobState.EXPIRED, "after its expiry")
 
 
 @case(NEEDS)

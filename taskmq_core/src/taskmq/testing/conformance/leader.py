@@ -48,7 +48,7 @@ def owner_renews_its_named_lease(subject: Subject) -> None:
 def surrendered_name_is_free_at_once(subject: Subject) -> None:
     """Only the owner can surrender; then anybody can acquire."""
     transport = subject.transport
-    equal(transport.surrender("leader", "a"), False, "surrender of what nobody holds")
+    equal(transport.surrender("leader", "a"), False, "surrender of a free name")
     transport.acquire("leader", "a", 30.0)
     equal(transport.surrender("leader", "b"), False, "surrender by another")
     equal(transport.acquire("leader", "b", 30.0), False, "acquired by b")

@@ -20,7 +20,7 @@ from .checks import equal, holds, near
 from .subject import FAILURE, Subject
 
 
-def _lose(subject: Subject, lease: float = 10.0) -> None:
+def _let_lease_expire(subject: Subject, lease: float = 10.0) -> None:
     """Reserve one job and let its lease expire."""
     subject.take(lease=lease)
     subject.clock.advance(lease)
@@ -67,29 +67,29 @@ def reclaimed_job_is_queued_and_its_loss_noted(subject: Subject) -> None:
     equal((record.reclaims, record.attempt, record.lease_until), (1, 1, None), "counters")
     near(record.visible_at, start + 10, "visible_at")
     (entry,) = record.history
-    told = (entry.event, entry.attempt, entry.worker)
-    equal(told, (Event.RECLAIM.value, 1, "lost-worker"), "history")
+    recorded = (entry.event, entry.attempt, entry.worker)
+    equal(recorded, (Event.RECLAIM.value, 1, "lost-worker"), "history")
 
 
 @case("fifo")
 def reclaimed_job_keeps_its_place(subject: Subject) -> None:
     """A job that was taken back comes before those enqueued after it."""
     first, second = subject.add_many(2)
-    _lose(subject)
+    _let_lease_expire(subject)
     equal([d.job_id for d in subject.reserve(limit=2)], [first, second], "the order")
 
 
 @case()
 def ceiling_of_reclaims_is_exact(subject: Subject) -> None:
     """The ``max_deliveries``-th lost delivery makes a dead letter, not one earlier or later."""
-    for ceiling in (1, 2, 4):
-        job_id = subject.add(max_deliveries=ceiling)
-        for lost in range(ceiling):
+    for max_lost in (1, 2, 4):
+        job_id = subject.add(max_deliveries=max_lost)
+        for lost in range(max_lost):
             equal(subject.take(job_id).reclaims, lost, "reclaims at the delivery")
             subject.clock.advance(60)
             answer = subject.exchange(limit=0)
-        record = subject.expect(job_id, JobState.FAILED, f"after {ceiling} lost deliveries")
-        equal((record.dead_reason, record.reclaims), ("worker_lost", ceiling), "reason, count")
+        record = subject.expect(job_id, JobState.FAILED, f"after {max_lost} lost deliveries")
+        equal((record.dead_reason, record.reclaims), ("worker_lost", max_lost), "reason, count")
         dropped = [(drop.job_id, drop.reason, drop.queue, drop.task) for drop in answer.dropped]
         equal(dropped, [(job_id, "worker_lost", "q", "demo.task")], "dropped")
     subject.idle()
@@ -101,10 +101,10 @@ def lost_worker_leaves_the_last_failure_and_a_history(subject: Subject) -> None:
     sealed = subject.job(max_deliveries=2)
     subject.transport.enqueue([sealed])
     subject.done(RetryLater(subject.take(), 0.0, FAILURE))
-    _lose(subject)
-    _lose(subject)
+    _let_lease_expire(subject)
+    _let_lease_expire(subject)
     subject.exchange(limit=0)
-    record = subject.expect(sealed.envelope.id, JobState.FAILED, "after its ceiling")
+    record = subject.expect(sealed.envelope.id, JobState.FAILED, "after max_deliveries")
     equal(record.failure, FAILURE, "failure")
     equal(record.envelope, sealed.data, "payload")
     events = [entry.event for entry in record.history]
@@ -125,7 +125,11 @@ def nack_counts_like_a_lost_delivery(subject: Subject) -> None:
     subject.idle()
     subject.clock.advance(5)
     subject.done(Nack(subject.take()))
-    equal(subject.expect(job_id, JobState.FAILED, "after two").dead_reason, "worker_lost", "reason")
+    equal(
+        subject.expect(job_id, JobState.FAILED, "after two nacks").dead_reason,
+        "worker_lost",
+        "reason",
+    )
 
 
 @case()
@@ -133,8 +137,12 @@ def on_receipt_job_is_never_redelivered(subject: Subject) -> None:
     """A job acked on receipt is a dead letter as soon as its worker is lost."""
     lost, nacked = (subject.add(ack="on_receipt", queue=queue) for queue in ("q", "r"))
     subject.done(Nack(subject.take(nacked, queues=["r"])))
-    equal(subject.expect(nacked, JobState.FAILED, "after a nack").dead_reason, "worker_lost", "why")
-    _lose(subject)
+    equal(
+        subject.expect(nacked, JobState.FAILED, "after a nack").dead_reason,
+        "worker_lost",
+        "dead_reason",
+    )
+    _let_lease_expire(subject)
     subject.idle(queues=["q", "r"])
     record = subject.expect(lost, JobState.FAILED, "after its lease ended")
     equal((record.dead_reason, record.reclaims), ("worker_lost", 1), "reason and reclaims")
@@ -201,7 +209,7 @@ def leases_end_one_by_one(subject: Subject) -> None:
     subject.take(first, lease=5.0)
     subject.take(second, lease=50.0)
     subject.clock.advance(5)
-    equal([d.job_id for d in subject.reserve(limit=5)], [first], "taken back")
+    equal([d.job_id for d in subject.reserve(limit=5)], [first], "reclaimed jobs")
 
 
 @case()
@@ -228,7 +236,7 @@ def check_tells_what_became_of_a_delivery(subject: Subject) -> None:
     other = subject.open()
     expected = [LeaseStatus.CANCEL_REQUESTED, LeaseStatus.HELD] + [LeaseStatus.LOST] * 3
     equal(other.check([asked, held, settled, lost, unknown]), expected, "the answers")
-    equal(other.check([]), [], "the answers for nothing")
+    equal(other.check([]), [], "the answers for an empty list")
 
 
 @case()
@@ -238,6 +246,6 @@ def check_extends_nothing(subject: Subject) -> None:
     subject.clock.advance(9)
     equal(subject.transport.check([delivery]), [LeaseStatus.HELD], "shortly before the end")
     subject.clock.advance(1)
-    equal(subject.transport.check([delivery]), [LeaseStatus.HELD], "before anybody took it back")
+    equal(subject.transport.check([delivery]), [LeaseStatus.HELD], "before the job is reclaimed")
     subject.take(delivery.job_id, worker="worker-2")
     equal(subject.transport.check([delivery]), [LeaseStatus.LOST], "afterwards")

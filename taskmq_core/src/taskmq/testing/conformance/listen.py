@@ -14,10 +14,12 @@ from .subject import FAILURE, Subject
 from .threads import TIMEOUT, together
 
 ROUNDS = 1_000
-SHORT = 0.05
+SHORT_WAIT = 0.05
 
 
-def _wakes(subject: Subject, listener: Listener, change: Callable[[], object], what: str) -> None:
+def _check_wakes(
+    subject: Subject, listener: Listener, change: Callable[[], object], what: str
+) -> None:
     """A change after a clear ends the wait, if it comes before the wait begins or after."""
     listener.clear()
     change()
@@ -30,9 +32,9 @@ def wait_without_news_times_out(subject: Subject) -> None:
     listener = subject.transport.listen(["q"])
     listener.clear()
     started = time.monotonic()
-    equal(listener.wait(SHORT), False, "the answer")
-    holds(time.monotonic() - started >= SHORT * 0.9, "the wait lasted as long as its timeout")
-    equal(listener.wait(0.0), False, "the answer without time")
+    equal(listener.wait(SHORT_WAIT), False, "the answer")
+    holds(time.monotonic() - started >= SHORT_WAIT * 0.9, "the wait lasted as long as its timeout")
+    equal(listener.wait(0.0), False, "the answer with a zero timeout")
     listener.close()
 
 
@@ -61,19 +63,19 @@ def call_back_comes_once_for_what_would_end_a_wait(subject: Subject) -> None:
 
     listener.clear()
     other.enqueue([subject.job()])
-    holds(listener.wait(TIMEOUT), "the change is known here")
+    holds(listener.wait(TIMEOUT), "the listener sees the change")
     if calls_back():
-        holds(called.acquire(timeout=TIMEOUT), "a change before is told at once")
+        holds(called.acquire(timeout=TIMEOUT), "an earlier change fires the callback at once")
         listener.clear()
-        holds(calls_back(), "it calls back again")
-        equal(called.acquire(timeout=SHORT), False, "called without news")
+        holds(calls_back(), "the listener accepts another callback")
+        equal(called.acquire(timeout=SHORT_WAIT), False, "callback without a change")
         other.enqueue([subject.job()])
-        holds(called.acquire(timeout=TIMEOUT), "a change is told when it comes")
+        holds(called.acquire(timeout=TIMEOUT), "a later change fires the callback")
         other.enqueue([subject.job()])
-        holds(listener.wait(TIMEOUT), "the wait is not disturbed")
-        equal(called.acquire(timeout=SHORT), False, "called for what nobody asked to hear")
+        holds(listener.wait(TIMEOUT), "a callback does not affect wait")
+        equal(called.acquire(timeout=SHORT_WAIT), False, "callback fired twice")
         listener.wake()
-        holds(calls_back() and called.acquire(timeout=TIMEOUT), "what was signalled stays so")
+        holds(calls_back() and called.acquire(timeout=TIMEOUT), "wake fires a later callback")
     listener.close()
 
 
@@ -106,19 +108,19 @@ def everything_that_brings_work_wakes(subject: Subject) -> None:
     listener = subject.transport.listen(["q"])
     other = subject.transport = subject.open()
     now = subject.clock.now()
-    _wakes(subject, listener, lambda: subject.add(eta=now + 500), "a delayed enqueue")
+    _check_wakes(subject, listener, lambda: subject.add(eta=now + 500), "a delayed enqueue")
     subject.add_many(6)
-    _wakes(subject, listener, lambda: subject.reserve(limit=1, lease=10.0), "a reservation")
+    _check_wakes(subject, listener, lambda: subject.reserve(limit=1, lease=10.0), "a reservation")
     one, two, three, four, five = subject.reserve(limit=5, lease=10.0)
-    _wakes(subject, listener, lambda: subject.done(Release(one)), "a release")
-    _wakes(subject, listener, lambda: subject.done(RetryLater(two, 99.0, FAILURE)), "a retry")
-    _wakes(subject, listener, lambda: subject.done(Defer(three, 99.0)), "a defer")
+    _check_wakes(subject, listener, lambda: subject.done(Release(one)), "a release")
+    _check_wakes(subject, listener, lambda: subject.done(RetryLater(two, 99.0, FAILURE)), "a retry")
+    _check_wakes(subject, listener, lambda: subject.done(Defer(three, 99.0)), "a defer")
     subject.done(Defer(four, 99.0, "unknown_task", 999.0))
-    _wakes(subject, listener, lambda: other.unpark(["demo.task"]), "an unpark")
+    _check_wakes(subject, listener, lambda: other.unpark(["demo.task"]), "an unpark")
     subject.done(DeadLetter(five, "error", FAILURE))
-    _wakes(subject, listener, lambda: other.replay([five.job_id], {}), "a replay")
+    _check_wakes(subject, listener, lambda: other.replay([five.job_id], {}), "a replay")
     subject.clock.advance(10)
-    _wakes(subject, listener, other.maintain, "a reclaim")
+    _check_wakes(subject, listener, other.maintain, "a reclaim")
     listener.close()
 
 
@@ -129,7 +131,9 @@ def job_set_free_by_its_dependency_wakes(subject: Subject) -> None:
     subject.add(after=[first])
     delivery = subject.take(first, queues=["other"])
     listener = subject.open().listen(["q"])
-    _wakes(subject, listener, lambda: subject.done(Ack(delivery)), "the last dependency's success")
+    _check_wakes(
+        subject, listener, lambda: subject.done(Ack(delivery)), "the last dependency's success"
+    )
     listener.close()
 
 
@@ -138,7 +142,7 @@ def every_queue_listened_to_wakes(subject: Subject) -> None:
     """One listener may listen to several queues."""
     listener = subject.transport.listen(["a", "b", "c"])
     for queue in ("c", "a", "b"):
-        _wakes(subject, listener, lambda queue=queue: subject.add(queue=queue), queue)  # type: ignore[misc]  # the default binds the loop's value
+        _check_wakes(subject, listener, lambda queue=queue: subject.add(queue=queue), queue)  # type: ignore[misc]  # the default binds the loop's value
     listener.close()
 
 
@@ -155,7 +159,7 @@ def end_of_a_job_wakes(subject: Subject) -> None:
     for what, end in ends.items():
         job_id = subject.add()
         listener = other.listen(jobs=[job_id])
-        _wakes(subject, listener, lambda end=end, job_id=job_id: end(job_id), what)  # type: ignore[misc]  # the defaults bind the loop's values
+        _check_wakes(subject, listener, lambda end=end, job_id=job_id: end(job_id), what)  # type: ignore[misc]  # the defaults bind the loop's values
         listener.close()
 
 
@@ -165,7 +169,7 @@ def expiry_of_a_job_wakes(subject: Subject) -> None:
     job_id = subject.add(expires_at=subject.clock.now() + 5)
     listener = subject.open().listen(jobs=[job_id])
     subject.clock.advance(5)
-    _wakes(subject, listener, subject.transport.maintain, "an expiry")
+    _check_wakes(subject, listener, subject.transport.maintain, "an expiry")
     listener.close()
 
 
@@ -175,7 +179,7 @@ def skipping_of_a_job_wakes(subject: Subject) -> None:
     first = subject.add()
     second = subject.add(after=[first])
     listener = subject.open().listen(jobs=[second])
-    _wakes(subject, listener, lambda: subject.transport.revoke([first]), "a skip")
+    _check_wakes(subject, listener, lambda: subject.transport.revoke([first]), "a skip")
     listener.close()
 
 
@@ -210,7 +214,7 @@ def closing_one_listener_leaves_the_others(subject: Subject) -> None:
     """Listeners are independent; closing one changes nothing for another."""
     first, second = subject.transport.listen(["q"]), subject.transport.listen(["q"])
     first.close()
-    _wakes(subject, second, subject.add, "an enqueue")
+    _check_wakes(subject, second, subject.add, "an enqueue")
     second.close()
     subject.add()
 
@@ -228,17 +232,17 @@ def no_wake_up_is_lost(subject: Subject) -> None:
 def no_call_back_is_lost(subject: Subject) -> None:
     """No callback is lost in a race with enqueues, if the listener supports callbacks."""
     listener = subject.transport.listen(["q"])
-    news = threading.Semaphore(0)
+    callbacks = threading.Semaphore(0)
 
-    def hears() -> bool:
-        if listener.call_back(news.release):
-            return news.acquire(timeout=TIMEOUT)
+    def is_woken() -> bool:
+        if listener.call_back(callbacks.release):
+            return callbacks.acquire(timeout=TIMEOUT)
         return listener.wait(TIMEOUT)
 
-    _race(subject, listener, ROUNDS // 2, hears)
+    _race(subject, listener, ROUNDS // 2, is_woken)
 
 
-def _race(subject: Subject, listener: Listener, rounds: int, hears: Callable[[], bool]) -> None:
+def _race(subject: Subject, listener: Listener, rounds: int, is_woken: Callable[[], bool]) -> None:
     other, taken = subject.open(), threading.Semaphore(0)
 
     def produce() -> None:
@@ -254,7 +258,7 @@ def _race(subject: Subject, listener: Listener, rounds: int, hears: Callable[[],
                 listener.clear()
                 if held := subject.reserve():
                     break
-                holds(hears(), f"round {number} is woken by its job")
+                holds(is_woken(), f"round {number} is woken by its job")
             subject.done(Ack(held[0]))
             taken.release()
 

@@ -35,7 +35,11 @@ def maintain_takes_back_ended_leases_of_every_queue(subject: Subject) -> None:
     report = subject.transport.maintain()
     equal((report.reclaimed, report.dead), (2, 1), "reclaimed and dead")
     subject.expect(again, JobState.QUEUED, "after maintain")
-    equal(subject.expect(dead, JobState.FAILED, "after maintain").dead_reason, "worker_lost", "why")
+    equal(
+        subject.expect(dead, JobState.FAILED, "after maintain").dead_reason,
+        "worker_lost",
+        "dead_reason",
+    )
     equal(subject.transport.maintain(), MaintenanceReport(), "the second report")
 
 
@@ -62,8 +66,8 @@ def maintain_says_which_jobs_it_ended(subject: Subject) -> None:
         Dropped(parked, "demo.parked", "q", "unknown_task"),
         Dropped(expired, "demo.late", "third", "expired"),
     ]
-    told = sorted(subject.transport.maintain().dropped, key=lambda each: each.job_id)
-    equal(told, sorted(expected, key=lambda each: each.job_id), "dropped")
+    reported = sorted(subject.transport.maintain().dropped, key=lambda each: each.job_id)
+    equal(reported, sorted(expected, key=lambda each: each.job_id), "dropped")
     answer = subject.exchange(limit=10, queues=["q", "other", "third"])
     equal([delivery.job_id for delivery in answer.deliveries], [again], "reserved after that")
     equal(list(answer.dropped), [], "dropped by the exchange after that")

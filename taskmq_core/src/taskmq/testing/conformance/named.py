@@ -26,7 +26,7 @@ def named_jobs_are_reserved_and_no_others(subject: Subject) -> None:
     first, second, third = subject.add_many(3)
     urgent = subject.add(priority=9)
     equal(_named(subject, [third, first]), [third, first], "reserved")
-    subject.expect(urgent, JobState.QUEUED, "that was not named")
+    subject.expect(urgent, JobState.QUEUED, "that was not requested")
     equal(subject.reserve(limit=10, jobs=[second])[0].deliveries, 1, "counted deliveries")
     subject.take(urgent)
 
@@ -35,9 +35,9 @@ def named_jobs_are_reserved_and_no_others(subject: Subject) -> None:
 def naming_no_job_reserves_none(subject: Subject) -> None:
     """An empty list or an unknown id reserves nothing; a repeated id is delivered once."""
     job_id = subject.add()
-    equal(_named(subject, []), [], "reserved without a name")
-    equal(_named(subject, ["01UNKNOWN"]), [], "reserved of an unknown name")
-    equal(_named(subject, [job_id, job_id]), [job_id], "reserved of the same name twice")
+    equal(_named(subject, []), [], "reserved with an empty list")
+    equal(_named(subject, ["01UNKNOWN"]), [], "reserved with an unknown id")
+    equal(_named(subject, [job_id, job_id]), [job_id], "reserved with a repeated id")
 
 
 @case()
@@ -57,13 +57,17 @@ def named_job_that_cannot_be_had_is_left_alone(subject: Subject) -> None:
     delayed = subject.add(eta=subject.clock.now() + 5)
     elsewhere = subject.add(queue="r")
     every = [held, done, delayed, elsewhere]
-    equal(_named(subject, every), [], "reserved of what cannot be had")
-    equal(_named(subject, [elsewhere], queues=["q", "r"]), [elsewhere], "of the other queue")
+    equal(_named(subject, every), [], "reserved among unavailable jobs")
+    equal(
+        _named(subject, [elsewhere], queues=["q", "r"]),
+        [elsewhere],
+        "reserved from the other queue",
+    )
     subject.clock.advance(5)
     subject.transport.pause("q", by="ann")
-    equal(_named(subject, every), [], "reserved of a paused queue")
+    equal(_named(subject, every), [], "reserved from a paused queue")
     subject.transport.resume("q")
-    equal(_named(subject, every), [delayed], "reserved when its time had come")
+    equal(_named(subject, every), [delayed], "reserved once the delayed job is due")
 
 
 @case("dependencies")
@@ -115,9 +119,9 @@ def limits_hold_for_named_jobs(subject: Subject) -> None:
     free = subject.add()
     first, other = subject.reserve(limit=10, jobs=[*ids, free])
     equal([first.job_id, other.job_id], [ids[0], free], "reserved")
-    equal(_named(subject, ids), [], "reserved while one runs")
+    equal(_named(subject, ids), [], "reserved while one job is running")
     subject.done(Ack(first))
-    equal(_named(subject, ids), [ids[1]], "reserved after its end")
+    equal(_named(subject, ids), [ids[1]], "reserved after that job ended")
 
 
 @case("fair_turns")

@@ -75,8 +75,8 @@ def unpark_makes_jobs_of_these_tasks_visible(subject: Subject) -> None:
     for delivery in subject.reserve(limit=3):
         _park(subject, delivery)
     subject.clock.advance(5)
-    equal(subject.transport.unpark(["demo.none"]), 0, "of no known task")
-    equal(subject.transport.unpark([]), 0, "of no task")
+    equal(subject.transport.unpark(["demo.none"]), 0, "unparked for an unknown task")
+    equal(subject.transport.unpark([]), 0, "unparked for an empty list")
     subject.idle()
     equal(subject.transport.unpark(["demo.a", "demo.c"]), 2, "unparked")
     near(subject.record(a1).visible_at, subject.clock.now(), "visible_at")
@@ -139,7 +139,7 @@ def job_parked_for_too_long_becomes_a_dead_letter(subject: Subject) -> None:
     equal(subject.transport.maintain().dead, 0, "dead letters, a second too early")
     subject.clock.set(start + TTL)
     equal(subject.transport.maintain().dead, 1, "dead letters")
-    record = subject.expect(job_id, JobState.FAILED, "after its threshold")
+    record = subject.expect(job_id, JobState.FAILED, "after park_ttl")
     equal((record.dead_reason, record.parked_reason), ("unknown_task", None), "reasons")
     equal(record.history[-1].event, Event.DEAD.value, "history")
     subject.idle()
@@ -153,7 +153,7 @@ def held_job_is_not_parked_to_death(subject: Subject) -> None:
     delivery = subject.take(lease=2 * TTL)
     subject.clock.advance(TTL)
     subject.transport.maintain()
-    subject.expect(job_id, JobState.RUNNING, "after the threshold")
+    subject.expect(job_id, JobState.RUNNING, "after park_ttl")
     subject.done(Ack(delivery))
 
 

@@ -68,7 +68,7 @@ def drain(subject: Subject, *, processes: int) -> list[list[Hold]]:
     for child in children:
         _next_line(child)
     for child in children:
-        _go_on(child)
+        _send_newline(child)
     decode = msgspec.json.Decoder(list[Hold]).decode
     return [decode(_output(child)) for child in children]
 
@@ -105,7 +105,7 @@ def enqueuer(subject: Subject) -> Iterator[Callable[[], None]]:
     _next_line(child)
 
     try:
-        yield lambda: _go_on(child)
+        yield lambda: _send_newline(child)
     finally:
         _kill(child)
 
@@ -133,7 +133,7 @@ def _next_line(child: subprocess.Popen[str]) -> str:
     return line
 
 
-def _go_on(child: subprocess.Popen[str]) -> None:
+def _send_newline(child: subprocess.Popen[str]) -> None:
     stdin: IO[str] = present(child.stdin, "a pipe to the process")
     stdin.write("\n")
     stdin.flush()

@@ -77,7 +77,7 @@ def find_pages_through_everything_once(subject: Subject) -> None:
 def nothing_follows_an_unknown_id(subject: Subject) -> None:
     """Paging after an unknown id returns nothing."""
     subject.add()
-    equal(subject.transport.find(JobFilter(after="01UNKNOWN")), [], "what follows")
+    equal(subject.transport.find(JobFilter(after="01UNKNOWN")), [], "the page")
 
 
 @case()
@@ -129,12 +129,12 @@ def stats_tell_since_when_the_oldest_is_ready(subject: Subject) -> None:
     subject.clock.advance(3)
     equal(subject.transport.stats(["q"])[0].oldest_ready_at, None, "with nothing ready")
     late = subject.add()
-    near(subject.transport.stats(["q"])[0].oldest_ready_at, start + 3, "with one ready")
+    near(subject.transport.stats(["q"])[0].oldest_ready_at, start + 3, "with one ready job")
     subject.clock.advance(7)
     subject.take(early)
-    near(subject.transport.stats(["q"])[0].oldest_ready_at, start + 3, "with one left")
+    near(subject.transport.stats(["q"])[0].oldest_ready_at, start + 3, "with one ready job left")
     subject.take(late)
-    equal(subject.transport.stats(["q"])[0].oldest_ready_at, None, "with none left")
+    equal(subject.transport.stats(["q"])[0].oldest_ready_at, None, "with no ready job left")
 
 
 @case()
@@ -170,4 +170,4 @@ def what_is_missing_is_said_in_words(subject: Subject) -> None:
     capabilities = subject.transport.capabilities
     names = [name for name in capabilities.__struct_fields__ if name != "limitations"]
     missing = [name for name in names if not getattr(capabilities, name)]
-    holds(capabilities.limitations or not missing, f"limitations that tell of {missing}")
+    holds(capabilities.limitations or not missing, f"limitations that describe {missing}")

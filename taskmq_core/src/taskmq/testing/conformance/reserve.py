@@ -51,7 +51,7 @@ def no_more_than_the_limit_is_reserved(subject: Subject) -> None:
     """A reservation returns at most ``limit`` deliveries, and all ready jobs if there are fewer."""
     subject.add_many(5)
     equal(len(subject.reserve(limit=3)), 3, "deliveries")
-    equal(len(subject.reserve(limit=3)), 2, "deliveries of what is left")
+    equal(len(subject.reserve(limit=3)), 2, "deliveries of the remaining jobs")
 
 
 @case()
@@ -64,7 +64,7 @@ def limit_of_zero_only_looks(subject: Subject) -> None:
     equal(answer.waiting_priority, 2, "waiting_priority")
     near(answer.next_due_at, subject.clock.now() + 9, "next_due_at")
     for unchanged in (job_id, later):
-        equal(subject.record(unchanged).deliveries, 0, "deliveries that count")
+        equal(subject.record(unchanged).deliveries, 0, "counted deliveries")
 
 
 @case()
@@ -142,7 +142,7 @@ def next_due_at_is_when_a_lease_ends(subject: Subject) -> None:
     now = subject.clock.now()
     answer = subject.exchange(lease=25.0)
     near(answer.next_due_at, now + 25, "right after the reservation")
-    near(subject.exchange().next_due_at, now + 25, "on the next look")
+    near(subject.exchange().next_due_at, now + 25, "in the next exchange")
     subject.done(Ack(answer.deliveries[0]))
     equal(subject.exchange().next_due_at, None, "when it is settled")
 
@@ -196,7 +196,7 @@ def repeated_reservations_of_nothing_are_harmless(subject: Subject) -> None:
     """Asking an empty store again and again changes nothing."""
     for _ in range(20):
         subject.idle(queues=["q", "r", "s"])
-    equal(list(subject.transport.stats()), [], "no queue came into being")
+    equal(list(subject.transport.stats()), [], "queues in use")
 
 
 @case()

@@ -93,7 +93,11 @@ def running_job_can_be_asked_to_be_ended_by_force(subject: Subject) -> None:
     equal(subject.transport.revoke([job_id], terminate=True), [True], "the answer")
     equal(subject.transport.check([delivery]), asked, "the status")
     subject.transport.revoke([job_id])
-    equal(subject.transport.extend([delivery], 30.0), asked, "the status after one without")
+    equal(
+        subject.transport.extend([delivery], 30.0),
+        asked,
+        "the status after a revoke without terminate",
+    )
     equal(subject.record(job_id).cancel_requested, True, "cancel_requested")
     subject.done(Revoke(delivery))
     subject.expect(job_id, JobState.REVOKED, "after its worker ended it")
@@ -178,7 +182,7 @@ def replayed_job_is_asked_to_stop_no_longer(subject: Subject) -> None:
     subject.transport.replay([job_id], {})
     record = subject.record(job_id)
     equal(record.cancel_requested, False, "cancel_requested")
-    equal((record.revoked_by, record.revoked_at), (None, None), "who and when")
+    equal((record.revoked_by, record.revoked_at), (None, None), "revoked_by and revoked_at")
     delivery = subject.take(job_id)
     equal(subject.transport.extend([delivery], 10.0), [LeaseStatus.HELD], "status")
 
@@ -189,20 +193,24 @@ def record_says_who_revoked_and_when(subject: Subject) -> None:
     running, queued, other = subject.add_many(3)
     delivery = subject.take(running)
 
-    def told(job_id: str) -> tuple[str | None, float | None]:
+    def revocation_of(job_id: str) -> tuple[str | None, float | None]:
         record = subject.record(job_id)
         return record.revoked_by, record.revoked_at
 
-    equal([told(job_id) for job_id in (running, queued)], [(None, None)] * 2, "before")
+    equal([revocation_of(job_id) for job_id in (running, queued)], [(None, None)] * 2, "before")
     at = subject.clock.now()
     subject.transport.revoke([running, queued], by="ann@host")
     subject.clock.advance(5)
     subject.transport.revoke([running, queued], terminate=True, by="bob@host")
-    equal([told(job_id) for job_id in (running, queued)], [("ann@host", at)] * 2, "who and when")
+    equal(
+        [revocation_of(job_id) for job_id in (running, queued)],
+        [("ann@host", at)] * 2,
+        "revoked_by and revoked_at",
+    )
     subject.done(Release(delivery))
-    equal(told(running), ("ann@host", at), "who and when, after its end")
+    equal(revocation_of(running), ("ann@host", at), "revoked_by and revoked_at after the job ended")
     subject.transport.revoke([other])
-    equal(told(other), ("", at + 5), "of somebody who did not say")
+    equal(revocation_of(other), ("", at + 5), "revoked_by and revoked_at without by=")
 
 
 @case()

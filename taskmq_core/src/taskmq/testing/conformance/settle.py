@@ -110,7 +110,7 @@ def each_settlement_leads_to_its_state(subject: Subject) -> None:
         subject.done(settlement(subject.take(job_id, queues=[str(kind)])))
         record = subject.expect(job_id, AFTER[str(kind)], f"after {kind}")
         equal(record.lease_until, None, f"lease_until after {kind}")
-        holds(record.worker == "worker-1", f"worker is who had it last, after {kind}")
+        holds(record.worker == "worker-1", f"worker is the last holder, after {kind}")
 
 
 @case()
@@ -169,9 +169,9 @@ def late_settlement_is_refused(subject: Subject) -> None:
     subject.exchange(limit=0)
     _refused(subject, late, "after the reclaim")
     current = subject.take(worker="worker-2")
-    _refused(subject, late, "while another holds it")
+    _refused(subject, late, "while another worker holds the job")
     subject.done(Ack(current, text("value")))
-    _refused(subject, late, "after another settled it")
+    _refused(subject, late, "after another worker settled the job")
 
 
 @case()

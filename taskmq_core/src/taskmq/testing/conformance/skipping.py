@@ -14,7 +14,7 @@ from .subject import FAILURE, Subject, text
 S = JobState
 
 
-def _die(subject: Subject, job_id: str) -> None:
+def _dead_letter(subject: Subject, job_id: str) -> None:
     subject.done(DeadLetter(subject.take(job_id), "error", FAILURE))
 
 
@@ -30,12 +30,12 @@ def _states(subject: Subject, *job_ids: str) -> list[JobState]:
 def dependency_that_is_lost_skips_at_once(subject: Subject) -> None:
     """A job whose dependency has already failed is stored as SKIPPED, as are its dependents."""
     dead, revoked = subject.add_many(2)
-    _die(subject, dead)
+    _dead_letter(subject, dead)
     subject.transport.revoke([revoked])
-    for lost, turn in ((dead, 1), (revoked, -1)):
+    for lost, direction in ((dead, 1), (revoked, -1)):
         second = subject.job(after=[lost])
         third = subject.job(after=[second.envelope.id])
-        subject.transport.enqueue([second, third][::turn])
+        subject.transport.enqueue([second, third][::direction])
         record = subject.expect(second.envelope.id, S.SKIPPED, "at once")
         near(record.finished_at, subject.clock.now(), "finished_at")
         subject.expect(third.envelope.id, S.SKIPPED, "at once")
@@ -47,7 +47,7 @@ def every_loss_skips_what_waits(subject: Subject) -> None:
     """A dead, expired or revoked job, and one whose worker is lost, skips its dependents,
     and theirs, in the same step."""
     losses: dict[str, Callable[[str], object]] = {
-        "death": lambda job_id: _die(subject, job_id),
+        "death": lambda job_id: _dead_letter(subject, job_id),
         "revoke": lambda job_id: subject.transport.revoke([job_id]),
         "loss of its worker": lambda job_id: subject.done(Nack(subject.take(job_id))),
     }
@@ -67,10 +67,10 @@ def one_loss_is_enough(subject: Subject) -> None:
     """A fan-in is skipped by its first loss; the other dependencies run on."""
     a, b = subject.add_many(2)
     waiting = subject.add(after=[a, b])
-    _die(subject, a)
+    _dead_letter(subject, a)
     subject.expect(waiting, S.SKIPPED, "after one loss")
     _succeed(subject, b)
-    subject.expect(waiting, S.SKIPPED, "after the other's success")
+    subject.expect(waiting, S.SKIPPED, "after the other dependency succeeded")
     subject.idle()
 
 
@@ -81,7 +81,7 @@ def long_chain_is_skipped_whole(subject: Subject) -> None:
     for _ in range(1_999):
         batch.append(subject.job(after=[batch[-1].envelope.id]))
     subject.transport.enqueue(batch)
-    _die(subject, batch[0].envelope.id)
+    _dead_letter(subject, batch[0].envelope.id)
     records = subject.transport.get([sealed.envelope.id for sealed in batch[1:]])
     equal({record.state for record in records if record}, {S.SKIPPED}, "states")
     subject.transport.replay([batch[0].envelope.id], {})
@@ -97,7 +97,7 @@ def replay_lets_skipped_jobs_wait_again(subject: Subject) -> None:
     third = subject.add(after=[second, other])
     revoked = subject.add(after=[first])
     subject.transport.revoke([revoked])
-    _die(subject, first)
+    _dead_letter(subject, first)
     _succeed(subject, other, "other")
     subject.transport.replay([first], {})
     equal(_states(subject, second, third, revoked), [S.WAITING, S.WAITING, S.REVOKED], "states")
@@ -114,14 +114,14 @@ def skipped_job_waits_again_only_if_nothing_else_is_lost(subject: Subject) -> No
     """With two dead dependencies, a dependent waits again when both were replayed."""
     a, b = subject.add_many(2)
     waiting = subject.add(after=[a, b])
-    behind = subject.add(after=[waiting])
-    _die(subject, a)
-    _die(subject, b)
+    downstream = subject.add(after=[waiting])
+    _dead_letter(subject, a)
+    _dead_letter(subject, b)
     subject.transport.replay([a], {})
-    equal(_states(subject, waiting, behind), [S.SKIPPED] * 2, "states after one replay")
+    equal(_states(subject, waiting, downstream), [S.SKIPPED] * 2, "states after one replay")
     _succeed(subject, a)
     subject.transport.replay([b], {})
-    equal(_states(subject, waiting, behind), [S.WAITING] * 2, "states after both")
+    equal(_states(subject, waiting, downstream), [S.WAITING] * 2, "states after both")
     _succeed(subject, b)
     subject.take(waiting)
 
@@ -129,12 +129,12 @@ def skipped_job_waits_again_only_if_nothing_else_is_lost(subject: Subject) -> No
 @case("dependencies")
 def both_replayed_in_one_call(subject: Subject) -> None:
     """Dead dependencies replayed together revive their dependent, in either order."""
-    for turn in (1, -1):
+    for direction in (1, -1):
         pair = subject.add_many(2)
         waiting = subject.add(after=pair)
         for job_id in pair:
-            _die(subject, job_id)
-        equal(subject.transport.replay(pair[::turn], {}), [True, True], "replayed")
+            _dead_letter(subject, job_id)
+        equal(subject.transport.replay(pair[::direction], {}), [True, True], "replayed")
         subject.expect(waiting, S.WAITING, "after the replay")
         subject.settle(*(Ack(delivery) for delivery in subject.reserve(limit=2)))
         subject.done(Ack(subject.take(waiting)))
@@ -146,7 +146,7 @@ def success_before_the_skip_is_not_lost(subject: Subject) -> None:
     it was deleted meanwhile."""
     dead, other = subject.add(), subject.add(result_ttl=0.0)
     waiting = subject.add(after=[dead, other])
-    _die(subject, dead)
+    _dead_letter(subject, dead)
     _succeed(subject, other, "other")
     equal(subject.state(other), S.UNKNOWN, "state of the deleted dependency")
     subject.transport.replay([dead], {})
@@ -160,11 +160,11 @@ def buried_dependency_leaves_its_dependents_skipped(subject: Subject) -> None:
     """The dependents of a dead letter stay SKIPPED when it is deleted."""
     first, second = subject.add_many(2)
     waiting = subject.add(after=[first, second])
-    _die(subject, first)
-    _die(subject, second)
+    _dead_letter(subject, first)
+    _dead_letter(subject, second)
     subject.transport.bury([first])
     subject.transport.replay([second], {})
-    subject.expect(waiting, S.SKIPPED, "with one dependency buried")
+    subject.expect(waiting, S.SKIPPED, "after one dependency was deleted")
 
 
 @case("dependencies")
@@ -173,7 +173,7 @@ def replay_of_a_dependent_needs_no_dependency(subject: Subject) -> None:
     first = subject.add()
     job_id = subject.add(after=[first])
     _succeed(subject, first)
-    _die(subject, job_id)
+    _dead_letter(subject, job_id)
     subject.transport.replay([job_id], {})
     equal(subject.expect(job_id, S.QUEUED, "after the replay").pending, 0, "pending")
 
@@ -185,7 +185,7 @@ def success_before_a_skip_at_once_is_not_lost(subject: Subject) -> None:
     """
     for first_is_dead in (True, False):
         dead, other = subject.add_many(2)
-        _die(subject, dead)
+        _dead_letter(subject, dead)
         _succeed(subject, other, "other")
         waiting = subject.add(after=[dead, other] if first_is_dead else [other, dead])
         subject.expect(waiting, S.SKIPPED, "at once")

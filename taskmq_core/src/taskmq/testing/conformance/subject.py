@@ -32,7 +32,7 @@ OpenStore = Callable[[str, Clock], Transport]
 """Opens the store of a name, which is empty if the name is new: ``open_store(name, clock)``."""
 
 LEASE = 60.0
-EVERYTHING = 10_000
+RESERVE_ALL_LIMIT = 10_000
 FAILURE = Failure(
     type="builtins.ValueError", message="broken", traceback="Traceback …", args=("1",)
 )
@@ -159,7 +159,7 @@ class Subject:
     def hold(self, job_ids: Sequence[str], **how: Any) -> list[Delivery]:
         """Reserve these jobs; their deliveries, in the order of the ids. They must be the first in
         line, unless the store promises no order: then the others are released."""
-        limit = len(job_ids) if self.transport.capabilities.fifo else EVERYTHING
+        limit = len(job_ids) if self.transport.capabilities.fifo else RESERVE_ALL_LIMIT
         got = {delivery.job_id: delivery for delivery in self.reserve(limit=limit, **how)}
         self.settle(*(Release(got[other]) for other in got if other not in job_ids))
         missing = [job_id for job_id in job_ids if job_id not in got]

@@ -14,8 +14,8 @@ TIMEOUT = 30.0
 
 
 def together(body: Callable[[int], None], count: int) -> None:
-    """Run ``body(0)`` to ``body(count - 1)`` at the same time. The first exception of any of them
-    is raised here; so is a thread that does not end in time."""
+    """Run ``body(0)`` to ``body(count - 1)`` at the same time. Raises the first exception of any
+    thread, or `BrokenPromise` if one does not finish in time."""
     errors: list[BaseException] = []
 
     def guarded(number: int) -> None:
@@ -33,4 +33,4 @@ def together(body: Callable[[int], None], count: int) -> None:
     if errors:
         raise errors[0]
     if any(thread.is_alive() for thread in threads):
-        raise BrokenPromise(f"a thread did not come back within {TIMEOUT:g} seconds")
+        raise BrokenPromise(f"a thread did not finish within {TIMEOUT:g} seconds")

@@ -23,10 +23,10 @@ from .case import case
 from .checks import equal
 from .subject import FAILURE, LEASE, Subject
 
-LIFE = 10 * LEASE
+EXPIRES_AFTER = 10 * LEASE
 UNREACHABLE = {(JobState.QUEUED, Event.DEAD), (JobState.RETRYING, Event.DEAD)}
 """Dead-lettering parked jobs is covered by the `park` cases."""
-ELSEWHERE = {Event.DELEGATE, Event.FORWARD}
+COVERED_ELSEWHERE = {Event.DELEGATE, Event.FORWARD}
 """Delegation is covered by the `workflows` cases."""
 
 
@@ -60,7 +60,7 @@ SETTLEMENTS: dict[Event, Callable[[Delivery], Settlement]] = {
 
 
 def _job_in_state(subject: Subject, state: JobState, queue: str) -> JobUnderTest:
-    expires_at = subject.clock.now() + LIFE
+    expires_at = subject.clock.now() + EXPIRES_AFTER
     if state in (JobState.WAITING, JobState.SKIPPED):
         dependency = subject.add(queue=f"before {queue}")
         job_id = subject.add(queue=queue, expires_at=expires_at, after=[dependency])
@@ -96,7 +96,7 @@ def _trigger(subject: Subject, event: Event, to: JobUnderTest) -> None:
     if event in SETTLEMENTS and to.delivery is not None:
         subject.settle(SETTLEMENTS[event](to.delivery))
     if event in (Event.RECLAIM, Event.EXPIRE):
-        subject.clock.advance(LEASE if event is Event.RECLAIM else LIFE)
+        subject.clock.advance(LEASE if event is Event.RECLAIM else EXPIRES_AFTER)
         transport.maintain()
 
 
@@ -105,10 +105,14 @@ def every_event_leads_where_the_table_says(subject: Subject) -> None:
     """Each event leads to the state in the table; an event without an entry has no effect."""
     for state in JobState:
         for event in Event:
-            if state is JobState.UNKNOWN or (state, event) in UNREACHABLE or event in ELSEWHERE:
+            if (
+                state is JobState.UNKNOWN
+                or (state, event) in UNREACHABLE
+                or event in COVERED_ELSEWHERE
+            ):
                 continue
-            specimen = _job_in_state(subject, state, f"{state} {event.value}")
-            equal(subject.state(specimen.job_id), state, "state of the specimen")
-            _trigger(subject, event, specimen)
+            job = _job_in_state(subject, state, f"{state} {event.value}")
+            equal(subject.state(job.job_id), state, "state before the event")
+            _trigger(subject, event, job)
             expected = next_state(state, event) or state
-            equal(subject.state(specimen.job_id), expected, f"state after {event.value} in {state}")
+            equal(subject.state(job.job_id), expected, f"state after {event.value} in {state}")

@@ -66,10 +66,10 @@ def late_word_of_a_predecessor_is_dropped(subject: Subject) -> None:
     subject.clock.advance(10)
     second = msgspec.structs.replace(_worker(subject, "a"), pid=4712)
     subject.transport.register(second)
-    held_up = msgspec.structs.replace(first, heartbeat_at=first.heartbeat_at + 5)
-    subject.transport.register(held_up)
+    delayed = msgspec.structs.replace(first, heartbeat_at=first.heartbeat_at + 5)
+    subject.transport.register(delayed)
     equal(subject.transport.workers(), [second], "workers")
-    equal(subject.transport.reclaim(held_up).count, 0, "taken back from the first")
+    equal(subject.transport.reclaim(delayed).count, 0, "jobs reclaimed from the predecessor")
     subject.clock.advance(10)
     alive = msgspec.structs.replace(first, heartbeat_at=subject.clock.now())
     subject.transport.register(alive)
@@ -119,9 +119,13 @@ def jobs_of_a_worker_that_is_gone_are_taken_back_at_once(subject: Subject) -> No
     subject.transport.register(worker)
     lost = subject.hold(ids[:2])
     subject.take(ids[2], worker="worker-2")
-    equal(subject.open().reclaim(worker).count, 2, "jobs taken back")
+    equal(subject.open().reclaim(worker).count, 2, "reclaimed jobs")
     equal(subject.transport.workers(), [], "workers")
-    equal(subject.settle(*map(Ack, lost)), [Settled.LEASE_LOST] * 2, "settlements of the lost")
+    equal(
+        subject.settle(*map(Ack, lost)),
+        [Settled.LEASE_LOST] * 2,
+        "settlements of the lost deliveries",
+    )
     again = subject.hold(ids[:2], worker="worker-2")
     equal([(d.reclaims, d.deliveries) for d in again], [(1, 2)] * 2, "reclaims and deliveries")
     subject.expect(ids[2], JobState.RUNNING, "that another worker holds")
@@ -152,10 +156,10 @@ def reclaim_from_a_worker_counts_like_an_ended_lease(subject: Subject) -> None:
     subject.hold([last, once, revoked])
     subject.transport.revoke([revoked])
     taken = subject.transport.reclaim(worker)
-    equal(taken.count, 3, "jobs taken back")
+    equal(taken.count, 3, "reclaimed jobs")
     reasons = {drop.job_id: drop.reason for drop in taken.dropped}
     lost = "worker_lost"
-    equal(reasons, {last: lost, once: lost, revoked: "revoked"}, "the ones that ended so")
+    equal(reasons, {last: lost, once: lost, revoked: "revoked"}, "reasons of the dropped jobs")
     equal(list(subject.transport.maintain().dropped), [], "dropped again")
     for job_id in (last, once):
         record = subject.expect(job_id, JobState.FAILED, "after its last delivery was lost")
@@ -174,9 +178,13 @@ def only_the_worker_that_is_gone_is_reclaimed_from(subject: Subject) -> None:
     subject.transport.register(successor)
     subject.take(job_id)
     other = msgspec.structs.replace(successor, process=None)
-    for who in (gone, other, _worker(subject, "unknown")):
-        equal(subject.transport.reclaim(who).count, 0, "jobs taken back")
-    subject.expect(job_id, JobState.RUNNING, "of a living worker")
+    for stranger in (gone, other, _worker(subject, "unknown")):
+        equal(subject.transport.reclaim(stranger).count, 0, "reclaimed jobs")
+    subject.expect(job_id, JobState.RUNNING, "of a live worker")
     later = msgspec.structs.replace(successor, heartbeat_at=subject.clock.now() + 1, running=9)
-    equal(subject.transport.reclaim(later).count, 1, "by an older or newer description of itself")
-    equal(subject.transport.reclaim(later).count, 0, "jobs taken back twice")
+    equal(
+        subject.transport.reclaim(later).count,
+        1,
+        "jobs reclaimed with a later record of the same worker",
+    )
+    equal(subject.transport.reclaim(later).count, 0, "jobs reclaimed by a second call")

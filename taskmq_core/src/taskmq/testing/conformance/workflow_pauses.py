@@ -26,7 +26,7 @@ from .subject import FAILURE, LEASE, Subject, text
 from .threads import together
 
 S = JobState
-PLENTY = 10.0
+WAKE_UP_TIMEOUT = 10.0
 
 
 def _pause(subject: Subject, workflow: str = "w") -> None:
@@ -34,7 +34,7 @@ def _pause(subject: Subject, workflow: str = "w") -> None:
 
 
 def _resume(subject: Subject, workflow: str = "w") -> None:
-    equal(subject.transport.resume_workflow(workflow), True, f"{workflow} goes on")
+    equal(subject.transport.resume_workflow(workflow), True, f"{workflow} is resumed")
 
 
 def _reserved(subject: Subject, limit: int = 50, **how: Any) -> list[str]:
@@ -66,7 +66,11 @@ def paused_workflow_takes_no_turn_of_a_queue(subject: Subject) -> None:
     _pause(subject)
     equal(sorted(_reserved(subject, queues=["q", "r"])), sorted(wanted), "reserved")
     answer = subject.exchange(limit=1, queues=["q", "r"])
-    equal((list(answer.deliveries), answer.waiting_priority), ([], None), "what is left to have")
+    equal(
+        (list(answer.deliveries), answer.waiting_priority),
+        ([], None),
+        "deliveries and waiting_priority",
+    )
 
 
 @case("workflow_pauses")
@@ -118,7 +122,7 @@ def what_a_paused_workflow_grows_waits(subject: Subject) -> None:
     subject.idle()
     _resume(subject)
     subject.settle(*(Ack(delivery, text("2")) for delivery in subject.hold(ids)))
-    subject.expect(delegator, S.SUCCEEDED, "once the other one has given its result")
+    subject.expect(delegator, S.SUCCEEDED, "after its replacement succeeded")
 
 
 @case("workflow_pauses")
@@ -139,9 +143,9 @@ def no_way_back_into_the_queue_passes_a_pause(subject: Subject) -> None:
     equal(subject.exchange(limit=1).next_due_at, None, "next_due_at")
     states = [subject.state(job_id) for job_id in (*ids, delayed)]
     equal(states, [S.RETRYING, *[S.QUEUED] * 5], "states")
-    equal(subject.record(lost.job_id).reclaims, 1, "reclaims of the one whose lease ended")
+    equal(subject.record(lost.job_id).reclaims, 1, "reclaims of the job whose lease expired")
     _resume(subject)
-    equal(sorted(_reserved(subject)), sorted([*ids, delayed]), "reserved when it goes on")
+    equal(sorted(_reserved(subject)), sorted([*ids, delayed]), "reserved after the resume")
 
 
 @case("workflow_pauses", "fifo", "global_priority")
@@ -186,7 +190,7 @@ def workflow_pause_says_who_when_and_why(subject: Subject) -> None:
     for workflow in ("w", "v"):
         subject.add(workflow=workflow)
     equal(transport.paused_workflows(), [], "paused before")
-    equal(transport.pause_workflow("unknown", by="ann"), False, "an unknown one is paused")
+    equal(transport.pause_workflow("unknown", by="ann"), False, "pause of an unknown workflow")
     transport.pause_workflow("w", by="bob@host")
     transport.pause_workflow("v", by="ann@host", reason="bad input")
     subject.clock.advance(5)
@@ -224,7 +228,7 @@ def resume_of_a_workflow_wakes_who_listens(subject: Subject) -> None:
         listener.clear()
         subject.idle()
         subject.open().resume_workflow("w")
-        holds(listener.wait(PLENTY), "a wake-up by the resume")
+        holds(listener.wait(WAKE_UP_TIMEOUT), "a wake-up by the resume")
     finally:
         listener.close()
     equal(len(subject.reserve(5)), 1, "reserved")
@@ -255,7 +259,7 @@ def what_a_pause_holds_can_be_revoked(subject: Subject) -> None:
     dropped = [drop.job_id for drop in subject.exchange(limit=5).dropped]
     equal(dropped, [expired], "dropped")
     equal(subject.transport.purge("q"), 1, "purged")
-    equal(subject.state(key), S.UNKNOWN, "state of the purged one")
+    equal(subject.state(key), S.UNKNOWN, "state of the purged job")
     holds(subject.add(key="k") != key, "the key is free")
     _resume(subject)
     equal(len(_reserved(subject)), 1, "reserved after the pause")
@@ -271,7 +275,7 @@ def paused_workflow_fails_fast(subject: Subject) -> None:
     _pause(subject)
     subject.idle()
     subject.done(DeadLetter(delivery, "error", FAILURE))
-    equal(subject.state(ready), S.REVOKED, "state of the other one")
+    equal(subject.state(ready), S.REVOKED, "state of the other job")
     _resume(subject)
     subject.idle()
 
@@ -285,7 +289,7 @@ def paused_workflow_takes_no_room_of_a_limit(subject: Subject) -> None:
     _pause(subject)
     for _ in others:
         (delivery,) = subject.reserve(5)
-        holds(delivery.job_id in others, "one of the others is reserved")
+        holds(delivery.job_id in others, "a job outside the workflow is reserved")
         subject.done(Ack(delivery))
     subject.idle()
     _resume(subject)
@@ -308,7 +312,7 @@ def paused_workflow_uses_up_no_rate(subject: Subject) -> None:
     _resume(subject)
     subject.idle()
     subject.clock.advance(10)
-    equal(_reserved(subject), [stopped], "reserved when the limit lets it")
+    equal(_reserved(subject), [stopped], "reserved once the rate allows it")
 
 
 @case("workflow_pauses", "fair_turns", "fifo")
@@ -334,7 +338,7 @@ def pause_is_forgotten_with_its_workflow(subject: Subject) -> None:
     subject.transport.maintain()
     equal(subject.transport.paused_workflows(), [], "pauses")
     subject.add(workflow="w")
-    equal(len(_reserved(subject)), 1, "reserved of a new one of that name")
+    equal(len(_reserved(subject)), 1, "reserved from a new workflow with that id")
 
 
 @case("workflow_pauses")
@@ -348,7 +352,7 @@ def nothing_is_reserved_once_the_pause_is_there(subject: Subject) -> None:
     before: list[list[Delivery]] = [[], [], []]
     late: list[str] = []
 
-    def ask(number: int) -> None:
+    def reserve(number: int) -> None:
         wanted = Reservation(queues={"q": 1}, worker=f"w{number}", lease=LEASE, limit=2)
         begun.wait()
         for _ in range(20):
@@ -359,7 +363,7 @@ def nothing_is_reserved_once_the_pause_is_there(subject: Subject) -> None:
 
     def work(number: int) -> None:
         if number < 3:
-            ask(number)
+            reserve(number)
             return
         begun.wait()
         _pause(subject)

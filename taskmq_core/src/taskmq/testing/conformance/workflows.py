@@ -17,7 +17,7 @@ from .subject import FAILURE, LEASE, Subject, text
 S = JobState
 
 
-def _die(subject: Subject, job_id: str) -> None:
+def _dead_letter(subject: Subject, job_id: str) -> None:
     subject.done(DeadLetter(subject.take(job_id), "error", FAILURE))
 
 
@@ -40,9 +40,11 @@ def finished_runs_however_they_ended(subject: Subject) -> None:
     skipped = subject.add(after=[bad])
     last = subject.add(after=[good, bad, revoked, late, skipped], run_if="finished")
     _succeed(subject, good)
-    _die(subject, bad)
+    _dead_letter(subject, bad)
     subject.transport.revoke([revoked])
-    equal(subject.expect(last, S.WAITING, "while one waits").pending, 1, "pending")
+    equal(
+        subject.expect(last, S.WAITING, "while one dependency is unfinished").pending, 1, "pending"
+    )
     subject.clock.advance(5)
     subject.exchange(limit=0, queues=["late"])
     delivery = subject.take(last)
@@ -63,7 +65,7 @@ def failed_runs_if_one_was_lost(subject: Subject) -> None:
     handler = subject.add(after=[good, bad], run_if="failed")
     deliveries = subject.hold([good, bad])
     subject.done(DeadLetter(deliveries[1], "error", FAILURE))
-    equal(subject.state(handler), S.WAITING, "state while one runs")
+    equal(subject.state(handler), S.WAITING, "state while one dependency is running")
     subject.done(Ack(deliveries[0], text("value")))
     delivery = subject.take(handler)
     equal(delivery.inputs, {good: text("value")}, "inputs")
@@ -75,10 +77,12 @@ def failed_is_skipped_if_all_succeed(subject: Subject) -> None:
     """``run_if="failed"`` is skipped if all succeed, as are its unconditional dependents."""
     first = subject.add()
     handler = subject.add(after=[first], run_if="failed")
-    behind = subject.add(after=[handler])
+    downstream = subject.add(after=[handler])
     finally_ = subject.add(after=[handler], run_if="finished")
     _succeed(subject, first)
-    equal(_states(subject, handler, behind, finally_), [S.SKIPPED, S.SKIPPED, S.QUEUED], "states")
+    equal(
+        _states(subject, handler, downstream, finally_), [S.SKIPPED, S.SKIPPED, S.QUEUED], "states"
+    )
     equal(subject.take(finally_).losses, {handler: Loss(state="SKIPPED")}, "losses")
 
 
@@ -87,7 +91,7 @@ def conditions_hold_for_what_has_ended_before(subject: Subject) -> None:
     """Conditions also apply to dependencies that ended before the job was stored."""
     good, bad = subject.add_many(2)
     _succeed(subject, good)
-    _die(subject, bad)
+    _dead_letter(subject, bad)
     finished = subject.add(after=[good, bad], run_if="finished")
     failed = subject.add(after=[good, bad], run_if="failed")
     unneeded = subject.add(after=[good], run_if="failed")
@@ -99,12 +103,12 @@ def conditions_hold_for_what_has_ended_before(subject: Subject) -> None:
 def batch_may_hold_what_is_lost_at_once(subject: Subject) -> None:
     """A job that is skipped on enqueue counts as ended for its dependents."""
     bad = subject.add()
-    _die(subject, bad)
+    _dead_letter(subject, bad)
     skipped = subject.job(after=[bad])
-    behind = subject.job(after=[skipped.envelope.id])
-    finally_ = subject.job(after=[behind.envelope.id], run_if="finished")
-    subject.transport.enqueue([finally_, behind, skipped])
-    ids = [sealed.envelope.id for sealed in (skipped, behind, finally_)]
+    downstream = subject.job(after=[skipped.envelope.id])
+    finally_ = subject.job(after=[downstream.envelope.id], run_if="finished")
+    subject.transport.enqueue([finally_, downstream, skipped])
+    ids = [sealed.envelope.id for sealed in (skipped, downstream, finally_)]
     equal(_states(subject, *ids), [S.SKIPPED, S.SKIPPED, S.QUEUED], "states")
 
 
@@ -114,7 +118,7 @@ def what_it_heard_is_kept_for_a_second_run(subject: Subject) -> None:
     good, bad = subject.add_many(2)
     last = subject.add(after=[good, bad], run_if="finished")
     _succeed(subject, good)
-    _die(subject, bad)
+    _dead_letter(subject, bad)
     delivery = subject.take(last)
     subject.done(RetryLater(delivery, 0.0, FAILURE))
     subject.transport.bury([bad])
@@ -139,10 +143,10 @@ def replayed_job_is_awaited_again(subject: Subject) -> None:
     bad, other = subject.add_many(2)
     middle = subject.add(after=[bad])
     last = subject.add(after=[middle, other], run_if="finished")
-    _die(subject, bad)
+    _dead_letter(subject, bad)
     equal(subject.expect(last, S.WAITING, "after the skip").pending, 1, "pending")
     subject.transport.replay([bad], {})
-    equal(subject.state(middle), S.WAITING, "state of the skipped one")
+    equal(subject.state(middle), S.WAITING, "state of the skipped job")
     equal(subject.expect(last, S.WAITING, "after the replay").pending, 2, "pending")
     for job_id in (bad, other, middle):
         _succeed(subject, job_id)
@@ -155,7 +159,7 @@ def what_ran_is_not_awaited_again(subject: Subject) -> None:
     """A replay does not affect jobs that already ran because of the failure."""
     bad = subject.add()
     handler = subject.add(after=[bad], run_if="failed")
-    _die(subject, bad)
+    _dead_letter(subject, bad)
     _succeed(subject, handler)
     subject.transport.replay([bad], {})
     _succeed(subject, bad)
@@ -170,19 +174,19 @@ def what_ran_is_not_awaited_again(subject: Subject) -> None:
 def failing_fast_revokes_the_workflow(subject: Subject) -> None:
     """Failing fast revokes unstarted jobs, asks running ones to stop, and lets handlers run."""
     bad, ready, running = (subject.add(workflow="w", fail_fast=True) for _ in range(3))
-    behind = subject.add(after=[bad], workflow="w")
+    downstream = subject.add(after=[bad], workflow="w")
     later = subject.add(after=[ready], workflow="w")
     handler = subject.add(after=[bad, ready, running], run_if="failed", workflow="w")
     other = subject.add(workflow="another")
     deliveries = subject.hold([bad, ready, running])
     subject.done(RetryLater(deliveries[1], 30.0, FAILURE))
     subject.done(DeadLetter(deliveries[0], "error", FAILURE))
-    states = _states(subject, bad, ready, later, behind, running, handler, other)
+    states = _states(subject, bad, ready, later, downstream, running, handler, other)
     expected = [S.FAILED, S.REVOKED, S.REVOKED, S.SKIPPED, S.RUNNING, S.WAITING, S.QUEUED]
     equal(states, expected, "states")
     equal(subject.record(ready).revoked_by, "workflow", "revoked_by")
     status = subject.transport.check([deliveries[2]])
-    equal(status, [LeaseStatus.CANCEL_REQUESTED], "what the running one is told")
+    equal(status, [LeaseStatus.CANCEL_REQUESTED], "lease status of the running job")
     subject.done(Ack(deliveries[2]))
     equal({d.job_id for d in subject.reserve(5)}, {handler, other}, "reserved")
 
@@ -213,7 +217,7 @@ def lost_worker_fails_fast_too(subject: Subject) -> None:
         subject.clock.advance(LEASE)
         subject.exchange(limit=0)
         expected = S.QUEUED if ending == "revoked" else S.REVOKED
-        equal(subject.state(other), expected, f"state of the other one, {ending}")
+        equal(subject.state(other), expected, f"state of the other job, {ending}")
 
 
 # -- spawning --------------------------------------------------------------------------------------
@@ -231,7 +235,7 @@ def spawned_jobs_are_awaited_too(subject: Subject) -> None:
     equal(subject.record(last).pending, 3, "pending")
     _succeed(subject, second, "second")
     for number, job_id in enumerate(ids):
-        equal(subject.state(last), S.WAITING, "state while spawned ones run")
+        equal(subject.state(last), S.WAITING, "state while spawned jobs are running")
         _succeed(subject, job_id, str(number))
     expected = {first: "first", second: "second", ids[0]: "0", ids[1]: "1"}
     inputs = {job_id: text(value) for job_id, value in expected.items()}
@@ -249,7 +253,7 @@ def spawned_job_may_spawn(subject: Subject) -> None:
         first = more.envelope.id
     equal(subject.state(last), S.WAITING, "state")
     _succeed(subject, first)
-    equal(subject.state(last), S.QUEUED, "state after the last one")
+    equal(subject.state(last), S.QUEUED, "state after the last spawned job")
 
 
 @case("workflows")
@@ -262,7 +266,7 @@ def refused_ack_spawns_nothing(subject: Subject) -> None:
     subject.take(first)
     more = subject.job()
     equal(subject.settle(Ack(late, spawn=[more])), [Settled.LEASE_LOST], "the late ack")
-    equal(subject.state(more.envelope.id), S.UNKNOWN, "state of what it would spawn")
+    equal(subject.state(more.envelope.id), S.UNKNOWN, "state of the job that it would spawn")
     equal(subject.record(last).pending, 1, "pending")
 
 
@@ -270,7 +274,7 @@ def refused_ack_spawns_nothing(subject: Subject) -> None:
 def spawned_job_that_is_skipped_at_once_is_heard_of(subject: Subject) -> None:
     """A spawned job that is skipped immediately does not leave dependents waiting forever."""
     dead = subject.add()
-    _die(subject, dead)
+    _dead_letter(subject, dead)
     first = subject.add()
     last = subject.add(after=[first])
     finally_ = subject.add(after=[first], run_if="finished")
@@ -285,10 +289,14 @@ def exchange_with_jobs_that_cannot_be_stored_changes_nothing(subject: Subject) -
     held = subject.hold([first, second])
     bad = subject.job(after=["01UNKNOWN"])
     for settlement in (Ack(held[1], spawn=[bad]), Delegate(held[1], [bad], bad.envelope.id)):
-        with raises(UnknownDependency, "a settlement with a job that waits for an unknown one"):
+        with raises(UnknownDependency, "a settlement whose new job has an unknown dependency"):
             subject.settle(Ack(held[0]), settlement)
         equal(_states(subject, first, second), [S.RUNNING] * 2, "states")
-    equal(subject.settle(Ack(held[0]), Ack(held[1])), [Settled.DONE] * 2, "settled without")
+    equal(
+        subject.settle(Ack(held[0]), Ack(held[1])),
+        [Settled.DONE] * 2,
+        "settled without the new jobs",
+    )
 
 
 # -- delegating ------------------------------------------------------------------------------------
@@ -308,7 +316,7 @@ def _delegate(subject: Subject, job_id: str, count: int = 1) -> list[str]:
 def delegate_gives_the_result_of_another(subject: Subject) -> None:
     """A job that has delegated waits without a lease, and does not run again."""
     first = subject.add(expires_at=subject.clock.now() + 5)
-    behind = subject.add(after=[first])
+    downstream = subject.add(after=[first])
     ids = _delegate(subject, first, 2)
     subject.clock.advance(10 * LEASE)
     subject.transport.maintain()
@@ -317,23 +325,25 @@ def delegate_gives_the_result_of_another(subject: Subject) -> None:
     _succeed(subject, ids[0], "on the way")
     _succeed(subject, ids[1], "the result")
     equal(
-        subject.expect(first, S.SUCCEEDED, "after the other").result, text("the result"), "result"
+        subject.expect(first, S.SUCCEEDED, "after its replacement").result,
+        text("the result"),
+        "result",
     )
-    equal(subject.take(behind).inputs, {first: text("the result")}, "inputs of who waited")
+    equal(subject.take(downstream).inputs, {first: text("the result")}, "inputs of the dependent")
 
 
 @case("workflows")
 def delegates_may_delegate(subject: Subject) -> None:
     """Delegation can nest: the last job's result completes all of them."""
     first = subject.add(result_ttl=0.0)
-    behind = subject.add(after=[first])
+    downstream = subject.add(after=[first])
     ids = [first]
     for _ in range(50):
         ids += _delegate(subject, ids[-1])
     _succeed(subject, ids[-1], "deep")
     equal(set(_states(subject, *ids[1:])), {S.SUCCEEDED}, "states")
-    equal(subject.state(first), S.UNKNOWN, "state of the one that keeps nothing")
-    equal(subject.take(behind).inputs, {first: text("deep")}, "inputs of who waited")
+    equal(subject.state(first), S.UNKNOWN, "state of the job without retention")
+    equal(subject.take(downstream).inputs, {first: text("deep")}, "inputs of the dependent")
 
 
 @case("workflows")
@@ -342,41 +352,45 @@ def delegate_that_spawns_is_a_member_like_any_other(subject: Subject) -> None:
     delegating job itself completes with the replacement's result, without waiting for them.
     """
     first = subject.add()
-    behind = subject.add(after=[first])
+    downstream = subject.add(after=[first])
     (second,) = _delegate(subject, first)
     (third,) = _delegate(subject, second)
     more = subject.job()
     subject.done(Ack(subject.take(third), text("third"), spawn=[more]))
     equal(subject.expect(first, S.SUCCEEDED, "at once").result, text("third"), "result")
-    equal(subject.expect(behind, S.WAITING, "for what was spawned").pending, 1, "pending")
+    equal(
+        subject.expect(downstream, S.WAITING, "while the spawned job is unfinished").pending,
+        1,
+        "pending",
+    )
     member = more.envelope.id
     _succeed(subject, member, "member")
     expected = {first: text("third"), member: text("member")}
-    equal(subject.take(behind).inputs, expected, "inputs of who waited")
+    equal(subject.take(downstream).inputs, expected, "inputs of the dependent")
 
 
 @case("workflows")
 def delegate_of_a_lost_job_is_skipped(subject: Subject) -> None:
     """A job is skipped if its replacement fails, and waits again when that is replayed."""
     first = subject.add()
-    behind = subject.add(after=[first])
+    downstream = subject.add(after=[first])
     (to,) = _delegate(subject, first)
-    _die(subject, to)
-    equal(_states(subject, first, behind), [S.SKIPPED] * 2, "states after the loss")
+    _dead_letter(subject, to)
+    equal(_states(subject, first, downstream), [S.SKIPPED] * 2, "states after the loss")
     subject.transport.replay([to], {})
-    equal(_states(subject, first, behind), [S.WAITING] * 2, "states after the replay")
+    equal(_states(subject, first, downstream), [S.WAITING] * 2, "states after the replay")
     _succeed(subject, to)
-    equal(_states(subject, first, behind), [S.SUCCEEDED, S.QUEUED], "states after the success")
+    equal(_states(subject, first, downstream), [S.SUCCEEDED, S.QUEUED], "states after the success")
 
 
 @case("workflows")
 def delegate_of_a_job_that_is_not_there_is_skipped(subject: Subject) -> None:
     """A job that delegates to an unknown job is skipped immediately, with its dependents."""
     first = subject.add()
-    behind = subject.add(after=[first])
+    downstream = subject.add(after=[first])
     finally_ = subject.add(after=[first], run_if="finished")
     subject.done(Delegate(subject.take(first), [], "01UNKNOWN"))
-    equal(_states(subject, first, behind, finally_), [S.SKIPPED, S.SKIPPED, S.QUEUED], "states")
+    equal(_states(subject, first, downstream, finally_), [S.SKIPPED, S.SKIPPED, S.QUEUED], "states")
     equal(subject.expect(first, S.SKIPPED, "delegated").delegated_to, "01UNKNOWN", "delegated to")
 
 
@@ -415,9 +429,9 @@ def revoked_job_does_not_delegate(subject: Subject) -> None:
     subject.transport.revoke([first, second])
     subject.done(Delegate(held, [other], other.envelope.id))
     equal(_states(subject, first, second, to), [S.REVOKED, S.REVOKED, S.QUEUED], "states")
-    equal(subject.state(other.envelope.id), S.UNKNOWN, "state of what was not stored")
+    equal(subject.state(other.envelope.id), S.UNKNOWN, "state of the replacement")
     _succeed(subject, to)
-    equal(subject.state(first), S.REVOKED, "state after the other one's success")
+    equal(subject.state(first), S.REVOKED, "state after the replacement succeeded")
 
 
 @case("workflows", "limits")
@@ -440,9 +454,9 @@ def exchange_names_who_sees_to_the_end(subject: Subject) -> None:
     answer = subject.transport.exchange([DeadLetter(subject.take(failing), "error", FAILURE)])
     equal({each.job_id for each in answer.readied}, {handler, finally_}, "after the failure")
     delegating = subject.add(queue="r")
-    behind = subject.add(after=[delegating], queue="r")
+    downstream = subject.add(after=[delegating], queue="r")
     work = subject.job(queue="s")
     delivery = subject.take(delegating, queues=["r"])
     subject.done(Delegate(delivery, [work], work.envelope.id))
     answer = subject.transport.exchange([Ack(subject.take(work.envelope.id, queues=["s"]))])
-    equal([each.job_id for each in answer.readied], [behind], "through a delegation")
+    equal([each.job_id for each in answer.readied], [downstream], "through a delegation")

@@ -14,6 +14,15 @@ from .world import World
 
 __all__ = ["Clients"]
 
+RETRY_FULL_QUEUE_CHANCE = 0.3
+RETRY_AFTER_ERROR_CHANCE = 0.7
+REVOKE_RUNNING_CHANCE = 0.7
+TERMINATE_CHANCE = 0.5
+EDIT_ON_REPLAY_CHANCE = 0.4
+ACQUIRE_CHANCE = 0.7
+FULL_QUEUE_WAITS = (0.1, 5.0)
+LEADER_TTL_RANGE = (5.0, 50.0)
+
 
 class Clients:
     """Each method is one action of a producer or an operator. Raises `TransportError`."""
@@ -32,23 +41,27 @@ class Clients:
         try:
             self._store.enqueue(batch)
         except QueueFull:
-            if world.chance(0.3):  # a producer that must enqueue waits and retries
-                world.advance(self._draw.choice((0.1, 5.0)))
+            if world.chance(RETRY_FULL_QUEUE_CHANCE):
+                world.advance(self._draw.choice(FULL_QUEUE_WAITS))
                 self._store.enqueue(batch)
         except TransportError:
-            if world.chance(0.7):  # it may or may not have been committed, so retry
+            if world.chance(RETRY_AFTER_ERROR_CHANCE):  # it may or may not have been committed
                 self._store.enqueue(batch)
 
     def revoke(self) -> None:
         world = self._world
-        running = world.some_job(JobState.RUNNING) if world.chance(0.7) else []
+        running = world.some_job(JobState.RUNNING) if world.chance(REVOKE_RUNNING_CHANCE) else []
         by = self._draw.choice(("", "ann@desk", "bob@desk"))
-        self._store.revoke(running or world.some_job(), terminate=world.chance(0.5), by=by)
+        self._store.revoke(
+            running or world.some_job(), terminate=world.chance(TERMINATE_CHANCE), by=by
+        )
 
     def revoke_job(self, job_id: str) -> None:
         """Revoke a specific running job."""
         with suppress(TransportError):
-            self._store.revoke([job_id], terminate=self._world.chance(0.5), by="ann@desk")
+            self._store.revoke(
+                [job_id], terminate=self._world.chance(TERMINATE_CHANCE), by="ann@desk"
+            )
 
     def forget(self) -> None:
         self._store.forget(self._world.some_job())
@@ -63,7 +76,7 @@ class Clients:
         world = self._world
         dead = world.some_job(JobState.FAILED)
         edited = {}
-        if dead and world.chance(0.4):
+        if dead and world.chance(EDIT_ON_REPLAY_CHANCE):
             sealed = world.observer.model.jobs[dead[0]].sealed
             edited = {dead[0]: self._workload.edited(sealed.envelope)}
         self._store.replay(dead, edited)
@@ -84,8 +97,8 @@ class Clients:
 
     def lead(self) -> None:
         owner = self._draw.choice(("x", "y"))
-        if self._world.chance(0.7):
-            self._store.acquire("beat", owner, self._draw.uniform(5.0, 50.0))
+        if self._world.chance(ACQUIRE_CHANCE):
+            self._store.acquire("beat", owner, self._draw.uniform(*LEADER_TTL_RANGE))
         else:
             self._store.surrender("beat", owner)
 

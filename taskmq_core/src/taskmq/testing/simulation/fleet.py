@@ -16,7 +16,7 @@ from taskmq.worker.timing import Timing
 
 from .clients import Clients
 from .coroutines import CoroutinePool
-from .profile import LEASE, QUEUES, PoolKind
+from .profile import LEASE, LONGER_THAN_LEASE, QUEUES, PoolKind
 from .slots import ChildPool
 from .stepped import SteppedWorker
 from .tasks import Tasks
@@ -27,6 +27,11 @@ from .world import World
 __all__ = ["Fleet"]
 
 RETRY = Retry(max_attempts=4, base=2.0, max_delay=40.0, jitter=False)
+KNOWS_ALL_TASKS_CHANCE = 0.5
+REUSE_NAME_CHANCE = 0.4
+SPURIOUS_WAKE_UP_CHANCE = 0.05
+REVOKE_IN_SLOT_CHANCE = 0.05
+TICK_CHANCE = 0.5
 
 
 class SealedApp(App):
@@ -56,7 +61,7 @@ class Fleet:
 
     def start(self) -> None:
         if len(self.alive) < self._world.profile.workers:
-            knows_all = self._world.chance(0.5)
+            knows_all = self._world.chance(KNOWS_ALL_TASKS_CHANCE)
             self.start_worker(TASKS if knows_all else TASKS[:2])
 
     def start_worker(self, tasks: tuple[str, ...]) -> None:
@@ -83,7 +88,7 @@ class Fleet:
         """Return a new name, or sometimes the name of a crashed worker."""
         used = {worker.name for worker in self.alive}
         free = sorted(name for name in self._crashed if name not in used)
-        if free and self._world.chance(0.4):
+        if free and self._world.chance(REUSE_NAME_CHANCE):
             return self._world.draw.choice(free)
         self._started += 1
         return f"w{self._started}"
@@ -153,7 +158,11 @@ class Fleet:
         without a listener wakes at random.
         """
         late = self._world.chance(self._world.profile.lose_wakeups)
-        if not late and (not worker.listens or worker.is_signalled() or self._world.chance(0.05)):
+        if not late and (
+            not worker.listens
+            or worker.is_signalled()
+            or self._world.chance(SPURIOUS_WAKE_UP_CHANCE)
+        ):
             worker.wake()
 
     def step_worker(self, worker: SteppedWorker) -> None:
@@ -183,7 +192,7 @@ class Fleet:
             self.step()
             return
         worker = self._world.draw.choice(workers)
-        if not self._world.calm and self._world.chance(0.05):
+        if not self._world.calm and self._world.chance(REVOKE_IN_SLOT_CHANCE):
             self._revoke_one(worker)
         self._advance_slots(worker, at_most=self._world.draw.randint(0, 3))
 
@@ -221,7 +230,7 @@ class Fleet:
         a task.
         """
         for worker in list(self.alive):
-            if self._world.chance(0.5):
+            if self._world.chance(TICK_CHANCE):
                 worker.tick()
 
     def stall(self) -> None:
@@ -229,7 +238,7 @@ class Fleet:
         if self.alive:
             worker = self._random_worker()
             self._world.journal.add(worker.name, "is frozen")
-            self._world.advance(LEASE * 1.1)
+            self._world.advance(LONGER_THAN_LEASE)
             self._clients.maintain()
             worker.tick()
 

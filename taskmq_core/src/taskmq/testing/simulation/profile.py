@@ -9,10 +9,17 @@ from typing import Literal
 
 from taskmq.model.limits import Capacity
 
-__all__ = ["LEASE", "QUEUES", "PoolKind", "Profile", "QueueKind"]
+__all__ = ["LEASE", "LONGER_THAN_LEASE", "QUEUES", "PoolKind", "Profile", "QueueKind"]
 
 LEASE = 30.0
+LONGER_THAN_LEASE = LEASE * 1.1
 QUEUES = ("a", "b", "c")
+
+LISTEN_CHANCE = 0.4
+KEEP_OPTIONAL_CHANCE = 0.8
+REQUIRED_SCALES = (0.5, 1, 2)
+OPTIONAL_SCALES = (0.1, 0.3, 1, 3)
+"""Factors by which a profile varies the weights of required and optional entries."""
 
 PoolKind = Literal["solo", "asyncio", "processes"]
 
@@ -148,7 +155,7 @@ class Profile:
             batches=draw.choice(((1, 1, 2, 4), (1, 1, 2, 4), (1, 1, 15))),
             queues={queue: draw.choice(KINDS) for queue in QUEUES},
             fault_rate=draw.choice((0.0, 0.0, 0.02, 0.1)),
-            listens=draw.random() < 0.4,
+            listens=draw.random() < LISTEN_CHANCE,
             lose_wakeups=draw.choice((0.0, 0.2)),
             actions=_vary(ACTIONS, REQUIRED, draw),
             preludes=_vary(PRELUDES, {"nothing"}, draw),
@@ -166,7 +173,7 @@ def _vary(
 ) -> dict[str, float]:
     """Omit a few optional entries at random, and scale the weights of the others."""
     return {
-        name: weight * draw.choice((0.5, 1, 2) if name in required else (0.1, 0.3, 1, 3))
+        name: weight * draw.choice(REQUIRED_SCALES if name in required else OPTIONAL_SCALES)
         for name, weight in weights.items()
-        if name in required or draw.random() < 0.8
+        if name in required or draw.random() < KEEP_OPTIONAL_CHANCE
     }

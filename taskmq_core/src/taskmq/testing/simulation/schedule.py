@@ -19,6 +19,7 @@ from .profile import ACTIONS, Profile
 __all__ = ["Move", "Schedule"]
 
 MOVE = re.compile(r"([a-z_]+):(\d+)(!?)")
+MOVE_SEED_BITS = 24
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +59,9 @@ class Schedule:
         draw = random.Random(seed)
         actions = Profile.of(draw).actions
         names = draw.choices(list(actions), list(actions.values()), k=steps)
-        return cls(seed, transport, [Move(name, draw.getrandbits(24)) for name in names])
+        return cls(
+            seed, transport, [Move(name, draw.getrandbits(MOVE_SEED_BITS)) for name in names]
+        )
 
     @property
     def profile(self) -> Profile:

@@ -29,6 +29,12 @@ __all__ = ["Simulation"]
 
 DRAIN_ROUNDS = 3000
 AUDIT_EVERY = 10
+MAINTAIN_EVERY = 3
+STOP_BEFORE_DRAIN_CHANCE = 0.5
+MAX_WAITS = (0.01, 0.3, 2.0, 9.0)
+MAX_SET_BACKS = (0.5, 5.0, 60.0)
+"""Upper bounds in seconds. A move picks one, then a random fraction of it."""
+JUMPS_IN_LEASES = (1.1, 2.0, 10.0)
 
 
 class Simulation:
@@ -97,7 +103,7 @@ class Simulation:
         world.draw.seed(schedule.seed)
         world.calm, world.faults.rate = True, 0.0
         self._clients.resume_all()
-        if world.chance(0.5):
+        if world.chance(STOP_BEFORE_DRAIN_CHANCE):
             self.fleet.stop_all()
         self.fleet.start_worker(TASKS)
         for _ in range(DRAIN_ROUNDS):
@@ -116,7 +122,7 @@ class Simulation:
             self.fleet.step_worker(worker)
             worker.tick()
         self.fleet.finish_slots()
-        if world.journal.step % 3 == 0:
+        if world.journal.step % MAINTAIN_EVERY == 0:
             self._clients.maintain()
         if not world.is_broken:
             self._audit.verify_changed(world.store)
@@ -136,10 +142,10 @@ class Simulation:
 
     def _wait(self) -> None:
         draw = self.world.draw
-        self.world.advance(draw.choice((0.01, 0.3, 2.0, 9.0)) * draw.random())
+        self.world.advance(draw.choice(MAX_WAITS) * draw.random())
 
     def _jump(self) -> None:
-        self.world.advance(self.world.draw.choice((1.1, 2.0, 10.0)) * LEASE)
+        self.world.advance(self.world.draw.choice(JUMPS_IN_LEASES) * LEASE)
 
     def _set_back(self) -> None:
         """Set the wall clock back, as a time correction would. The monotonic clock is unaffected.
@@ -153,7 +159,7 @@ class Simulation:
         jobs = world.observer.model.jobs.values()
         if any(job.state is JobState.WAITING or job.parked_at is not None for job in jobs):
             return
-        seconds = world.draw.choice((0.5, 5.0, 60.0)) * world.draw.random()
+        seconds = world.draw.choice(MAX_SET_BACKS) * world.draw.random()
         world.observer.latest = max(world.observer.latest, world.clock.now())
         world.clock.set(world.clock.now() - seconds)
         world.journal.add("clock", f"set back by {seconds:.3f} s")

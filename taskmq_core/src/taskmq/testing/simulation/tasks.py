@@ -34,7 +34,7 @@ from taskmq.transport import (
 
 from .clients import Clients
 from .coroutines import Suspended
-from .profile import LEASE, PoolKind
+from .profile import LEASE, LONGER_THAN_LEASE, PoolKind
 from .stepped import SteppedWorker
 from .world import World
 
@@ -52,6 +52,17 @@ SETTLEMENTS: Mapping[str, tuple[type[Settlement], ...]] = {
     "child_lost": (Nack,),
     "die": (),
 }
+
+NOTICE_CANCEL_CHANCE = 0.7
+RUN_UNTIL_EXPIRY_CHANCE = 0.7
+GIVE_BACK_CHANCE = 0.5
+DIE_WHEN_KILLED_CHANCE = 0.7
+SUPPRESS_CANCEL_CHANCE = 0.3
+MAX_RUNTIMES = (0.05, 3.0, 15.0, 45.0)
+"""Upper bounds in seconds. A long task picks one, then a random fraction of it."""
+MAX_INTERJECTIONS = 6
+RETRY_DELAYS = (0.0, 5.0)
+RELEASE_DELAYS = (0.0, 7.0)
 
 
 class Tasks:
@@ -104,7 +115,7 @@ class Tasks:
             self._be_revoked(context)
         elif prelude == "be_late":
             self._be_late()
-        if context.cancelled and self._world.chance(0.7):
+        if context.cancelled and self._world.chance(NOTICE_CANCEL_CHANCE):
             return "notice_cancel"
         return self._world.choose(self._endings)
 
@@ -114,11 +125,11 @@ class Tasks:
         now, jobs = world.clock.now(), world.observer.model.jobs.values()
         held = [job.envelope.expires_at for job in jobs if job.state is JobState.RUNNING]
         ahead = [at - now for at in held if at is not None and at > now]
-        if ahead and world.chance(0.7):
+        if ahead and world.chance(RUN_UNTIL_EXPIRY_CHANCE):
             world.advance(min(ahead))
         else:
-            world.advance(self._draw.choice((0.05, 3.0, 15.0, 45.0)) * self._draw.random())
-        if world.chance(0.5):
+            world.advance(self._draw.choice(MAX_RUNTIMES) * self._draw.random())
+        if world.chance(GIVE_BACK_CHANCE):
             self.worker.give_back()
 
     def _be_revoked(self, context: TaskContext) -> None:
@@ -129,7 +140,7 @@ class Tasks:
 
     def _be_late(self) -> None:
         """Freeze the worker for longer than its leases last."""
-        self._world.advance(LEASE * 1.1)
+        self._world.advance(LONGER_THAN_LEASE)
         with suppress(TransportError):
             self._clients.maintain()
         self.worker.tick()
@@ -139,7 +150,7 @@ class Tasks:
             return
         self._journal.add(self.worker.name, f"begins {self._ledger.name(context.delivery)}")
         self._journal.depth += 1
-        for _ in range(self._draw.randint(1, 6)):
+        for _ in range(self._draw.randint(1, MAX_INTERJECTIONS)):
             if not self.worker.dead and not self._world.is_broken:
                 self._interject()
         self._journal.depth -= 1
@@ -152,11 +163,11 @@ class Tasks:
 
     def ending(self, delivery: Delivery, *, cancelled: bool, killed: bool) -> str:
         world = self._world
-        if killed and (world.calm or world.chance(0.7)):
+        if killed and (world.calm or world.chance(DIE_WHEN_KILLED_CHANCE)):
             ending = "terminated"
         elif world.calm:
             ending = "succeed"
-        elif cancelled and world.chance(0.7):
+        elif cancelled and world.chance(NOTICE_CANCEL_CHANCE):
             ending = "notice_cancel"
         else:
             ending = world.choose(self._endings)
@@ -166,7 +177,7 @@ class Tasks:
         return ending
 
     def ended(self, delivery: Delivery, *kinds: type[Settlement]) -> None:
-        self._journal.add(self.worker.name, f"has {self._ledger.name(delivery)} ended")
+        self._journal.add(self.worker.name, f"ends {self._ledger.name(delivery)}")
         self._ledger.ends(delivery, *kinds)
 
     async def coroutine(self, number: int, *inputs: Any) -> object:
@@ -174,7 +185,7 @@ class Tasks:
         context = current_task()
         self.begins(context.delivery)
         while await self._is_interrupted():
-            if not self._world.chance(0.3):
+            if not self._world.chance(SUPPRESS_CANCEL_CHANCE):
                 raise asyncio.CancelledError
             name = self._ledger.name(context.delivery)
             self._journal.add(self.worker.name, f"does not let {name} be cancelled")
@@ -209,11 +220,11 @@ class Tasks:
         if ending == "soft_limit":
             raise SoftTimeLimit("timeout is over")
         if ending == "ask_for_retry":
-            raise context.retry("later", delay=self._draw.choice((0.0, 5.0)))
+            raise context.retry("later", delay=self._draw.choice(RETRY_DELAYS))
         if ending == "retry_elsewhere":
             raise RetryJob("there", delay=1.0, envelope=self._clients.edited(context.envelope))
         if ending == "give_back":
-            raise ReleaseJob(delay=self._draw.choice((0.0, 7.0)))
+            raise ReleaseJob(delay=self._draw.choice(RELEASE_DELAYS))
         if ending == "reject":
             raise RejectJob("simulated rejection")
         result = f"{context.id} ran"

@@ -38,6 +38,28 @@ MISSING_JOB = "nowhere"
 MAX_ENVELOPE_BYTES = 1 << 20
 KEYS = {"k1": "work", "k2": "plain", "k3": "rare"}
 """The idempotency keys, each with its task."""
+RECENT_JOBS = 12
+"""How many of the newest jobs a new job may depend on."""
+TASK_WEIGHTS = (6, 3, 3)
+
+# The probability of each feature in a generated job.
+OTHER_ARGUMENT_CHANCE = 0.03
+ON_COMPLETION_CHANCE = 0.1
+STORE_RESULT_CHANCE = 0.7
+EDITED_STORE_RESULT_CHANCE = 0.5
+FEEDS_CHANCE = 0.5
+RUN_IF_CHANCE = 0.3
+TIMEOUT_CHANCE = 0.3
+ETA_CHANCE = 0.2
+EXPIRY_CHANCE = 0.3
+KEY_CHANCE = 0.2
+MALFORMED_CHANCE = 0.02
+NO_WORKFLOW_CHANCE = 0.6
+FAIL_FAST_CHANCE = 0.3
+LIMIT_CHANCE = 0.7
+NO_DEPENDENCY_CHANCE = 0.7
+MISSING_DEPENDENCY_CHANCE = 0.015
+RESULT_AS_ARGUMENT_CHANCE = 0.5
 
 
 class Workload:
@@ -62,7 +84,7 @@ class Workload:
             # A job with a key may be deduplicated to another id, so no job of the batch can depend
             # on it.
             keyless = [sealed.envelope.id for sealed in batch if sealed.envelope.key is None]
-            batch.append(self._job([*known[-12:], *keyless], now))
+            batch.append(self._job([*known[-RECENT_JOBS:], *keyless], now))
         return batch
 
     def edited(self, envelope: Envelope) -> Sealed:
@@ -79,7 +101,7 @@ class Workload:
             "expires_at": None,
             "ack": draw.choice(ACKS),
             "max_deliveries": draw.randint(1, 4),
-            "store_result": draw.random() < 0.5,
+            "store_result": draw.random() < EDITED_STORE_RESULT_CHANCE,
             "result_ttl": draw.choice(RETENTIONS),
         }
         return seal(msgspec.structs.replace(envelope, **changes), limit=MAX_ENVELOPE_BYTES)
@@ -88,37 +110,37 @@ class Workload:
         draw = self._draw
         self._count += 1
         # Mostly 0, so that jobs with the same key rarely conflict.
-        number = int(draw.random() < 0.03)
+        number = int(draw.random() < OTHER_ARGUMENT_CHANCE)
         queue = draw.choice(QUEUES)
         fields: dict[str, Any] = {
             "id": f"j{self._count}",
-            "task": draw.choices(TASKS, (6, 3, 3))[0],
+            "task": draw.choices(TASKS, TASK_WEIGHTS)[0],
             "queue": queue,
             **self._flow_fields(queue),
             "args": msgspec.Raw(b"[%d]" % number),
             "priority": draw.choice(PRIORITIES),
-            "ack": COMPLETION if draw.random() < 0.1 else draw.choice(ACKS),
+            "ack": COMPLETION if draw.random() < ON_COMPLETION_CHANCE else draw.choice(ACKS),
             "max_deliveries": draw.randint(1, 4),
-            "store_result": draw.random() < 0.7,
+            "store_result": draw.random() < STORE_RESULT_CHANCE,
             "result_ttl": draw.choice(RETENTIONS),
-            "feeds": draw.random() < 0.5,
+            "feeds": draw.random() < FEEDS_CHANCE,
             "after": self._dependencies(candidates),
             "enqueued_at": now,
             **self._workflow_fields(queue),
         }
-        if fields["after"] and not self._drops and draw.random() < 0.3:
+        if fields["after"] and not self._drops and draw.random() < RUN_IF_CHANCE:
             fields["run_if"] = draw.choice(CONDITIONS)
-        if draw.random() < 0.3:
+        if draw.random() < TIMEOUT_CHANCE:
             fields["timeout"] = draw.choice((0.5, 5.0))
-        if draw.random() < 0.2:
+        if draw.random() < ETA_CHANCE:
             fields["eta"] = now + draw.uniform(0.0, 60.0)
-        if draw.random() < 0.3:
+        if draw.random() < EXPIRY_CHANCE:
             fields["expires_at"] = now + draw.uniform(0.5, draw.choice((8.0, 90.0)))
-        if draw.random() < 0.2:
+        if draw.random() < KEY_CHANCE:
             key, task = draw.choice(list(KEYS.items()))
             fields |= {"key": key, "task": task, "key_ttl": draw.uniform(20.0, 200.0)}
         sealed = seal(Envelope(v=1, **fields), limit=MAX_ENVELOPE_BYTES)
-        data = b"garbage" if draw.random() < 0.02 else sealed.data
+        data = b"garbage" if draw.random() < MALFORMED_CHANCE else sealed.data
         return Sealed(sealed.envelope, data, self._queues[queue].capacity)
 
     def spawned_jobs(self, now: float) -> list[Sealed]:
@@ -140,15 +162,15 @@ class Workload:
         contract does not say whether the jobs revoked by that are dropped too.
         """
         draw = self._draw
-        if draw.random() < 0.6:
+        if draw.random() < NO_WORKFLOW_CHANCE:
             return {}
-        fails_fast = draw.random() < 0.3 and not self._queues[queue].drops
+        fails_fast = draw.random() < FAIL_FAST_CHANCE and not self._queues[queue].drops
         return {"workflow": WORKFLOW, "fail_fast": fails_fast}
 
     def _flow_fields(self, queue: str) -> dict[str, Any]:
         """A job's limits and fairness key, according to its queue's kind."""
         kind, draw = self._queues[queue], self._draw
-        limited = kind.limits and draw.random() < 0.7
+        limited = kind.limits and draw.random() < LIMIT_CHANCE
         return {
             "limits": draw.choice(LIMITS) if limited else (),
             "fair": draw.choice(TENANTS) if kind.fair else None,
@@ -156,13 +178,13 @@ class Workload:
 
     def _dependencies(self, candidates: Collection[str]) -> tuple[Dependency, ...]:
         draw = self._draw
-        if not candidates or draw.random() < 0.7:
+        if not candidates or draw.random() < NO_DEPENDENCY_CHANCE:
             return ()
         chosen = draw.sample(sorted(candidates), min(len(candidates), draw.randint(1, 3)))
-        if draw.random() < 0.015:
+        if draw.random() < MISSING_DEPENDENCY_CHANCE:
             chosen.append(MISSING_JOB)
         places = range(1, len(chosen) + 1)
         return tuple(
-            Dependency(name, into=place if draw.random() < 0.5 else None)
+            Dependency(name, into=place if draw.random() < RESULT_AS_ARGUMENT_CHANCE else None)
             for place, name in zip(places, chosen, strict=True)
         )

@@ -24,6 +24,7 @@ UNRELIABLE = frozenset(
     {"enqueue", "exchange", "settle", "reserve", "extend", "check", "register", "unpark"}
     | {"reclaim", "revoke", "pause", "resume", "maintain"}
 )
+FAIL_BEFORE_CHANCE = 0.5
 
 
 class ChanceFaults:
@@ -38,7 +39,7 @@ class ChanceFaults:
     def strike(self, operation: str) -> Fault | None:
         if not self.rate or operation not in UNRELIABLE or self._draw.random() >= self.rate:
             return None
-        if self._draw.random() < 0.5:
+        if self._draw.random() < FAIL_BEFORE_CHANCE:
             self.before += 1
             return FailBefore(operation)
         self.after += 1
