@@ -93,7 +93,7 @@ def test_other_files_keep_their_lines(raw: bytes, kind: Kind) -> None:
 @pytest.mark.parametrize(
     ("raw", "said"),
     [
-        (b"def f(:\n    celery.task\n", " is no Python: "),
+        (b"def f(:\n    celery.task\n", " is not valid Python: "),
         (b"x = 'celery \xff'\n", "is not utf-8 and declares no known encoding"),
         (b"# coding: klingon\nimport celery\n", "declares no known encoding"),
         ("import celery\n".encode("utf-16"), "save the file as UTF-8"),

@@ -36,7 +36,7 @@ class Arguments:
     positional: tuple[cst.BaseExpression, ...]
     keywords: dict[str, cst.BaseExpression]
     open: bool
-    """Whether ``*`` or ``**`` adds some that cannot be seen here."""
+    """Whether ``*`` or ``**`` adds arguments that cannot be read statically."""
 
     @classmethod
     def of(cls, call: cst.Call) -> Arguments:
@@ -53,7 +53,7 @@ class Arguments:
         return cls(tuple(positional), keywords, is_open)
 
     def named(self, *names: str) -> dict[str, cst.BaseExpression] | None:
-        """All of them by name, where ``names`` are the parameters in their order."""
+        """All arguments by name. ``names`` are the parameters in order."""
         if self.open or len(self.positional) > len(names):
             return None
         given = dict(zip(names, self.positional, strict=False))
@@ -66,14 +66,14 @@ def is_literal(node: cst.CSTNode | None, *names: str) -> bool:
 
 
 def number(node: cst.CSTNode | None) -> float | None:
-    """The value of a number that is written out."""
+    """The value of a number literal."""
     if isinstance(node, cst.Integer | cst.Float):
         return float(node.evaluated_value)
     return None
 
 
 def operand(file: PythonFile, node: cst.BaseExpression) -> Parts:
-    """An expression, in parentheses unless it can stand beside any operator."""
+    """An expression, parenthesized unless it is safe next to any operator."""
     atoms = (cst.Name, cst.Attribute, cst.Call, cst.Subscript, cst.Integer, cst.Float)
     is_safe = bool(node.lpar) or isinstance(node, atoms)
     return (file.whole(node),) if is_safe else ("(", file.whole(node), ")")
@@ -96,7 +96,7 @@ def dict_items(node: cst.CSTNode | None) -> dict[str, cst.BaseExpression] | None
 
 
 def spread(file: PythonFile, args: cst.BaseExpression | None) -> list[Parts]:
-    """The positional arguments that ``args=`` means: those of a literal one by one, else ``*``."""
+    """The positional arguments for ``args=``: a literal's items, or else a ``*`` argument."""
     if args is None or is_literal(args, "None"):
         return []
     if isinstance(args, cst.Tuple | cst.List):
@@ -110,7 +110,7 @@ def spread(file: PythonFile, args: cst.BaseExpression | None) -> list[Parts]:
 def spread_keywords(
     file: PythonFile, kwargs: cst.BaseExpression | None
 ) -> tuple[list[Parts], frozenset[str] | None]:
-    """The keyword arguments that ``kwargs=`` means, and their names if all of them are known."""
+    """The keyword arguments for ``kwargs=``, and their names if all are known."""
     if kwargs is None or is_literal(kwargs, "None"):
         return [], frozenset()
     items = dict_items(kwargs)

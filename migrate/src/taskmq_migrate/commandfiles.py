@@ -22,7 +22,7 @@ FILES = {
 
 
 def in_files(kinds: Iterable[Kind], before: str, after: str = "") -> tuple[Example, ...]:
-    """What becomes of a command in files of these kinds: reported, if nothing else is given."""
+    """Examples of a command in files of these kinds. Without ``after``, it is only reported."""
     named = [FILES[each] for each in sorted(kinds)]
     if not after:
         return tuple(Example(name, text.format(before), reports=1) for name, text in named)

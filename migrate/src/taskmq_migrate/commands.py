@@ -1,4 +1,4 @@
-"""Commands in files that run programs: words and their places, as far as quoting can be seen."""
+"""Find shell commands in files, with the position of each word, as far as quoting allows."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ SHELLS = frozenset(
     }
 )
 UNSEEN = "{}"
-"""A word that a program of Python computes."""
+"""The placeholder for a word that Python code computes at run time."""
 LEADERS = {
     Kind.PROCFILE: re.compile(r"[\w-]+:"),
     Kind.SYSTEMD: re.compile(r"Exec\w+\s*=[-@:+!]*"),
@@ -70,7 +70,7 @@ LEADERS = {
 
 @dataclass(frozen=True)
 class Word:
-    """One word of a command: what the program gets, and what stands in the file."""
+    """One word of a command: its value after unquoting, and its position in the file."""
 
     value: str
     span: Span
@@ -78,14 +78,14 @@ class Word:
 
 @dataclass(frozen=True)
 class Command:
-    """A simple command. `listed` is one that is written as a list, each word an item."""
+    """A simple command. `listed` is true if it is written as a list with one item per word."""
 
     words: tuple[Word, ...]
     listed: bool = False
 
 
 def commands(file: Document) -> Iterator[Command]:
-    """Every command of a file, in order. Comments are none."""
+    """Every command of a file, in order. Comments are skipped."""
     if isinstance(file, YamlFile):
         yield from _in_template(file) if file.is_template else _in_yaml(file)
         return
@@ -105,7 +105,8 @@ def commands(file: Document) -> Iterator[Command]:
 
 
 def _regions(file: Document) -> Iterator[Span]:
-    """Logical lines, what leads them cut off; comments and continuations of comments left out."""
+    """Logical lines without their leading keywords. Comments and their continuations are
+    skipped."""
     leader = LEADERS.get(file.kind)
     start: int | None = None
     for line in file.lines():
@@ -124,7 +125,7 @@ def _regions(file: Document) -> Iterator[Span]:
 
 
 def _split(text: str, region: Span, *, folded: bool = False) -> Iterator[Command]:
-    """The simple commands of a region; what quotes hold is looked at too, as for ``sh -c``."""
+    """The simple commands of a region, including those inside quotes, as for ``sh -c``."""
     words: list[Word] = []
     position = region.start
     while position < region.end:
@@ -187,7 +188,7 @@ def _in_yaml(file: YamlFile) -> Iterator[Command]:
         if scalar.style in ("'", '"'):
             start, end = start + 1, end - 1
         elif scalar.style in ("|", ">"):
-            # The indicator's line, with whatever comment, is no part of the value.
+            # The indicator's line, including any comment, is not part of the value.
             start = min(end, file.text.find("\n", start) + 1)
         yield from _split(file.text, Span(start, end), folded=scalar.style != "|")
     for path, items in lists.items():
@@ -199,7 +200,7 @@ def _in_yaml(file: YamlFile) -> Iterator[Command]:
 
 
 def _in_template(file: YamlFile) -> Iterator[Command]:
-    """Those of a template that becomes YAML, as Helm has them: line by line."""
+    """The commands of a YAML template, such as Helm's, read line by line."""
     for line in file.lines():
         found = TEMPLATE.match(file.text, line.start, line.end)
         if found is None or (found[1] and not KEYS.search(found[1])):
@@ -213,8 +214,8 @@ def _in_template(file: YamlFile) -> Iterator[Command]:
 
 
 def _in_toml(file: TomlFile) -> Iterator[Command]:
-    """Those of a program that runs tasks, such as ``[tool.pdm.scripts]``: a string each, or a list
-    in one line."""
+    """The commands of a task runner's table, such as ``[tool.pdm.scripts]``: strings or one-line
+    lists."""
     section = ""
     for line in file.lines():
         header = SECTION.match(file.text, line.start, line.end)
@@ -238,13 +239,13 @@ def _in_toml(file: TomlFile) -> Iterator[Command]:
 
 
 def _in_python(file: PythonFile) -> Iterator[Command]:
-    """Lists that are the arguments of a program, as `subprocess` takes them, and what a shell is
-    given as a string."""
+    """The commands in Python code: argument lists for `subprocess`, and strings passed to a
+    shell."""
     found: list[cst.List | cst.Tuple] = [*file.nodes(cst.List), *file.nodes(cst.Tuple)]
     for node in found:
         texts = [literal_text(each.value) for each in node.elements]
         if not any(text is not None and "celery" in text.lower() for text in texts):
-            continue  # places are dear
+            continue  # computing positions is expensive
         words = []
         for each, text in zip(node.elements, texts, strict=True):
             words.append(Word(UNSEEN if text is None else text, file.span(each.value)))
@@ -267,7 +268,7 @@ def _in_python(file: PythonFile) -> Iterator[Command]:
 
 
 def moved(file: Document, command: Command, after: int, chosen: Sequence[int]) -> tuple[Edit, ...]:
-    """Edits that move some words of a command to right behind the word ``after``."""
+    """Edits that move some words of a command to just after the word ``after``."""
     words = command.words
     if command.listed:
         rest = [each for each in range(after + 1, len(words)) if each not in chosen]

@@ -1,4 +1,4 @@
-"""How the settings of a project's apps are written down, and which names they should have."""
+"""Detect how a project spells its Celery settings, and compute their current names."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ DEFAULT_MODULE = "celeryconfig"
 
 @dataclass(frozen=True)
 class Style:
-    """How names are spelled: with a prefix in capitals, or small without one."""
+    """A spelling of setting names: upper case with a prefix, or lower case without one."""
 
     namespace: str = ""
     safe: bool = True
-    adds_namespace: bool = False  # where the call that loads them has none yet
+    adds_namespace: bool = False  # the call that loads the settings has no namespace yet
 
     def spelled(self, old: str) -> str | None:
-        """The present name of an old setting; None if it has none, or has that name already."""
+        """The current name of an old setting; None if it has none, or already uses it."""
         new = OLD_TO_NEW.get(old)
         if new is None:
             return None
         if not self.namespace:
             return new
         if not old.startswith(("CELERY", "BROKER_")):
-            return None  # such as S3_BUCKET: it may as well be somebody else's
+            return None  # such as S3_BUCKET, which may belong to another library
         prefixed = f"{self.namespace}_{new}"
         prefixed = prefixed.upper() if self.namespace.isupper() else prefixed
         return None if prefixed == old else prefixed
@@ -37,7 +37,8 @@ class Style:
 
 @dataclass
 class Renames:
-    """Full names of settings, what their last part becomes, and which have two names."""
+    """The new last part of each setting's full name, and the settings that are set under both
+    names."""
 
     names: dict[str, str] = field(default_factory=dict)
     unsafe: set[str] = field(default_factory=set)
@@ -45,7 +46,7 @@ class Renames:
 
 
 def django_style(facts: Facts) -> Style | None:
-    """How Django's settings spell those of Celery; None without Django, or if apps disagree."""
+    """How Django's settings spell Celery's; None without Django, or if the apps disagree."""
     found = {each.namespace for each in facts.configuration if each.how == "django"}
     if len(found) != 1:
         return None
@@ -77,14 +78,15 @@ def renames(facts: Facts) -> Renames:
 
 
 def is_django_settings(facts: Facts, module: ModuleFacts) -> bool:
-    """Whether a file is one of Django's settings, by its name or because something says so."""
+    """Whether a file is a Django settings module, by its name or because the project refers to
+    it."""
     if module.path in facts.django_settings:
         return True
     return any("settings" in each for each in module.path.removesuffix(".py").split("/")[-2:])
 
 
 def style_of(facts: Facts, module: ModuleFacts) -> Style | None:
-    """How a module of the project spells settings of Celery; None if it is none of settings."""
+    """How a module spells Celery's settings; None if it is not a settings module."""
     if is_django_settings(facts, module):
         return django_style(facts)
     for source in facts.configuration:
@@ -103,7 +105,7 @@ def _source(out: Renames, facts: Facts, source: ConfigSource) -> None:
     style = Style(source.namespace or "")
     if module is not None:
         if module.path in facts.django_settings:
-            return  # Django shows capitals only: these are its names
+            return  # Django exposes only upper-case names
         _module(out, module, style)
         return
     owner, _, last = name.rpartition(".")
@@ -123,7 +125,7 @@ def _module(out: Renames, module: ModuleFacts, style: Style) -> None:
 def _class(
     out: Renames, facts: Facts, module: ModuleFacts, name: str, style: Style, seen: set[str]
 ) -> None:
-    """A class of settings, the classes of the project that it derives from, and their heirs."""
+    """Collect the renames of a settings class, and of its bases and subclasses in the project."""
     if f"{module.module}.{name}" in seen:
         return
     seen.add(f"{module.module}.{name}")
@@ -158,5 +160,5 @@ def _rename(
 
 
 def _is_foreign(name: str) -> bool:
-    """Whether a name is somebody else's setting."""
+    """Whether a name is another library's setting."""
     return name.isupper() and name not in OLD_TO_NEW and not name.startswith("_")

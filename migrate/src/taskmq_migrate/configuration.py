@@ -18,7 +18,7 @@ __all__ = ["Settings", "load"]
 
 @dataclass(frozen=True)
 class Settings:
-    """What a project can set; options of the command line go first."""
+    """A project's settings. Command-line options take precedence."""
 
     to: str = ""
     only: tuple[str, ...] = ()
@@ -31,14 +31,14 @@ class Settings:
 
 
 def load(root: Path) -> Settings:
-    """The settings of the project at ``root``; raises `Refused` for what is not understood."""
+    """Load the settings of the project at ``root``. Raises `Refused` for an invalid one."""
     path = root / "pyproject.toml"
     if not path.exists():
         return Settings()
     try:
         data: Any = tomlkit.parse(path.read_text("utf-8")).unwrap()
     except (TOMLKitError, UnicodeDecodeError):
-        return Settings()  # the run reports it, as it does any file
+        return Settings()  # the run reports it, like any unreadable file
     table = data.get("tool", {}).get("taskmq-migrate", {})
     known = {each.name: each.default for each in fields(Settings)}
     values: dict[str, Any] = {}
@@ -46,8 +46,8 @@ def load(root: Path) -> Settings:
         where = f"{path.name}: tool.taskmq-migrate.{key}"
         if key not in known:
             near = difflib.get_close_matches(key, known, 1)
-            hint = f"did you mean {near[0]}?" if near else f"known are {', '.join(known)}"
-            raise Refused(f"{where} is no setting: {hint}")
+            hint = f"did you mean {near[0]}?" if near else f"known settings: {', '.join(known)}"
+            raise Refused(f"{where} is not a setting: {hint}")
         values[key] = _checked(where, value, known[key])
     found = Settings(**values)
     if found.to and found.to not in {each.value for each in Target}:

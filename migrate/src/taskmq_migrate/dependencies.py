@@ -46,7 +46,7 @@ class Celery:
     rest: str
 
     def as_shim(self) -> str:
-        """The same requirement of the shim: extras and environment markers stay."""
+        """The equivalent requirement on the shim, with the same extras and environment markers."""
         return f"{SHIM}{self.extras.strip()}{SHIM_VERSIONS}{self.rest}"
 
 
@@ -64,7 +64,7 @@ def find_celery(requirement: str) -> Celery | None:
 
 
 def parsed(requirement: str) -> tuple[str, Requirement] | None:
-    """Canonical name and parts of a requirement; None for what is none."""
+    """The canonical name and parts of a requirement; None if the text is not one."""
     try:
         found = Requirement(requirement)
     except InvalidRequirement:

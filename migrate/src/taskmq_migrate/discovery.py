@@ -1,4 +1,4 @@
-"""Which files of a tree are looked at, and which of those hold anything for the rules."""
+"""Find the files of a project, and filter those that rules may apply to."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def is_git_tree(root: Path) -> bool:
 def find_files(root: Path, paths: Sequence[Path], exclude: Iterable[str] = ()) -> Iterator[str]:
     """The files below ``paths``, relative to ``root``, sorted; raises `Refused`.
 
-    In a git checkout, what git ignores is left out, unless it is named itself. Links are never
+    In a git checkout, ignored files are skipped unless they are named explicitly. Links are never
     followed.
     """
     patterns = list(exclude)
@@ -81,7 +81,7 @@ def _inside(root: Path, folder: Path) -> Iterator[str]:
 
 
 def _listed_by_git(folder: Path) -> list[str] | None:
-    """What git tracks or would track; None where it cannot say."""
+    """The files that git tracks or would track; None if git cannot list them."""
     command = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
     try:
         run = subprocess.run(command, cwd=folder, capture_output=True, check=True)  # git is on PATH
@@ -110,7 +110,7 @@ def _walked(folder: Path) -> Iterator[str]:
 
 
 class Filter:
-    """Looks at bytes, not at syntax: whether a file can hold anything for some rules."""
+    """A fast check on a file's bytes, without parsing: whether any of the rules could apply."""
 
     def __init__(self, rules: Iterable[AnyRule]) -> None:
         words: dict[Kind, set[bytes]] = {}
@@ -127,7 +127,7 @@ class Filter:
         return any(word in raw for word in self._words.get(kind, ()))
 
     def candidate(self, root: Path, name: str) -> tuple[Kind | None, bytes]:
-        """Kind and content of a file; no kind where no rule could be about it."""
+        """The kind and content of a file. The kind is None if no rule could apply."""
         kind = kind_of(name)
         if kind is None:
             if "." in name.rpartition("/")[2]:

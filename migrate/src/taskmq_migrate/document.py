@@ -27,7 +27,7 @@ class Document:
         self.keeps_celery_app = False
         """Whether the rewritten file will run with a Celery app, not yet a native one."""
 
-    # ----------------------------------------------------------------------------- places
+    # -- positions ----------------------------------------------------------------------------
 
     @cached_property
     def line_starts(self) -> list[int]:
@@ -60,9 +60,9 @@ class Document:
         return self.text[span.start : span.end]
 
     def statement_start(self, offset: int) -> int:
-        """Where the line begins that a comment about ``offset`` can stand above.
+        """The start of the line above which a comment about ``offset`` can be inserted.
 
-        Lines that a backslash joins are one.
+        Lines joined by a backslash count as one.
         """
         start = self.line_start(offset)
         while start > 0 and self.text[:start].rstrip("\r\n").endswith("\\"):
@@ -73,7 +73,7 @@ class Document:
         """The comments that an edit may not drop."""
         return []
 
-    # ------------------------------------------------------------------------------ sites
+    # -- sites --------------------------------------------------------------------------------
 
     def convert(
         self,
@@ -92,7 +92,7 @@ class Document:
         return Site(Action.MARK, span, message)
 
     def report(self, span: Span, message: str) -> Site:
-        """A site that the report names, and nothing else."""
+        """A site that is only listed in the report."""
         return Site(Action.REPORT, span, message)
 
     def replace(self, span: Span, *parts: str | Span) -> Edit:

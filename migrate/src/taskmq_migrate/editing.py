@@ -1,4 +1,4 @@
-"""A set of edits that do not contradict each other, and the text that they make."""
+"""Collect non-conflicting edits, and apply them to a text."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def _part_around(outer: Edit, inner: Edit) -> int | None:
 
 
 class EditTree:
-    """Edits of one text, nested where one keeps what the other changes."""
+    """The edits of one text. An edit nests inside another that keeps its span."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -47,7 +47,8 @@ class EditTree:
         return bool(self._top)
 
     def add(self, edits: tuple[Edit, ...]) -> bool:
-        """Take all of these edits; or none, and say False, if one contradicts an earlier one."""
+        """Add all of these edits. If one conflicts with an earlier edit, add none and return
+        False."""
         before = self._copy(self._top)
         for edit in edits:
             if not self._insert(self._top, edit):

@@ -36,12 +36,12 @@ Gate = Callable[[Document, AnyRule, Site], bool]
 """Says whether a site may be converted while the project still has its Celery app."""
 
 PASSES = 10
-"""Rounds of edits that one file may take; edits that wait for others rarely need a third."""
+"""The maximum rounds of edits per file. Edits that wait for others rarely need a third."""
 
 
 @dataclass(frozen=True, order=True)
 class Finding:
-    """What became of one site."""
+    """The outcome of one site."""
 
     path: str
     line: int
@@ -53,7 +53,7 @@ class Finding:
 
 @dataclass(frozen=True)
 class Outcome:
-    """What became of one file. ``after`` is None where it stays as it is."""
+    """The outcome of one file. ``after`` is None if it is unchanged."""
 
     path: str
     after: bytes | None = None
@@ -80,7 +80,7 @@ class _Step:
 
 
 def open_document(path: str, kind: Kind, text: str, facts: Facts) -> Document:
-    """The file as its kind; raises `Unreadable`."""
+    """Parse a file according to its kind. Raises `Unreadable`."""
     if kind is Kind.PYTHON:
         return PythonFile(path, text, facts)
     if kind is Kind.TOML:
@@ -157,14 +157,14 @@ def _without_fallbacks(
 
 
 def _round(file: Document, rules: Sequence[AnyRule], unsafe: bool, gate: Gate | None) -> _Step:
-    """Make all edits that do not contradict each other; the rest waits for the next round."""
+    """Apply all non-conflicting edits; the rest wait for the next round."""
     step = _Step(EditTree(file.text))
     wanted: list[NewImport] = []
     released: list[Span] = []
     for rule in rules:
         if rule.strict_words and not any(each in file.text for each in rule.words):
             continue
-        for site in rule.sites(file):  # type: ignore[arg-type]  # its kinds say what it takes
+        for site in rule.sites(file):  # type: ignore[arg-type]  # the rule's kinds match the file
             if site.action is not Action.CONVERT or (is_unsafe(rule, site) and not unsafe):
                 step.left.append((rule, site))
                 continue
@@ -196,7 +196,7 @@ def drops_directive(file: Document, site: Site) -> bool:
 
 
 def _dropped(file: Document, site: Site) -> list[str]:
-    """The comments that the edits of a site take away."""
+    """The comments that the edits of a site would remove."""
     if not any("#" in file.text[edit.start : edit.end] for edit in site.edits):
         return []
     return [
@@ -215,7 +215,7 @@ def _dropped(file: Document, site: Site) -> list[str]:
 
 
 def _above(file: Document, site: Site, comments: Sequence[str]) -> tuple[Edit, ...]:
-    """Puts comments on lines of their own above the statement that they stood in."""
+    """An edit that puts comments on their own lines, above the statement that contained them."""
     if not comments:
         return ()
     start = file.statement_start(min(edit.start for edit in site.edits))

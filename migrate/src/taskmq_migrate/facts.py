@@ -1,8 +1,8 @@
 """Facts about the whole project, gathered from each file before any rule runs.
 
-Names are full dotted names. A name of the project starts with the module it stands in, as its path
-says: ``src.proj.tasks.add`` for ``add`` in ``src/proj/tasks.py``. Imports say ``proj.tasks.add``;
-`Facts` finds the module by the end of its path.
+Names are full dotted names. A name of the project starts with the module that defines it, derived
+from its path: ``src.proj.tasks.add`` for ``add`` in ``src/proj/tasks.py``. Imports say
+``proj.tasks.add``; `Facts` finds the module by the end of its path.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ BROKERS = {
     **dict.fromkeys(("amqp", "amqps", "pyamqp", "librabbitmq"), "amqp"),
 }
 FOREIGN = frozenset({"__future__", "celery", "datetime", "django", "kombu", "logging", "os", "sys"})
-STEPS = 12  # re-exports that are followed
+MAX_REEXPORTS = 12  # how many re-exports are followed
 
 
 @dataclass(frozen=True)
@@ -77,7 +77,7 @@ class SettingFact:
 
 @dataclass(frozen=True)
 class ModuleFacts:
-    """What one Python file says of itself."""
+    """The facts about one Python file."""
 
     path: str
     module: str
@@ -90,9 +90,9 @@ class ModuleFacts:
     stars: tuple[str, ...] = ()
     """Modules whose names are all imported."""
     results: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    """Names bound to what a call returns: the full names of the callable."""
+    """Names bound to the result of a call, with the full names of the callable."""
     factories: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    """Functions that return what a call of these names returns."""
+    """Functions that return the result of calling one of these names."""
     decorated: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """Functions and the full names of their decorators."""
     classes: dict[str, tuple[str, ...]] = field(default_factory=dict)
@@ -106,24 +106,24 @@ class ModuleFacts:
     """Modules that are named as ``DJANGO_SETTINGS_MODULE``."""
     settings: tuple[SettingFact, ...] = ()
     brokers: frozenset[str] = frozenset()
-    """Schemes of the URLs that brokers are given, as far as they are written out."""
+    """The schemes of broker URLs that are written as literals."""
     names: frozenset[str] = frozenset()
     """Everything bound at the top level."""
     tracks_started: bool = False
     """Whether the file may turn ``task_track_started`` on."""
     depth: int = 1
-    """How many parts its importable name has at least: one more for each package around it."""
+    """The minimum number of parts in its import name: one more for each enclosing package."""
 
 
 class Facts:
-    """The facts of all modules, joined. Immutable once built; goes to every process."""
+    """The facts of all modules. Immutable once built, and sent to every process."""
 
     def __init__(self, modules: Iterable[ModuleFacts] = ()) -> None:
         self.modules: dict[str, ModuleFacts] = {each.path: each for each in modules}
         self._canonical: dict[tuple[str, str], str] = {}
 
     def __getstate__(self) -> dict[str, object]:
-        """What goes to another process: not the answers that were given here."""
+        """Pickle the facts without the caches."""
         return {**self.__dict__, "_canonical": {}}
 
     @cached_property
@@ -150,16 +150,16 @@ class Facts:
         return max(found, key=lambda each: (_shared(each.path, near), each.module == name))
 
     def canonical(self, name: str, near: str = "") -> str:
-        """What a name stands for in the end, through re-exports and aliases of the project."""
+        """Resolve a name through the project's re-exports and aliases."""
         key = (name, near)
         found = self._canonical.get(key)
         if found is None:
-            found = self._canonical[key] = self._follow(name, near, STEPS)
+            found = self._canonical[key] = self._follow(name, near, MAX_REEXPORTS)
         return found
 
     def defined_as(self, name: str, near: str = "") -> str:
         """Where a name is bound to a value: through imports of the project, not through aliases."""
-        return self._follow(name, near, STEPS, aliases=False)
+        return self._follow(name, near, MAX_REEXPORTS, aliases=False)
 
     def _follow(self, name: str, near: str, steps: int, *, aliases: bool = True) -> str:
         if not steps:
@@ -174,7 +174,7 @@ class Facts:
         if len(targets) == 1:
             return self._follow(targets[0] + rest, module.path, steps - 1, aliases=aliases)
         if targets:
-            # An import with a fallback: what comes from elsewhere goes before what is made here.
+            # An import with a fallback: prefer the imported name to the local definition.
             foreign = [each for each in targets if self._locate(each, module.path) is None]
             if len(foreign) >= 1:
                 return foreign[0] + rest
@@ -192,7 +192,7 @@ class Facts:
         return module is not None and inner in module.names
 
     def _locate(self, name: str, near: str) -> tuple[ModuleFacts, str, str] | None:
-        """The module of a full name, the name in it, and the attributes behind that."""
+        """Split a full name into its module, the name in that module, and further attributes."""
         parts = name.split(".")
         for length in range(len(parts) - 1, 0, -1):
             module = self.module(".".join(parts[:length]), near)
@@ -201,11 +201,11 @@ class Facts:
                 return module, parts[length], rest
         return None
 
-    # ------------------------------------------------------------------------- what it is
+    # -- classifying names --------------------------------------------------------------------
 
     def is_app(self, name: str, near: str = "") -> bool:
         """Whether a name is a Celery app."""
-        return self._is_app(self.canonical(name, near), near, STEPS)
+        return self._is_app(self.canonical(name, near), near, MAX_REEXPORTS)
 
     def _is_app(self, name: str, near: str, steps: int) -> bool:
         if name in APP_OBJECTS:
@@ -217,7 +217,7 @@ class Facts:
         callables = module.results.get(inner, ())
         return any(self.makes_app(each, module.path, steps - 1) for each in callables)
 
-    def makes_app(self, name: str, near: str = "", steps: int = STEPS) -> bool:
+    def makes_app(self, name: str, near: str = "", steps: int = MAX_REEXPORTS) -> bool:
         """Whether calling a name gives a Celery app: the class, a subclass, a factory."""
         name = self.canonical(name, near)
         if name in APP_CLASSES:
@@ -240,7 +240,7 @@ class Facts:
     def is_task(self, name: str, near: str = "") -> bool:
         """Whether a name is a task: a decorated function, or an instance that an app registers.
 
-        One of the engine counts too: a second run sees what the first has converted.
+        Native ones count too, so that a second run recognizes converted code.
         """
         name = self.canonical(name, near)
         found = self._locate(name, near)
@@ -249,7 +249,8 @@ class Facts:
         module, inner, _ = found
         decorators = module.decorated.get(inner, ())
         if any(
-            self.is_task_decorator(each, module.path) or self._is_of_engine(each, module.path)
+            self.is_task_decorator(each, module.path)
+            or self._is_native_decorator(each, module.path)
             for each in decorators
         ):
             return True
@@ -258,8 +259,8 @@ class Facts:
             for each in module.results.get(inner, ())
         )
 
-    def _is_of_engine(self, name: str, near: str) -> bool:
-        """Whether decorating with a name makes a task of the engine: ``task``, ``app.task``."""
+    def _is_native_decorator(self, name: str, near: str) -> bool:
+        """Whether a name is a native task decorator: ``task`` or ``app.task``."""
         name = self.canonical(name, near)
         owner, _, last = name.rpartition(".")
         if last != "task":
@@ -280,8 +281,8 @@ class Facts:
         owner, _, last = name.rpartition(".")
         return name in TASK_CLASSES or (last == "Task" and bool(owner) and self.is_app(owner, near))
 
-    def members(self, name: str, near: str = "", steps: int = STEPS) -> frozenset[str]:
-        """What a class of the project defines, with the classes that it derives from."""
+    def members(self, name: str, near: str = "", steps: int = MAX_REEXPORTS) -> frozenset[str]:
+        """The members of a project class, including inherited ones."""
         found = self._locate(self.canonical(name, near), near)
         if found is None or found[2] or not steps:
             return frozenset()
@@ -295,24 +296,28 @@ class Facts:
         return self._descends(name, near, lambda each, _: each in wanted)
 
     def _descends(
-        self, name: str, near: str, is_it: Callable[[str, str], bool], steps: int = STEPS
+        self,
+        name: str,
+        near: str,
+        predicate: Callable[[str, str], bool],
+        steps: int = MAX_REEXPORTS,
     ) -> bool:
-        """Whether it is so of a name, or of a class that it derives from."""
+        """Whether the predicate holds for a name or any of its base classes."""
         name = self.canonical(name, near)
-        if is_it(name, near):
+        if predicate(name, near):
             return True
         found = self._locate(name, near)
         if found is None or found[2] or not steps:
             return False
         module, inner, _ = found
         bases = module.classes.get(inner, ())
-        return any(self._descends(each, module.path, is_it, steps - 1) for each in bases)
+        return any(self._descends(each, module.path, predicate, steps - 1) for each in bases)
 
     def app_path(self, spec: str) -> str | None:
         """``module:name`` of the app that ``celery -A`` takes for a text; None if it is not seen.
 
-        As Celery looks for it: the name that is given, then ``app`` and ``celery`` in the module,
-        then the same in its module ``celery``, then any other name.
+        The search order is Celery's: the name that is given, then ``app`` and ``celery`` in the
+        module, then the same in its module ``celery``, then any other name.
         """
         name, _, attribute = spec.partition(":")
         if attribute:
@@ -339,7 +344,7 @@ class Facts:
     def only_app(self) -> str | None:
         """Full name of the one app that the project makes, outside of its tests and templates.
 
-        One of the engine counts too: a second run sees what the first has converted.
+        Native ones count too, so that a second run recognizes converted code.
         """
         found = [
             f"{module.module}.{name}"
@@ -392,8 +397,8 @@ class Facts:
 
     @cached_property
     def app_stands_alone(self) -> bool:
-        """Whether the module of the one app imports nothing of the project when it is imported:
-        then any module may import it, without a circle."""
+        """Whether the only app's module imports nothing from the project at import time, so that
+        any module can import it without a cycle."""
         if self.only_app is None:
             return False
         module = self.module(self.only_app.rpartition(".")[0])
@@ -405,7 +410,7 @@ class Facts:
             return roots <= FOREIGN
         return module.module.removeprefix("src.").partition(".")[0] not in roots
 
-    # ---------------------------------------------------------------------- configuration
+    # -- configuration ------------------------------------------------------------------------
 
     @cached_property
     def configuration(self) -> tuple[ConfigSource, ...]:
@@ -421,7 +426,7 @@ class Facts:
 
     @cached_property
     def django_settings(self) -> frozenset[str]:
-        """Paths of the modules that are Django's settings, the ones they are made of included."""
+        """The paths of Django's settings modules, including the modules that they import from."""
         named = [
             found.path
             for module in self.modules.values()

@@ -23,7 +23,7 @@ TRACKS_STARTED = re.compile(r"(?im)^[^#\n]*(?:task|celery)_track_started\W*[=:](
 
 
 def gather(file: PythonFile) -> ModuleFacts:
-    """What a file says of itself: names are followed through its own imports only."""
+    """Gather a file's facts. Names are resolved through its own imports only."""
     return _Gatherer(file).facts()
 
 
@@ -144,7 +144,8 @@ class _Gatherer:
                 self.aliases[name] = (*self.aliases.get(name, ()), *full)
 
     def _returned(self, function: cst.FunctionDef) -> tuple[str, ...]:
-        """Whose results a function returns: by its annotation, or by what its returns name."""
+        """The callables whose results a function returns, by its annotation or its return
+        statements."""
         found: list[str] = []
         if function.returns is not None:
             found += self._full(function.returns.annotation)
@@ -159,7 +160,7 @@ class _Gatherer:
         return tuple(found)
 
     def _configured(self) -> Iterable[str]:
-        """Names that are apps by what is asked of them, whatever made them."""
+        """Find names that must be apps, judging by the attributes used on them."""
         for call in self.file.nodes(cst.Call):
             method = call.func
             if (
@@ -170,7 +171,7 @@ class _Gatherer:
             ):
                 yield method.value.value
 
-    # ---------------------------------------------------------------------- configuration
+    # -- configuration ------------------------------------------------------------------------
 
     def _configuration(self) -> Iterable[ConfigSource]:
         for call in self.file.nodes(cst.Call):

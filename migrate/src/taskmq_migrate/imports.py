@@ -26,7 +26,7 @@ DIRECTIVES = (
     "# ruff:",
     "# type:",
 )
-"""Comments that speak to a tool, about the line that they stand on."""
+"""Comments that are directives to a tool about their line."""
 
 
 def change_imports(
@@ -35,9 +35,9 @@ def change_imports(
     released: Iterable[Span],
     accept: Callable[[tuple[Edit, ...]], bool],
 ) -> None:
-    """Take out what has no other use, and put in what is missing.
+    """Remove unused imports and add missing ones.
 
-    ``accept`` takes a group of edits whole, or refuses it because it contradicts others.
+    ``accept`` applies a group of edits atomically, or refuses it if it conflicts with others.
     """
     missing = sorted({each for each in wanted if not _is_there(file, each)})
     gone = _unused(file, set(released))
@@ -79,7 +79,7 @@ def without_aliases(
 
 
 def _statements(missing: Iterable[NewImport]) -> list[str]:
-    """Import statements, those of one module joined."""
+    """Build import statements, merging those of the same module."""
     lines: list[str] = []
     last = ""
     for each in missing:
@@ -145,7 +145,7 @@ def _references(file: PythonFile, assignment: Assignment) -> set[Span]:
 
 
 def _annotations(file: PythonFile) -> str:
-    """The strings in annotations: names in them refer to something too."""
+    """String annotations, whose names also count as references."""
     return " ".join(
         each.value
         for each in file.nodes(cst.SimpleString)
@@ -174,7 +174,7 @@ def _is_top(file: PythonFile, statement: cst.CSTNode) -> bool:
 def _without(
     file: PythonFile, names: Sequence[cst.ImportAlias], gone: list[cst.ImportAlias]
 ) -> tuple[Edit, ...]:
-    """Takes some names out of an import: each with the comma and space behind it, or before."""
+    """Remove names from an import, each with its following or preceding comma and space."""
     edits = []
     kept = [each for each in names if each not in gone]
     last = kept[-1]

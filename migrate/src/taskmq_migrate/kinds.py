@@ -40,7 +40,7 @@ BY_NAME = {
 
 
 def kind_of(path: str, first_line: bytes = b"") -> Kind | None:
-    """The kind of a file, or None if no rule could be about it."""
+    """The kind of a file, or None if no rule could apply to it."""
     pure = PurePosixPath(path)
     name = pure.name
     if name in BY_NAME:

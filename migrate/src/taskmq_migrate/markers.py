@@ -34,7 +34,7 @@ def marker_edit(file: Document, offset: int, rule: str, message: str) -> Edit:
     line = file.text[start:]
     indent = line[: len(line) - len(line.lstrip(" \t\f"))].replace("\f", "")
     if file.kind is Kind.MAKEFILE:
-        indent = ""  # a comment behind a tab would go to the shell
+        indent = ""  # in a Makefile, a comment after a tab would be passed to the shell
     text = f"{indent}# TODO(taskmq-migrate {rule}): {message}{file.newline}"
     return file.insert(start, text)
 

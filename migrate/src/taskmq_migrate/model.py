@@ -22,7 +22,7 @@ __all__ = [
 
 
 class Target(str, enum.Enum):
-    """Where a repository is moved to."""
+    """The API that a repository is converted to."""
 
     SHIM = "shim"
     NATIVE = "native"
@@ -67,7 +67,7 @@ class Kind(str, enum.Enum):
 
 
 class Action(str, enum.Enum):
-    """What a rule wants done at a site."""
+    """The action that a rule requests at a site."""
 
     CONVERT = "convert"
     MARK = "mark"
@@ -75,7 +75,7 @@ class Action(str, enum.Enum):
 
 
 class Status(str, enum.Enum):
-    """What became of a site. ``unsafe``: it could be converted, with ``--unsafe``."""
+    """The outcome of a site. ``unsafe`` means that ``--unsafe`` would convert it."""
 
     CONVERTED = "converted"
     MARKED = "marked"
@@ -95,7 +95,7 @@ class Span:
 class Edit:
     """Replaces ``start`` to ``end`` by parts: new text, or spans of the old text to keep.
 
-    What is kept is rendered with the edits that others make inside it, so edits nest.
+    Other edits inside a kept span still apply, so edits nest.
     """
 
     start: int
@@ -123,7 +123,7 @@ class NewImport:
 
 @dataclass(frozen=True)
 class Site:
-    """One place that a rule has something to say about.
+    """One place that a rule matches.
 
     All edits of a site are made, or none. `released` are the references to imported names that the
     edits take away: an import that has no other reference goes too.
@@ -135,8 +135,8 @@ class Site:
     edits: tuple[Edit, ...] = ()
     imports: tuple[NewImport, ...] = ()
     released: tuple[Span, ...] = ()
-    safety: Safety | None = None  # where a site is less safe than its rule
-    stage: Stage | None = None  # where it differs from its rule's
+    safety: Safety | None = None  # set if the site is less safe than its rule
+    stage: Stage | None = None  # set if it differs from the rule's stage
     task: str = ""  # the full name of the task that a site of `Stage.CALL` calls
 
     def marked(self, why: str) -> Site:

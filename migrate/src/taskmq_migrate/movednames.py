@@ -15,7 +15,7 @@ MODULES = {
     "celery.utils.timeutils": "celery.utils.time",
     "celery.worker.job": "celery.worker.request",
 }
-"""Whole modules: every name in them is in the other."""
+"""Modules whose names have all moved to another module."""
 
 _CONTROL = (
     "add_consumer",
@@ -108,7 +108,7 @@ GONE = {
     "kombu.utils.kwdict": "was for Python 2: use dict",
     "vine.five": "was for Python 2: use the standard library",
 }
-"""What has no successor to be put in its place, and what to do instead."""
+"""Names without a drop-in replacement, and what to do instead."""
 
 
 def moved_to(old: str) -> str | None:
@@ -120,7 +120,8 @@ def moved_to(old: str) -> str | None:
 
 
 def gone(old: str) -> str:
-    """Why a full name, or something in it, is nowhere any more; empty if it is not gone."""
+    """The advice for a full name that was removed, or is inside a removed module; otherwise
+    empty."""
     if moved_to(old) is not None:
         return ""
     for name, why in GONE.items():

@@ -73,7 +73,7 @@ class Names:
         return self._scopes.get(node)
 
     def assignments(self, name: cst.Name) -> list[Assignment]:
-        """What binds a name, where it is used."""
+        """The assignments that bind a name at the place where it is used."""
         scope = self.scope(name)
         return scope[name.value] if scope is not None else []
 
@@ -86,7 +86,7 @@ class Names:
         return self._named(node, self._canonical)
 
     def _named(self, node: cst.CSTNode, known: Known) -> frozenset[str]:
-        """Answers are kept: a text means the same everywhere in a scope."""
+        """Cached, because the same text resolves the same way throughout a scope."""
         root = root_name(node)
         if root is None:
             return frozenset()
@@ -137,7 +137,8 @@ class Names:
         return ".".join([*base, named] if named else base)
 
     def are_alternatives(self, name: cst.Name) -> bool:
-        """Whether all that binds a name is one conditional import, ``None`` before it aside."""
+        """Whether a name is bound only by one conditional import, apart from an earlier
+        ``None``."""
         around: list[set[int]] = []
         for each in self.assignments(name):
             if each.node is None:
@@ -164,5 +165,5 @@ class Names:
 
 
 def one_of(names: Iterable[str], wanted: Iterable[str]) -> bool:
-    """Whether two sets of names meet."""
+    """Whether two sets of names intersect."""
     return not frozenset(wanted).isdisjoint(names)

@@ -1,6 +1,6 @@
-"""Settings that the shim takes without a meaning, and why.
+"""Settings that the shim accepts but ignores, and why.
 
-A test compares them with what the shim itself says.
+A test compares them with the shim's own list.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ PREFETCH = frozenset(
         "worker_prefetch_multiplier",
     }
 )
-"""Those about taking jobs in advance, of which there is more to say."""
+"""The prefetch settings, which have a rule of their own."""
 
 REASONS = {
     "azureblockblob_retry_increment_base": AZURE,

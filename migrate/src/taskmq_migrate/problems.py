@@ -4,7 +4,7 @@ __all__ = ["Refused", "Unclear", "Unreadable"]
 
 
 class Unreadable(Exception):
-    """A file that cannot be read as what it is. It is reported and left alone."""
+    """A file that cannot be decoded or parsed. It is reported and left alone."""
 
 
 class Refused(Exception):
@@ -12,4 +12,4 @@ class Refused(Exception):
 
 
 class Unclear(Exception):
-    """Why a rule leaves a place as it is, in words for a marker."""
+    """A rule cannot convert a site. The message becomes the text of its marker."""

@@ -22,7 +22,7 @@ __all__ = ["Change", "Result", "Run", "run"]
 
 @dataclass(frozen=True)
 class Run:
-    """What is asked for. ``root`` is what paths are relative to."""
+    """The options of a run. Paths are relative to ``root``."""
 
     root: Path
     paths: tuple[Path, ...]
@@ -53,7 +53,7 @@ class Change:
 
 @dataclass
 class Result:
-    """What became of a run: files and sites add up."""
+    """The outcome of a run, by file and by site."""
 
     seen: int = 0
     outcomes: list[Outcome] = field(default_factory=list)
@@ -80,7 +80,7 @@ class _Files:
     relevant: list[tuple[str, Kind]] = field(default_factory=list)
     other: list[str] = field(default_factory=list)
     brokers: list[ModuleFacts] = field(default_factory=list)
-    """What the files that are not Python show of the broker."""
+    """The brokers that the non-Python files mention."""
 
 
 def run(plan: Run, progress: Progress = silent) -> Result:

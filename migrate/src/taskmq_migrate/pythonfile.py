@@ -1,4 +1,4 @@
-"""A Python file: its syntax tree, the places of its nodes, and what its names stand for."""
+"""A Python file: its syntax tree, the positions of its nodes, and name resolution."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ SUBMITS = frozenset({"apply_async", "delay", "submit"})
 
 
 class _Places(metadata.ByteSpanPositionProvider):
-    """Where each node is, of the one walk that gives the text back as well.
+    """Records each node's position during the walk that regenerates the text.
 
-    Asked for through LibCST's wrapper, the same takes three walks.
+    LibCST's metadata wrapper needs three walks for the same result.
     """
 
     def walk(self, module: cst.Module) -> str:
@@ -59,7 +59,7 @@ class _Syntax:
         except cst.ParserSyntaxError as error:
             lines = text.splitlines()
             shown = lines[error.raw_line - 1].strip()[:60] if error.raw_line <= len(lines) else ""
-            raise Unreadable(f"line {error.raw_line} is no Python: {shown}") from None
+            raise Unreadable(f"line {error.raw_line} is not valid Python: {shown}") from None
         except RecursionError:
             raise Unreadable("is nested too deeply to be parsed") from None
 
@@ -79,11 +79,11 @@ _KEPT: dict[str, _Syntax] = {}
 
 
 class PythonFile(Document):
-    """A Python module. Parsing is done at once, and raises `Unreadable`; the rest when asked."""
+    """A Python module. It is parsed at once, which raises `Unreadable`; everything else is lazy."""
 
     def __init__(self, path: str, text: str, facts: Facts) -> None:
         super().__init__(path, Kind.PYTHON, text, facts)
-        # The parser loses form feeds at the start of a line: it reads the text without them.
+        # The parser drops form feeds at the start of a line, so it gets the text without them.
         self._dropped = [each.span() for each in FORM_FEEDS.finditer(text)]
         parsed = FORM_FEEDS.sub("", text) if self._dropped else text
         self._parsed = parsed
@@ -95,14 +95,14 @@ class PythonFile(Document):
         if sum(map(len, _KEPT)) + len(self._parsed) <= KEPT_CHARACTERS:
             _KEPT[self._parsed] = self._syntax
 
-    # ------------------------------------------------------------------------------- tree
+    # -- tree ---------------------------------------------------------------------------------
 
     @cached_property
     def _tree(self) -> Tree:
         return self._syntax.tree
 
     def nodes(self, kind: type[N]) -> list[N]:
-        """All nodes of a type, in the order of the source. Whitespace is none."""
+        """All nodes of a type, in source order. Whitespace nodes are excluded."""
         return self._tree.by_type.get(kind, [])  # type: ignore[return-value]  # filed by their type
 
     @property
@@ -126,7 +126,7 @@ class PythonFile(Document):
                 return each
         return None
 
-    # ----------------------------------------------------------------------------- places
+    # -- positions ----------------------------------------------------------------------------
 
     @cached_property
     def _places(self) -> Mapping[cst.CSTNode, Any]:
@@ -221,7 +221,7 @@ class PythonFile(Document):
             stack.extend(node.children)
         return sorted(found)
 
-    # ------------------------------------------------------------------------------ names
+    # -- names --------------------------------------------------------------------------------
 
     @cached_property
     def resolver(self) -> Names:
@@ -296,7 +296,7 @@ class PythonFile(Document):
         )
 
     def is_submission(self, node: cst.CSTNode | None) -> bool:
-        """Whether an expression is a call that makes a job of a task, of Celery or the engine."""
+        """Whether an expression is a call that submits a Celery or native task."""
         return (
             isinstance(node, cst.Call)
             and isinstance(node.func, cst.Attribute)
@@ -340,7 +340,7 @@ class PythonFile(Document):
             return None, holder.annotation.annotation if holder.annotation is not None else None
         return None, None
 
-    # What has to be imported.
+    # -- imports ------------------------------------------------------------------------------
 
     def import_as(self, full: str, at: cst.CSTNode) -> tuple[str, tuple[NewImport, ...]]:
         """How to write a full name at a place, and what has to be imported for that.
@@ -382,14 +382,14 @@ class PythonFile(Document):
                             yield dotted(bound) + full[len(text) :]
 
     def _means(self, scope: Scope, name: str) -> bool:
-        """Whether a name is the one of the module's top level, bound by imports alone."""
+        """Whether a name refers to a module-level binding that only imports make."""
         found = scope[name]
         return bool(found) and all(
             each.scope.kind == "global" and isinstance(each.node, cst.Import | cst.ImportFrom)
             for each in found
         )
 
-    # ------------------------------------------------------------------------------ sites
+    # -- sites --------------------------------------------------------------------------------
 
     def _where(self, where: Where) -> Span:
         return where if isinstance(where, Span) else self.span(where)

@@ -36,13 +36,13 @@ class Rule(ABC, Generic[D]):
     words: tuple[str, ...]
     """A file is looked at only if it holds one of these texts (case matters)."""
     strict_words: bool = False
-    """Whether it has nothing to do in a file without its words, whatever other files hold."""
+    """Whether it can skip every file that lacks its words, regardless of other files."""
     page: Page
     doctor: bool = False
     """Whether `taskmq-migrate doctor` runs it instead of check, diff and apply."""
 
     is_fallback: bool = False
-    """Whether its markers are left out where another rule has something to say of the statement."""
+    """Whether its markers are omitted where another rule matches the same statement."""
     native_stage: Stage = Stage.APP
     """When it may run, if it is only for the native target."""
 

@@ -25,15 +25,15 @@ __all__ = ["Progress", "Spread", "gather_facts", "process_pool", "read", "silent
 T = TypeVar("T")
 R = TypeVar("R")
 CHUNK = 50
-FEW = 24
-"""Files that are done sooner in one process than a second one starts."""
+SINGLE_PROCESS_LIMIT = 24
+"""Up to this many files, one process finishes before a second one would have started."""
 
 
 Progress = Callable[[str, int, int], None]
 
 
 def silent(what: str, done: int, total: int) -> None:
-    """Progress that nobody watches."""
+    """A progress callback that does nothing."""
 
 
 class Spread(Protocol):
@@ -46,7 +46,7 @@ class Spread(Protocol):
 @contextmanager
 def process_pool(jobs: int, files: int) -> Iterator[Spread]:
     """A `Spread` in this process, or over ``jobs`` others."""
-    if jobs <= 1 or files <= FEW:
+    if jobs <= 1 or files <= SINGLE_PROCESS_LIMIT:
         yield lambda work, items: map(work, items)
         return
     context = multiprocessing.get_context("spawn")
@@ -82,8 +82,8 @@ def gather_facts(
 ) -> tuple[Facts, list[str]]:
     """The facts, and the files that were found relevant because of them.
 
-    A file that never says Celery may use an app of another file's: it is looked at if it imports
-    from a module that holds one.
+    A file that never mentions Celery may still use another file's app, so it is read if it imports
+    from a module that has one.
     """
     modules: list[ModuleFacts] = []
     wave, more = python, list[str]()
@@ -120,8 +120,11 @@ def _stem(module: ModuleFacts) -> str:
 
 
 def _may_use(stems: frozenset[str], names: frozenset[str], text: bytes) -> bool:
-    """Whether a file imports from a module that offers something, and says a name of those."""
-    return bool(stems and names and _importing(stems).search(text) and _saying(names).search(text))
+    """Whether a file imports from a module with an app or tasks, and mentions one of their
+    names."""
+    return bool(
+        stems and names and _importing(stems).search(text) and _mentioning(names).search(text)
+    )
 
 
 @lru_cache(maxsize=4)
@@ -134,7 +137,7 @@ def _importing(stems: frozenset[str]) -> re.Pattern[bytes]:
 
 
 @lru_cache(maxsize=4)
-def _saying(names: frozenset[str]) -> re.Pattern[bytes]:
+def _mentioning(names: frozenset[str]) -> re.Pattern[bytes]:
     return re.compile(rb"\b(?:%s)\b" % b"|".join(each.encode() for each in sorted(names)))
 
 
@@ -160,7 +163,7 @@ def _gather(root: Path, name: str) -> ModuleFacts | None:
 
 
 def _depth(root: Path, name: str) -> int:
-    """How many parts the name of a module has at least, by the packages around it."""
+    """The minimum number of parts in a module's name, from its enclosing packages."""
     path = PurePosixPath(name)
     depth = 0 if path.name == "__init__.py" else 1
     folder = path.parent

@@ -1,7 +1,7 @@
 """Scopes of a Python module, and what binds each name in them.
 
-One walk over the syntax tree also says what kinds of nodes there are and what is around each:
-LibCST's own providers give the same in several walks, and take ten times as long.
+The same walk indexes the nodes by type and records their parents. LibCST's own providers need
+several walks for this, and take ten times as long.
 """
 
 from __future__ import annotations
@@ -101,7 +101,7 @@ class Scope:
         return bool(self[name])
 
     def __getitem__(self, name: str) -> list[Assignment]:
-        """What binds a name that is used in this scope; builtins last."""
+        """The assignments that bind a name used in this scope; builtins last."""
         scope: Scope | None = self.elsewhere.get(name, self)
         first = True
         while scope is not None:
@@ -131,7 +131,8 @@ KNOWN: dict[type, bool] = {}
 
 
 def _is_node(kind: type) -> bool:
-    """Whether a type is one of nodes. Asking each value itself is slow: nodes are abstract."""
+    """Whether a type is a node type. ``isinstance`` on each value is slow, because nodes are
+    abstract classes."""
     found = KNOWN.get(kind)
     if found is None:
         found = KNOWN[kind] = issubclass(kind, cst.CSTNode)
@@ -248,7 +249,7 @@ class Tree:
             if isinstance(child, cst.Param):
                 inner.bind(child.name.value, child)
                 self._binding.add(child.name)
-            # Defaults and annotations belong to the scope around.
+            # Defaults and annotations belong to the enclosing scope.
             self._visit(child, scope)
             if isinstance(child, cst.Param):
                 self.scopes[child.name] = inner
@@ -273,7 +274,8 @@ class Tree:
                 self._visit(child, inner)
 
     def _loop(self, node: cst.CompFor, scope: Scope, around: Scope) -> None:
-        """One ``for`` of a comprehension: what it goes through belongs to what is around it."""
+        """Visit one ``for`` of a comprehension. The first iterable belongs to the enclosing
+        scope."""
         self.by_type.setdefault(type(node), []).append(node)
         self.scopes[node] = scope
         self._target(node.target, scope)

@@ -86,7 +86,7 @@ def _is_candidate(name: str) -> bool:
 
 
 def owner_of(file: PythonFile, node: cst.CSTNode, name: str) -> str | None:
-    """Whose setting a node of `named_values` is; ``None`` for nobody's."""
+    """The owner of the setting in a node of `named_values`; ``None`` if it has none."""
     if isinstance(node, cst.Name):
         scope = file.resolver.scope(node)
         return scope.name if scope is not None and scope.kind in ("global", "class") else None

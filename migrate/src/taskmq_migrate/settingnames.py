@@ -219,7 +219,7 @@ OLD_TO_NEW: dict[str, str] = {
     "S3_REGION": "s3_region",
     "S3_SECRET_ACCESS_KEY": "s3_secret_access_key",
 }
-"""Every setting that Celery 3 had another name for, and its present name."""
+"""The current name of every setting that had another name in Celery 3."""
 
 NEW_NAMES = frozenset(OLD_TO_NEW.values())
 
@@ -228,7 +228,7 @@ GONE = {
     "CELERYD_AUTORELOADER": "Celery 4 removed reloading",
     "CELERYD_AUTORELOAD": "Celery 4 removed reloading",
     "CELERYD_BOOT_STEPS": "add bootsteps to app.steps",
-    "CELERYD_FORCE_EXECV": "went with Celery 4",
+    "CELERYD_FORCE_EXECV": "was removed in Celery 4",
     "CELERYD_LOG_FILE": "pass --logfile",
     "CELERYD_LOG_LEVEL": "pass --loglevel",
     "CELERYMON_LOG_FORMAT": "Celery 3.1 removed celerymon",
@@ -236,10 +236,10 @@ GONE = {
     "CELERY_AMQP_TASK_RESULT_CONNECTION_MAX": "the amqp result backend is gone",
     "CELERY_BACKEND": "is result_backend",
     "CELERY_CHORD_PROPAGATES": "chords always propagate",
-    "CELERY_DB_REUSE_MAX": "went with Celery 3",
+    "CELERY_DB_REUSE_MAX": "was removed in Celery 3",
     "CELERY_ENABLE_REMOTE_CONTROL": "is worker_enable_remote_control",
     "CELERY_SEND_TASK_ERROR_EMAILS": "Celery 4 removed error mail: use the task_failure signal",
     "CELERY_TASK_ERROR_WHITELIST": "Celery 4 removed error mail: use the task_failure signal",
     "CELERY_TASK_ERROR_EMAILS": "Celery 4 removed error mail: use the task_failure signal",
 }
-"""Settings that have had no effect for long, and what to do instead."""
+"""Obsolete settings, and what to do instead."""

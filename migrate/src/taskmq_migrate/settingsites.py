@@ -27,7 +27,7 @@ def _styles(facts: Facts) -> dict[str, Style]:
 def settings_in(
     file: PythonFile,
 ) -> Iterator[tuple[cst.CSTNode, str, cst.BaseExpression]]:
-    """What names each setting, its present name, and its value."""
+    """Each setting in a file: the node that names it, its current name and its value."""
     for assign in file.nodes(cst.Assign):
         for each in assign.targets:
             target = each.target

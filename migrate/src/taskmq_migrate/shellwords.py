@@ -1,4 +1,4 @@
-"""Where a command runs the program ``celery``, and which command of it."""
+"""Find the ``celery`` program and its subcommand in a shell command."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ GLOBAL_WITH_VALUE = frozenset(
 
 
 def celery_at(command: Command) -> int | None:
-    """The word that is the program; what follows it has to be a command or an option."""
+    """The index of the ``celery`` word. It must be followed by a subcommand or an option."""
     for number, word in enumerate(command.words):
         if PROGRAM.fullmatch(word.value) and subcommand_at(command, number) is not None:
             return number
@@ -47,7 +47,7 @@ def celery_at(command: Command) -> int | None:
 
 
 def subcommand_at(command: Command, celery: int) -> int | None:
-    """The word that is the command of ``celery``, options before it passed over."""
+    """The index of the subcommand, skipping the options before it."""
     position = celery + 1
     while position < len(command.words):
         value = command.words[position].value

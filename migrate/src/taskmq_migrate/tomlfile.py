@@ -32,13 +32,13 @@ class TomlFile(Document):
         try:
             data = tomlkit.parse(self.text)
         except TOMLKitError as error:
-            raise Unreadable(f"is no TOML: {error}") from None
+            raise Unreadable(f"is not valid TOML: {error}") from None
         if tomlkit.dumps(data) != self.text:
             raise Unreadable("the parser cannot reproduce it exactly")
         return data
 
     def changed(self, change: Callable[[tomlkit.TOMLDocument], None]) -> tuple[Edit, ...]:
-        """The edits that a change of the parsed document comes to; untouched lines stay."""
+        """The edits that result from changing the parsed document; other lines are unchanged."""
         data = self._parse()
         change(data)
         return _line_edits(self.text, tomlkit.dumps(data))

@@ -1,4 +1,4 @@
-"""Changes go to disk: each file whole or not at all, and back again without git."""
+"""Write changed files atomically, and undo the changes in projects without git."""
 
 from __future__ import annotations
 
@@ -67,10 +67,10 @@ def refuse_dirty(root: Path) -> None:
 
 
 def write(root: Path, changes: Sequence[Change]) -> list[tuple[str, str]]:
-    """Write all changes; the ones that could not be written come back with the reason.
+    """Write all changes, and return those that failed, with the reason.
 
-    A file that has changed since it was read is not touched. Outside git, what was there goes to a
-    journal in ``.taskmq-migrate`` first, for `undo`.
+    A file that has changed since it was read is not touched. Outside git, the old content is saved
+    to a journal in ``.taskmq-migrate`` first, for `undo`.
     """
     UndoRecord(root).save(changes)
     return write_unrecorded(root, changes)
@@ -134,7 +134,8 @@ def _digest(raw: bytes) -> str:
 
 
 def undo(root: Path) -> list[str]:
-    """Take back the last `write`: the paths restored. Raises `Refused`, and then restores none."""
+    """Undo the last `write`, and return the restored paths. Raises `Refused`, and then restores
+    none."""
     journals = sorted((root / JOURNAL).glob("undo-*.json"))
     if not journals:
         if is_git_tree(root.resolve()):

@@ -1,4 +1,4 @@
-"""A YAML file: read with ruamel.yaml, which says where each value stands; edited in place."""
+"""A YAML file: read with ruamel.yaml, which records positions, and edited in place."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ __all__ = ["Scalar", "YamlFile"]
 
 
 class Scalar:
-    """A scalar value: the keys and indexes that lead to it, its text, and where it stands."""
+    """A scalar value: the keys and indexes that lead to it, its text and its position."""
 
     __slots__ = ("path", "span", "style", "value")
 
@@ -38,7 +38,7 @@ class YamlFile(Document):
 
     @cached_property
     def is_template(self) -> bool:
-        """Whether it is a template that becomes YAML, as Helm has them."""
+        """Whether it is a YAML template, such as Helm's."""
         if "{{" not in self.text:
             return False
         try:
@@ -53,7 +53,9 @@ class YamlFile(Document):
         except YAMLError as error:
             mark: Any = getattr(error, "problem_mark", None)
             line = f"line {mark.line + 1}" if mark is not None else "it"
-            raise Unreadable(f"{line} is no YAML: {getattr(error, 'problem', error)}") from None
+            raise Unreadable(
+                f"{line} is not valid YAML: {getattr(error, 'problem', error)}"
+            ) from None
 
     def scalars(self) -> Iterator[Scalar]:
         """Every scalar value, keys excluded, in the order of the file."""

@@ -31,7 +31,7 @@ from taskmq_migrate.verification.stepwise import Stepwise
 from taskmq_migrate.writing import refuse_dirty, write
 from taskmq_migrate.writing import undo as undo_last
 
-from .options import Asked, common
+from .options import RunOptions, common
 from .progress import watched
 from .rules import explain, rules
 from .stdin import from_stdin
@@ -71,9 +71,9 @@ cli.add_command(explain)
 cli.add_command(verify)
 
 
-def _asked(options: dict[str, Any], **more: Any) -> Asked:
+def _asked(options: dict[str, Any], **more: Any) -> RunOptions:
     names = ("paths", "to", "only", "skip", "exclude", "unsafe", "strict", "jobs", "source")
-    return Asked(**{name: options[name] for name in names}, **more)
+    return RunOptions(**{name: options[name] for name in names}, **more)
 
 
 def _report(
@@ -209,7 +209,7 @@ def _apply_at_once(plan: Conversion) -> Result:
 @click.option("--to", type=click.Choice(["native"]), default="native", hidden=True)
 def show_plan(as_json: bool, **options: Any) -> Exit:
     """Show the progress to the native API, the order of the files, and what blocks them."""
-    asked, _ = Asked(paths=(), only=(), skip=(), strict=None, **options).plan()
+    asked, _ = RunOptions(paths=(), only=(), skip=(), strict=None, **options).plan()
     result = _run(asked)
     if as_json:
         click.echo(plan_as_json(result.plan))

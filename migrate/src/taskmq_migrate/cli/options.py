@@ -1,4 +1,4 @@
-"""The options that check, diff, apply and doctor share, and the run they ask for."""
+"""The options that check, diff, apply and doctor share, and the run that they describe."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ from taskmq_migrate.model import Target
 from taskmq_migrate.problems import Refused
 from taskmq_migrate.registry import select
 
-__all__ = ["Asked", "common"]
+__all__ = ["RunOptions", "common"]
 
 F = TypeVar("F", bound=Callable[..., Any])
 TARGETS = [each.value for each in Target]
 
 
 @dataclass(frozen=True)
-class Asked:
+class RunOptions:
     """The options of one command, as the user gave them."""
 
     paths: tuple[str, ...]
@@ -40,7 +40,7 @@ class Asked:
     source: str | None = None
 
     def plan(self) -> tuple[Conversion, bool]:
-        """The run, and whether markers that remain are an error; raises `Refused`."""
+        """Return the run, and whether remaining markers are an error. Raises `Refused`."""
         root = Path.cwd()
         settings = load(root)
         to = self.to or settings.to

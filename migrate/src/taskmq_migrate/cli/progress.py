@@ -16,7 +16,7 @@ __all__ = ["watched"]
 
 @contextmanager
 def watched() -> Iterator[Watcher]:
-    """What a run tells its progress to."""
+    """Yield the callback that a run reports its progress to."""
     console = Console(stderr=True)
     if not console.is_terminal:
         yield silent
@@ -25,7 +25,7 @@ def watched() -> Iterator[Watcher]:
     with Progress(*columns, console=console, transient=True) as bar:
         task = bar.add_task("reading", total=None)
 
-        def tell(what: str, done: int, total: int) -> None:
-            bar.update(task, description=what, completed=done, total=total)
+        def report(label: str, done: int, total: int) -> None:
+            bar.update(task, description=label, completed=done, total=total)
 
-        yield tell
+        yield report

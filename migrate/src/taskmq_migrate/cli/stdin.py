@@ -18,7 +18,7 @@ __all__ = ["from_stdin"]
 
 
 def from_stdin(plan: Run, name: str) -> tuple[bytes, Outcome]:
-    """What was read, and what becomes of it. Nothing is known of other files."""
+    """Read a file from stdin and convert it, without facts about other files."""
     raw = sys.stdin.buffer.read()
     kind = kind_of(name, raw.partition(b"\n")[0])
     if kind is None:

@@ -1,4 +1,4 @@
-"""Collect what the statements around ``Celery(...)`` say about the app."""
+"""Collect an app's configuration from the statements around ``Celery(...)``."""
 
 from __future__ import annotations
 

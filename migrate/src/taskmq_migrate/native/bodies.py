@@ -61,20 +61,20 @@ def _options(file: PythonFile, call: cst.Call) -> dict[str, cst.BaseExpression]:
 
 
 def is_task_function(file: PythonFile, function: cst.FunctionDef) -> bool:
-    """Whether a function is a task, of Celery's or the engine's."""
+    """Whether a function is a Celery task or a native one."""
     decorators = [each.decorator for each in function.decorators]
     makers = [each.func if isinstance(each, cst.Call) else each for each in decorators]
     return any(file.is_task_decorator(each) or _is_native(file, function, each) for each in makers)
 
 
 def _is_native(file: PythonFile, function: cst.FunctionDef, decorator: cst.CSTNode) -> bool:
-    """Whether a function was a task of Celery's before its decorator was converted."""
+    """Whether a function was a Celery task before its decorator was converted."""
     is_native = file.is_(decorator, "taskmq.task") or is_engine_decorator(file, decorator)
     return is_native and file.is_task(function.name)
 
 
 def uses_of_self(file: PythonFile) -> Iterator[tuple[cst.FunctionDef, cst.Attribute]]:
-    """Every attribute that bound tasks, and methods of task classes, ask of themselves, such as
+    """Every attribute of ``self`` that bound tasks and task class methods use, such as
     ``self.retry``."""
     bound = {
         id(parameter): function
@@ -95,7 +95,7 @@ def uses_of_self(file: PythonFile) -> Iterator[tuple[cst.FunctionDef, cst.Attrib
 
 
 def tasks_that_ask_for_retry(file: PythonFile) -> set[cst.FunctionDef]:
-    """The bound tasks that call ``self.retry``, or what that was converted to."""
+    """The bound tasks that call ``self.retry`` or its converted form."""
     return {
         owner
         for owner, node in uses_of_self(file)

@@ -1,4 +1,4 @@
-"""Find the canvases of a file: signatures, what combines them, and what submits them."""
+"""Find the canvases of a file: signatures, their compositions and their submissions."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ def canvases_in(file: PythonFile) -> list[Canvas]:
 
 
 def _consumer(file: PythonFile, use: Use) -> tuple[cst.BaseExpression | None, bool]:
-    """What takes a use, and whether that is a part of a canvas itself."""
+    """The expression that consumes a use, and whether it is itself part of a canvas."""
     node, depth = use
     parent, taker = file.parent(node), call_with(file, node)
     if taker is not None and depth in (0, 1) and is_canvas(file, taker):

@@ -91,9 +91,9 @@ def entries_of(value: cst.BaseExpression) -> dict[str, Fields | None] | None:
 def changed_later(
     file: PythonFile, target: cst.BaseExpression, entries: dict[str, Fields | None]
 ) -> list[Edit] | None:
-    """Put what later statements of the same block assign to entries, or to fields of them, into
-    ``entries``; the edits that take those statements out. None if anything else is done with the
-    entries, or they are none of a plain variable."""
+    """Apply later assignments in the same block to ``entries``, and return the edits that remove
+    those statements. None if the entries are used in any other way, or are not in a plain
+    variable."""
     if not isinstance(target, cst.Name):
         return None
     edits = []

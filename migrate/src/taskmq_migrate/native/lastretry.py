@@ -23,20 +23,20 @@ BY_HAND = (
 
 @dataclass(frozen=True)
 class LastRetry:
-    """A handler for the retry that is one too many, and the ``try`` that it belongs to."""
+    """An ``except`` clause for exhausted retries, and the ``try`` that it belongs to."""
 
     around: cst.Try
     handler: cst.ExceptHandler
     kinds: tuple[cst.BaseExpression, ...]
-    """What it catches."""
+    """The exception classes that it catches."""
     named: cst.BaseExpression
-    """`MaxRetriesExceededError` among these."""
+    """The one among them that is `MaxRetriesExceededError`."""
 
     def edits(
         self, file: PythonFile, statement: cst.CSTNode, ctx: Parts, raised: Parts
     ) -> list[Edit]:
-        """``raised``, what asks for a retry, in the place of a statement; and what is done in place
-        of the last one. Raises `Unclear`."""
+        """The edits that replace a statement with ``raised``, the retry request, and handle the
+        last attempt. Raises `Unclear`."""
         if self.handler.name is not None or len(_retries(file, self.around)) != 1:
             raise Unclear(BY_HAND)
         if len(self.kinds) == 1:
@@ -46,7 +46,7 @@ class LastRetry:
     def _either(
         self, file: PythonFile, statement: cst.CSTNode, ctx: Parts, raised: Parts
     ) -> list[Edit]:
-        """A ``try`` of the retry alone becomes a condition."""
+        """A ``try`` that contains only the retry becomes an ``if``."""
         first = self.around.body.body[0]
         if (
             len(self.around.body.body) > 1
@@ -76,7 +76,8 @@ class LastRetry:
     def _again(
         self, file: PythonFile, statement: cst.CSTNode, ctx: Parts, raised: Parts
     ) -> list[Edit]:
-        """Where the handler is for an error as well that is at hand, that goes up to it."""
+        """If the clause also catches the error being handled, re-raise that error on the last
+        attempt."""
         others = tuple(each for each in self.kinds if each is not self.named)
         line, _, inner, tried = list(file.ancestors(statement))[:4]
         if (
@@ -125,7 +126,7 @@ def handled_last(file: PythonFile, call: cst.Call) -> LastRetry | None:
 
 
 def _retries(file: PythonFile, around: cst.Try) -> list[cst.Call]:
-    """The calls of ``retry`` in what a ``try`` tries."""
+    """The calls of ``retry`` in the body of a ``try``."""
     return [
         call
         for call in file.nodes(cst.Call)

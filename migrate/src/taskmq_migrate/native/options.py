@@ -16,7 +16,7 @@ from .priorities import priority_of
 __all__ = ["OF_SUBMIT", "has_unknown_instant", "options_of"]
 
 OF_SUBMIT = frozenset({"eta", "expires", "headers", "priority", "queue", "timeout"})
-"""What ``submit`` takes beside the arguments; all others need ``call(…).options(…)``."""
+"""The options that ``submit`` accepts; all others need ``call(…).options(…)``."""
 
 RENAMED = {
     "countdown": "eta",
@@ -52,7 +52,7 @@ def _origin(file: PythonFile, node: cst.BaseExpression) -> str:
 
 
 def options_of(file: PythonFile, given: dict[str, cst.BaseExpression]) -> dict[str, Parts]:
-    """The engine's options that say what Celery's say. Raises `Unclear`."""
+    """Translate Celery's options to native ones. Raises `Unclear`."""
     found: dict[str, Parts] = {}
     for name, value in given.items():
         if is_literal(value, "None") or (name == "retry" and is_literal(value, "True")):
@@ -67,7 +67,7 @@ def options_of(file: PythonFile, given: dict[str, cst.BaseExpression]) -> dict[s
         elif name == "priority":
             found[name] = priority_of(file, value)
         elif name == "expiration" and file.facts.broker == "redis":
-            continue  # a property of messages that Redis does not heed
+            continue  # a message property that Redis ignores
         elif name == "expiration" and file.facts.broker == "amqp" and "expires" not in given:
             found["expires"] = (file.whole(value),)
         elif name in RENAMED and RENAMED[name] not in found:

@@ -18,9 +18,9 @@ LIMIT = 9
 
 
 def priority_of(file: PythonFile, value: cst.BaseExpression) -> Parts:
-    """A priority of the engine's: on Redis Celery's 0 is soonest, on RabbitMQ it is latest.
+    """Translate to a native priority. Celery's 0 runs first on Redis, and last on RabbitMQ.
 
-    What was converted already stays. Raises `Unclear`.
+    An already converted priority is unchanged. Raises `Unclear`.
     """
     if isinstance(value, cst.UnaryOperation) and isinstance(value.operator, cst.Minus):
         return (file.whole(value),)

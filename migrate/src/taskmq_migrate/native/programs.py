@@ -1,4 +1,4 @@
-"""Command lines of Celery's as those of the engine's program."""
+"""Translate ``celery`` command lines to ``taskmq`` command lines."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ FLAGS = frozenset(
         "--without-mingle",
     }
 )
-# What the engine does anyway, or has no use for.
+# Options for behaviour that taskmq always has, or does not need.
 DROPPED = {
     "worker": frozenset(
         {
@@ -84,7 +84,7 @@ DROPPED = {
     ),
 }
 SHORT = {"-n": "--name"}
-"""Options of both whose short form is the same, and the long one is not."""
+"""Options with the same short form in both programs, but different long forms."""
 RENAMED = {
     "--app": "--app",
     "--concurrency": "--concurrency",
@@ -124,7 +124,7 @@ class Rewriting:
 
     edits: list[Edit] = field(default_factory=list)
     guessed: bool = False
-    """Whether a value is taken for what it usually is, without seeing it."""
+    """Whether a value that cannot be read was assumed to be the usual one."""
 
 
 @dataclass(frozen=True)
@@ -208,7 +208,7 @@ def _options(command: Command, celery: int, place: int) -> Iterator[_Option]:
             position += 1
         elif position + 1 < len(words) or name in GLOBAL_WITH_VALUE:
             if position + 1 >= len(words):
-                raise Unclear(f"{name} wants a value")
+                raise Unclear(f"{name} needs a value")
             yield _Option(name, words[position + 1].value, position, position + 1, joined=False)
             position += 2
         else:
@@ -285,7 +285,7 @@ def _digits(name: str, value: str) -> str:
 
 
 def _put(file: Document, command: Command, number: int, text: str, made: Rewriting) -> None:
-    """Write a word in the place of another one, in its quotes."""
+    """Replace a word, keeping its quotes."""
     span = command.words[number].span
     source = file.source(span)
     quote = source[0] if source[0] in "'\"" and source.endswith(source[0]) else ""
@@ -294,7 +294,7 @@ def _put(file: Document, command: Command, number: int, text: str, made: Rewriti
 
 
 def _drop(file: Document, command: Command, number: int, made: Rewriting) -> None:
-    """Take a word out, and what separates it from the one before."""
+    """Remove a word and the separator before it."""
     start, end = command.words[number - 1].span.end, command.words[number].span.end
     if "#" in file.text[start : command.words[number].span.start]:
         raise Unclear("the command contains a comment")

@@ -30,7 +30,7 @@ CHANGING = frozenset({"clear", "pop", "popitem", "setdefault", "update", "add_de
 
 @dataclass(frozen=True)
 class Reading:
-    """One use of a setting: what is replaced, and what stands before and behind the app then."""
+    """One use of a setting: the node to replace, and the text to put before and after the app."""
 
     whole: cst.BaseExpression
     before: str
@@ -41,7 +41,7 @@ class Reading:
 
 
 def reading_of(file: PythonFile, conf: cst.Attribute) -> Reading | None:
-    """What reads a setting of ``app.conf``; None if nothing does. Raises `Unclear`."""
+    """The read of a setting on ``app.conf``, or None if there is none. Raises `Unclear`."""
     whole, name = _setting(file, conf)
     if whole is None:
         raise Unclear("conf: a native app has app.config; read one setting at a time by its name")
@@ -74,7 +74,7 @@ def is_made_here(file: PythonFile, app: cst.BaseExpression) -> bool:
 
 
 def _setting(file: PythonFile, conf: cst.Attribute) -> tuple[cst.BaseExpression | None, str]:
-    """The expression that is one setting, and the name of that."""
+    """The expression that refers to one setting, and the setting's name."""
     around = file.parent(conf)
     if isinstance(around, cst.Attribute) and around.value is conf:
         name = around.attr.value
@@ -94,7 +94,7 @@ def _setting(file: PythonFile, conf: cst.Attribute) -> tuple[cst.BaseExpression 
 
 
 def _is_changed(file: PythonFile, whole: cst.BaseExpression) -> bool:
-    """Whether a setting is set, or taken away."""
+    """Whether a setting is assigned or deleted."""
     if isinstance(whole, cst.Call):
         method = whole.func
         return isinstance(method, cst.Attribute) and method.attr.value in CHANGING
@@ -110,7 +110,7 @@ def _is_changed(file: PythonFile, whole: cst.BaseExpression) -> bool:
 
 
 def _compared(file: PythonFile, whole: cst.BaseExpression) -> cst.SimpleString:
-    """The name of a pool, which is another one in the engine."""
+    """Translate the name of a pool that the setting is compared with."""
     target = file.parent(whole)
     if isinstance(target, cst.Comparison) and len(target.comparisons) == 1:
         other = target.comparisons[0]
@@ -124,7 +124,7 @@ def _compared(file: PythonFile, whole: cst.BaseExpression) -> cst.SimpleString:
 
 
 def _schedules(file: PythonFile, whole: cst.BaseExpression) -> Reading:
-    """The names of the entries; what they hold is another thing in the engine."""
+    """Convert uses of the entries' names only; their contents differ in the native API."""
     around = file.parent(whole)
     names = ("[each.name for each in ", ".schedules]")
     call = file.parent(around) if isinstance(around, cst.Arg) else None

@@ -27,7 +27,7 @@ OPTIONS = frozenset(
     }
 )
 DELAY = "180"  # seconds: Celery's default_retry_delay
-MAX_DELAY = 600  # seconds, of both
+MAX_DELAY = 600  # seconds; the default in both Celery and taskmq
 
 
 @dataclass
@@ -43,7 +43,8 @@ class Policy:
 def policy_of(
     file: PythonFile, options: dict[str, cst.BaseExpression], asks_itself: bool
 ) -> Policy | None:
-    """What the options say of retries; None if they say nothing and the task never asks.
+    """The retry policy for these options; None if they have no retry option and the task never
+    requests a retry.
 
     ``asks_itself`` is whether the body calls ``self.retry``. Raises `Unclear`.
     """
@@ -123,7 +124,7 @@ def _own_retries(file: PythonFile, function: cst.FunctionDef) -> list[cst.Call]:
 
 
 def _attempts(file: PythonFile, retries: cst.BaseExpression | None) -> tuple[Part, ...]:
-    """Celery counts the repetitions, the engine counts the first run too."""
+    """Celery counts retries; taskmq also counts the first run."""
     if retries is None:
         return ("4",)
     if is_literal(retries, "None"):

@@ -1,4 +1,4 @@
-"""Celery's schedules as the engine's: ``crontab(…)``, ``schedule(…)``, seconds."""
+"""Translate Celery's schedules to native ones: ``crontab(…)``, ``schedule(…)`` and seconds."""
 
 from __future__ import annotations
 
@@ -31,20 +31,20 @@ TIMEDELTA = {"days": 86_400, "hours": 3_600, "minutes": 60, "seconds": 1, "weeks
 
 @dataclass(frozen=True)
 class Rule:
-    """A function of ``taskmq.schedule`` and the argument that says when."""
+    """A function of ``taskmq.schedule`` and its timing argument."""
 
     function: str
     when: tuple[Part, ...]
     released: tuple[cst.CSTNode, ...] = ()
 
     def arguments(self, file: PythonFile, zone: str) -> str:
-        """The arguments that say when. ``zone`` is the code that reads the app's time zone."""
+        """The timing arguments. ``zone`` is the code that reads the app's time zone."""
         when = "".join(each if isinstance(each, str) else file.source(each) for each in self.when)
         return f"{when}, tz={zone}" if zone and self.function == "cron" else when
 
 
 def rule_of(file: PythonFile, node: cst.BaseExpression) -> Rule:
-    """What a value of ``schedule`` in a beat entry means. Raises `Unclear`."""
+    """Translate the ``schedule`` value of a beat entry. Raises `Unclear`."""
     if _is_number(file, node):
         return Rule("every", ("seconds=", file.whole(node)))
     if not isinstance(node, cst.Call):
@@ -134,7 +134,7 @@ def _seconds(call: cst.Call) -> str | None:
 
 
 def _is_number(file: PythonFile, node: cst.CSTNode | None) -> bool:
-    """Whether an expression is a number for sure: written out, by arithmetic, or a constant."""
+    """Whether an expression is certainly a number: a literal, arithmetic or a constant."""
     if isinstance(node, cst.BinaryOperation):
         return _is_number(file, node.left) and _is_number(file, node.right)
     if isinstance(node, cst.Name):

@@ -37,9 +37,9 @@ def plain(file: PythonFile, node: cst.Call) -> tuple[cst.Call, cst.Attribute, di
 
 
 def references_to(file: PythonFile, name: cst.Name) -> list[cst.Name]:
-    """Every use of what a name is bound to where it stands, those that bind it included.
+    """Every reference to the variable that a name refers to, including its assignments.
 
-    Empty where it is not a variable of one function or of the module alone.
+    Empty unless the variable belongs to a single function or to the module alone.
     """
     bound = file.resolver.assignments(name)
     scope = file.resolver.scope(name)

@@ -55,7 +55,7 @@ def is_base(file: PythonFile, node: cst.CSTNode) -> bool:
 
 
 def is_known_base(file: PythonFile, node: cst.CSTNode) -> bool:
-    """Whether an expression is a class of tasks, Celery's or the engine's, as far as is seen."""
+    """Whether an expression is known to be a Celery or native task class."""
     return is_base(file, node) or any(
         file.facts.is_task_class(each, file.path)
         or file.facts.derives_from(each, (ENGINE,), file.path)
@@ -64,8 +64,7 @@ def is_known_base(file: PythonFile, node: cst.CSTNode) -> bool:
 
 
 def policy_options(file: PythonFile, node: cst.BaseExpression) -> frozenset[str]:
-    """What a class of the project, or one that it derives from, says of retries: Celery's options,
-    and ``retry`` of the engine's."""
+    """The retry options of a project class and its bases: Celery's, and the native ``retry``."""
     names = file.resolver.raw(node)
     members = frozenset[str]().union(*(file.facts.members(each, file.path) for each in names))
     return members & (RETRY_OPTIONS | {"retry"})
@@ -113,8 +112,8 @@ def methods(node: cst.ClassDef) -> Iterator[tuple[cst.FunctionDef, cst.Param]]:
 
 
 def members_of(file: PythonFile, function: cst.FunctionDef) -> frozenset[str]:
-    """What a task has by its class: of a method its own class, of a function what ``base=`` of its
-    decorator names, each with the classes that it derives from."""
+    """The members that a task gets from its class, including inherited ones: a method's own class,
+    or the ``base=`` of a function's decorator."""
     around = file.enclosing(function, cst.ClassDef)
     if around is not None and file.enclosing(function, cst.FunctionDef) is None:
         return _members(file, around.name) | _assigned(file, around)
@@ -134,7 +133,8 @@ def _members(file: PythonFile, name: cst.CSTNode) -> frozenset[str]:
 
 
 def _assigned(file: PythonFile, node: cst.ClassDef) -> frozenset[str]:
-    """What a class that facts may not know defines, and what its methods put into the instance."""
+    """The members of a class that the facts may not cover, and the attributes that its methods
+    assign."""
     found = {each.name.value for each in node.body.body if isinstance(each, cst.FunctionDef)}
     inside = file.span(node)
     for each in file.nodes(cst.Attribute):

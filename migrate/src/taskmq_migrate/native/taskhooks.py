@@ -1,4 +1,5 @@
-"""Hooks of a task class: Celery hands over five or six things, the engine a context and one."""
+"""Convert the hooks of a task class. Celery passes five or six arguments; taskmq passes a context
+and one value."""
 
 from __future__ import annotations
 
@@ -20,7 +21,7 @@ HOOKS = {
     "on_retry": ("exc", "task_id", "args", "kwargs", "einfo"),
     "after_return": ("status", "retval", "task_id", "args", "kwargs", "einfo"),
 }
-"""What Celery hands over, in its order."""
+"""The arguments that Celery passes to each hook, in order."""
 KEPT = {
     "before_start": None,
     "on_success": "retval",
@@ -28,7 +29,7 @@ KEPT = {
     "on_retry": "exc",
     "after_return": "status",
 }
-"""What the engine hands over as well, beside the context."""
+"""The argument that taskmq also passes, besides the context."""
 STATES = {
     "FAILURE": "FAILED",
     "RETRY": "RETRYING",
@@ -44,17 +45,17 @@ WHY_NOT = {
 
 @dataclass
 class HookEdits:
-    """What becomes of a hook."""
+    """The edits that convert a hook."""
 
     edits: list[Edit] = field(default_factory=list)
     imports: tuple[NewImport, ...] = ()
     guessed: bool = False
-    """Whether what it is told may be something else than before."""
+    """Whether the hook may receive different values after the conversion."""
 
 
 @dataclass
 class _Uses:
-    """Where a hook uses what it is handed, by what that is; calls of super() left out."""
+    """The uses of a hook's arguments by role, excluding calls of super()."""
 
     context: str
     by_role: dict[str, list[cst.Name]]
@@ -71,7 +72,7 @@ def is_super(node: cst.CSTNode) -> bool:
 
 
 def hook_edits(file: PythonFile, function: cst.FunctionDef) -> HookEdits | None:
-    """What makes a hook of Celery's one of the engine's; None if it is one. Raises `Unclear`."""
+    """The edits that make a Celery hook native; None if it already is. Raises `Unclear`."""
     name = function.name.value
     kept = KEPT[name]
     parameters = function.params
@@ -82,25 +83,27 @@ def hook_edits(file: PythonFile, function: cst.FunctionDef) -> HookEdits | None:
         each for each in (parameters.star_arg, parameters.star_kwarg) if isinstance(each, cst.Param)
     ]
     if not rest and len(given) == 1 + (kept is not None):
-        return None  # the engine's
+        return None  # already native
     if len(given) > len(HOOKS[name]) or (not rest and len(given) < len(HOOKS[name])):
         raise Unclear(f"{name}: its parameters do not match Celery's signature")
     roles = {each.name.value: role for each, role in zip(given, HOOKS[name], strict=False)}
     uses = _uses(file, function, roles, {each.name.value for each in rest})
     if not given:
-        return None  # *args and **kwargs, which nothing looks into
+        return None  # *args and **kwargs, which are only passed on
     made = HookEdits(guessed=name == "on_retry" and bool(uses.by_role.get("exc")))
-    told = next((each for each in given if roles[each.name.value] == kept), None)
-    if kept is not None and told is None:
+    kept_parameter = next((each for each in given if roles[each.name.value] == kept), None)
+    if kept is not None and kept_parameter is None:
         raise Unclear(f"{name}: its parameters do not match Celery's signature")
     shown: list[str | Span] = [file.span(instance), f", {uses.context}"]
-    if told is not None:
-        shown += [", ", _with_annotation(file, told)]
+    if kept_parameter is not None:
+        shown += [", ", _with_annotation(file, kept_parameter)]
     last = [*given, *rest][-1]
     made.edits.append(file.replace(Span(file.span(instance).start, _end(file, last)), *shown))
-    handed = uses.context if told is None else f"{uses.context}, {told.name.value}"
+    arguments = (
+        uses.context if kept_parameter is None else f"{uses.context}, {kept_parameter.name.value}"
+    )
     for call in uses.supers:
-        made.edits.append(file.replace(file.span(call), file.span(call.func), f"({handed})"))
+        made.edits.append(file.replace(file.span(call), file.span(call.func), f"({arguments})"))
     for role, names in uses.by_role.items():
         if role == kept and role != "status":
             continue
@@ -108,9 +111,9 @@ def hook_edits(file: PythonFile, function: cst.FunctionDef) -> HookEdits | None:
             made.edits += [file.replace(file.span(each), f"{uses.context}.id") for each in names]
         elif role == "status":
             made.edits += [_compared(file, each) for each in names]
-        elif role == "einfo" and told is not None and kept == "exc":
+        elif role == "einfo" and kept_parameter is not None and kept == "exc":
             for each in names:
-                edit, made.imports = _traceback(file, each, told)
+                edit, made.imports = _traceback(file, each, kept_parameter)
                 made.edits.append(edit)
         elif role not in ("args", "kwargs"):
             raise Unclear(f"{name}: {WHY_NOT[role]}")
@@ -179,7 +182,7 @@ def _within(file: PythonFile, node: cst.CSTNode, span: Span) -> bool:
 
 
 def _check_passed_on(name: str, call: cst.Call, roles: dict[str, str], rest: set[str]) -> None:
-    """That super() is given what came, in its order or by name."""
+    """Check that super() receives the original arguments, in order or by name."""
     wanted = list(HOOKS[name])
     for each in call.args:
         value = each.value.value if isinstance(each.value, cst.Name) else ""
@@ -208,7 +211,7 @@ def _compared(file: PythonFile, name: cst.Name) -> Edit:
 
 
 def _traceback(
-    file: PythonFile, einfo: cst.Name, told: cst.Param
+    file: PythonFile, einfo: cst.Name, kept_parameter: cst.Param
 ) -> tuple[Edit, tuple[NewImport, ...]]:
     """The text of the traceback, which ``einfo.traceback`` and ``str(einfo)`` are."""
     around = file.parent(einfo)
@@ -224,7 +227,7 @@ def _traceback(
     if around is None or not (is_text or is_call):
         raise Unclear(f"{WHY_NOT['einfo']}")
     text, imports = file.import_as("traceback.format_exception", einfo)
-    return file.replace(file.span(around), f'"".join({text}({told.name.value}))'), imports
+    return file.replace(file.span(around), f'"".join({text}({kept_parameter.name.value}))'), imports
 
 
 def _arguments(

@@ -27,7 +27,7 @@ FORWARDED = frozenset(
 )
 """Attributes that a native task takes from Celery while the app is a Celery app."""
 SENDING = frozenset({"apply_async", "s", "si", "signature", "delay_on_commit"})
-"""Those that, like ``delay``, cannot work without an app of the host project in any case."""
+"""Attributes that, like ``delay``, always need an app of the host project."""
 DIRECT = frozenset({CALLED, "run"})
 RETRY_SETTINGS = frozenset({"max_retries", "default_retry_delay"})
 

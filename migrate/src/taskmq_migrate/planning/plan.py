@@ -11,7 +11,7 @@ __all__ = ["Plan", "PlannedTask", "TaskState"]
 
 
 class TaskState(str, enum.Enum):
-    """Where a task stood before the run."""
+    """The state of a task before the run."""
 
     NATIVE = "native"
     READY = "ready"

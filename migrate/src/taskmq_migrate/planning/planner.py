@@ -142,7 +142,7 @@ class Planner:
         return [Finding(path, line, 1, APP_RULE, message, Status.MARKED) for path, line in several]
 
     def _has_all_rules(self) -> bool:
-        """Without one of them, the trial would not show all that is left."""
+        """Whether every rule is selected. Otherwise the trial would miss some remaining uses."""
         return all(each.id in self.rules for each in select(Target.NATIVE) if each.stage_of())
 
     def _try(

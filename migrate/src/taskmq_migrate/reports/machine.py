@@ -55,7 +55,7 @@ def as_json(result: Result) -> str:
 
 
 def as_sarif(result: Result) -> str:
-    """For code scanning services."""
+    """Render SARIF, for code scanning services."""
     rules = [
         {
             "id": rule.id,

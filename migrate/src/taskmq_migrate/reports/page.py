@@ -19,7 +19,7 @@ SEGMENTS = ("converted", "marked", "unsafe", "reported")
 
 
 def as_html(result: Result, title: str) -> str:
-    """A page of its own: styles inside, no scripts, nothing fetched."""
+    """Render a self-contained page: inline styles, no scripts and no external resources."""
     style = files("taskmq_migrate.reports").joinpath("page.css").read_text("utf-8")
     changes = {each.path: each for each in result.changes}
     found: dict[str, list[Finding]] = {}
@@ -123,7 +123,7 @@ def _pairs(
 
 
 def _words(old: str, new: str) -> tuple[str, str]:
-    """Both lines, with what differs between them stressed."""
+    """Both lines, with their differences highlighted."""
     left, right = [], []
     for tag, a1, a2, b1, b2 in SequenceMatcher(None, old, new, autojunk=False).get_opcodes():
         one, other = html.escape(old[a1:a2]), html.escape(new[b1:b2])

@@ -32,7 +32,7 @@ def summary_of(plan: Plan) -> str:
 
 
 def print_plan(console: Console, plan: Plan | None) -> None:
-    """For people."""
+    """Print a plan as text."""
 
     def say(text: str = "", style: str = "") -> None:
         printable = "".join(each if each.isprintable() else repr(each)[1:-1] for each in text)

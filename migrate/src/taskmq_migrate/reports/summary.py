@@ -13,7 +13,7 @@ __all__ = ["FileRow", "rows", "totals"]
 
 @dataclass(frozen=True)
 class FileRow:
-    """One file: its sites by what became of them, and whether it changes."""
+    """The site counts of one file by status, and whether it changes."""
 
     path: str
     converted: int
@@ -29,7 +29,7 @@ class FileRow:
 
 
 def rows(result: Result) -> list[FileRow]:
-    """Every file with something to say, by path."""
+    """A row for every file that has a finding, a change or a failure, sorted by path."""
     changed = {each.path for each in result.changes}
     found = []
     for outcome in result.outcomes:

@@ -105,7 +105,7 @@ class MovedNames(PythonRule):
         yield file.convert_at(node, message, *edits, imports=imports, released=(node,))
 
     def _stays(self, file: PythonFile, node: cst.Name, new: str) -> bool:
-        """Whether an import that `_statement` rewrites goes on binding this name."""
+        """Whether an import that `_statement` rewrites still binds this name."""
         for assignment in file.resolver.assignments(node):
             statement = assignment.node
             if isinstance(statement, cst.ImportFrom) and not isinstance(

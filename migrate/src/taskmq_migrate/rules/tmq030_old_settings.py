@@ -74,12 +74,12 @@ class OldSettings(PythonRule):
             return
         full = self._full(file, node, table)
         if full in table.doubled and isinstance(parent, cst.AssignTarget | cst.AnnAssign):
-            yield self._beside(file, node, parent, table.doubled[full])
-        if full in table.names and self._keeps_alias(file, node):
+            yield self._overridden(file, node, parent, table.doubled[full])
+        if full in table.names and self._follows_import(file, node):
             yield self._renamed(file, node, full, table)
 
-    def _beside(self, file: PythonFile, node: cst.Name, parent: cst.CSTNode, new: str) -> Site:
-        """One that loses against the present name: its line goes, if nothing here reads it."""
+    def _overridden(self, file: PythonFile, node: cst.Name, parent: cst.CSTNode, new: str) -> Site:
+        """Remove a setting that its current name overrides, if nothing in this file reads it."""
         line = file.statement(node)
         alone = (
             isinstance(line, cst.SimpleStatementLine)
@@ -104,8 +104,8 @@ class OldSettings(PythonRule):
                 return f"{file.resolver.module}.{owner}.{node.value}"
         return _defined(file, node)
 
-    def _keeps_alias(self, file: PythonFile, node: cst.Name) -> bool:
-        """A name that an import binds follows it, unless it is an alias of the file's own."""
+    def _follows_import(self, file: PythonFile, node: cst.Name) -> bool:
+        """Whether a name is renamed with its import. It is not if the import has an alias."""
         for assignment in file.resolver.assignments(node):
             statement = assignment.node
             if isinstance(statement, cst.ImportFrom) and not isinstance(

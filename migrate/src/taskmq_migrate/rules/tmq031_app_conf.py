@@ -107,7 +107,7 @@ class AppConf(PythonRule):
         return file.convert_at(node, message, file.swap(node, OLD_TO_NEW[old]))
 
     def _is_conf(self, file: PythonFile, node: cst.CSTNode) -> bool:
-        """Whether an expression is the settings of an app, by what it is or how it is called."""
+        """Whether an expression is an app's settings, by its resolved value or by its name."""
         return file.is_conf(node) or dotted(node) in CONFS
 
 

@@ -99,7 +99,7 @@ def _renamed(style: Style, old: str, defined: set[str]) -> bool:
 def renamed(
     file: PythonFile, node: cst.Name | cst.SimpleString, old: str, style: Style
 ) -> Iterator[Site]:
-    """A name of a setting, or the text of one, by its present name."""
+    """Rename a setting in an identifier or a string."""
     new = style.spelled(old)
     if new is None:
         return

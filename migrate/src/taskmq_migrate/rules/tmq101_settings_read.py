@@ -96,7 +96,7 @@ class SettingsRead(PythonRule):
             edits.append(file.swap(found.compared, POOLS[literal_text(found.compared) or ""]))
         return file.convert_at(
             found.whole,
-            "a setting of the engine's",
+            "a native setting",
             *edits,
             imports=imports,
             released=(conf.value,) if imports else (),
@@ -139,7 +139,8 @@ class SettingsRead(PythonRule):
 
 
 def _owner(file: PythonFile, app: cst.BaseExpression) -> tuple[Parts, tuple[NewImport, ...], bool]:
-    """How to write an app, what that needs, and whether it is a guess. Raises `Unclear`."""
+    """The expression for an app, the imports that it needs, and whether it is a guess. Raises
+    `Unclear`."""
     if not file.is_(app, *CURRENT):
         return (file.whole(app),), (), False
     if any(

@@ -29,7 +29,7 @@ WHY_NOT = {
     "pydantic": "annotate the parameters; a native task converts arguments to their annotations",
 }
 WITH_APP = DROPPED - {"task_track_started"} | {"base", "serializer"}
-"""Options that keep a task Celery's until the app is converted."""
+"""Options that keep a task a Celery task until the app is converted."""
 AS_BY_DEFAULT = ("acks_late", "acks_on_failure_or_timeout", "reject_on_worker_lost", "typing")
 """Options whose value ``True`` is how every native task behaves."""
 

@@ -18,7 +18,7 @@ from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]
 
-# Attributes of a request: what they are in the engine's context.
+# The native context's equivalent of each request attribute.
 FIELDS = {"id": "id", "task": "task", "hostname": "worker", "headers": "headers"}
 NATIVE = frozenset(
     {
@@ -284,7 +284,7 @@ def _is_part(file: PythonFile, node: cst.CSTNode) -> bool:
 
 
 def _renamed(file: PythonFile, field: cst.Attribute, name: str) -> tuple[str, str] | None:
-    """What stands before and behind the context in place of a field."""
+    """The text before and after the context that replaces a field."""
     if name == "retries":
         alone = isinstance(
             file.parent(field),

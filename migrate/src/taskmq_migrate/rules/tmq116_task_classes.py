@@ -121,7 +121,8 @@ class TaskClasses(PythonRule):
         for node in task_classes(file):
             found = [*self._options(file, node), *self._methods(file, node)]
             if marks := [each for each in found if each.action is Action.MARK]:
-                yield from marks  # A class that is half converted would run on neither side.
+                # A half-converted class would work with neither Celery nor taskmq..
+                yield from marks
                 continue
             found += [self._base(file, each) for each in bases(node) if is_base(file, each)]
             safety = max((each.safety for each in found if each.safety), default=None)
@@ -149,7 +150,7 @@ class TaskClasses(PythonRule):
         shared = any(each.startswith("celery.") for each in file.resolver.raw(node))
         return file.convert_at(
             node,
-            "a class of the engine's tasks",
+            "a native task class",
             file.replace(file.span(node), text),
             imports=imports,
             released=(node,) if shared else (),
@@ -160,7 +161,7 @@ class TaskClasses(PythonRule):
         if made is not None:
             yield file.convert_at(
                 function,
-                "a hook of the engine's",
+                "a native hook",
                 *made.edits,
                 imports=made.imports,
                 safety=Safety.UNSAFE if made.guessed else None,
@@ -178,12 +179,12 @@ class TaskClasses(PythonRule):
             raise Unclear("__call__: move this code into run()")
         return file.convert_at(
             function,
-            "what is around a task",
+            "__call__ becomes run()",
             file.replace(file.span(function.name), "run"),
             *(file.replace(file.span(each), "super().run") for each in inner),
         )
 
-    # ----------------------------------------------------------------------------- options
+    # -- options ------------------------------------------------------------------------------
 
     def _options(self, file: PythonFile, node: cst.ClassDef) -> Iterator[Site]:
         lines = [each for each in node.body.body if isinstance(each, cst.SimpleStatementLine)]
@@ -223,7 +224,7 @@ class TaskClasses(PythonRule):
         node: cst.ClassDef,
         given: dict[str, tuple[cst.SimpleStatementLine, cst.BaseExpression]],
     ) -> Site:
-        """One policy in place of all that a class says of retries."""
+        """Replace all retry options of a class with one policy."""
         first, *others = [line for line, _ in given.values()]
         text, imports = file.import_as("taskmq.Retry", first)
         try:
@@ -274,7 +275,7 @@ def _code(value: cst.BaseExpression) -> str:
 def _option(
     file: PythonFile, name: str, line: cst.SimpleStatementLine, value: cst.BaseExpression
 ) -> Edit | None:
-    """A policy of the engine's in place of one of Celery's. Raises `Unclear`."""
+    """Translate one of Celery's options to a native one. Raises `Unclear`."""
     span = file.span(line.body[0])
     if name in RENAMED:
         return file.replace(span, f"{RENAMED[name]} = ", file.whole(value))

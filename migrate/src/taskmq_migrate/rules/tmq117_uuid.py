@@ -1,4 +1,4 @@
-"""``celery.uuid()``: an id as text, of the standard library."""
+"""Replace ``celery.uuid()`` with the standard library's UUIDs."""
 
 from __future__ import annotations
 

@@ -54,7 +54,7 @@ class OnCommit(PythonRule):
     def _site(self, file: PythonFile, call: cst.Call, method: cst.Attribute) -> Site:
         on_commit, imports = file.import_as("django.db.transaction.on_commit", call)
         partial, more = file.import_as("functools.partial", call)
-        # All that stands between the parentheses is kept, with its comments.
+        # Keep everything between the parentheses, including comments.
         kept = _between(file, call)
         gap = "," if file.source(kept).startswith(("\n", "\r")) else ", "
         inside: list[Part] = [gap, kept] if call.args else []
@@ -76,7 +76,7 @@ class OnCommit(PythonRule):
 
 
 def _between(file: PythonFile, call: cst.Call) -> Span:
-    """What stands between the parentheses of a call, whole lines with their indentation."""
+    """The text between the parentheses of a call, as whole lines with their indentation."""
     start, end = file.text.index("(", file.span(call.func).end) + 1, file.span(call).end - 1
     text = file.text[start:end]
     start += len(text) - len(text.lstrip(" \t"))

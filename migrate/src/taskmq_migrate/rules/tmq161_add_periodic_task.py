@@ -93,7 +93,7 @@ class AddPeriodicTask(PythonRule):
                     yield self._added(file, node, call)
 
     def _added(self, file: PythonFile, node: cst.Attribute, call: cst.Call) -> Site:
-        """One that is added to the app itself."""
+        """Convert a schedule that is added directly to the app."""
         try:
             schedule = _Schedule.of(file, call, node.value)
         except Unclear:
@@ -246,7 +246,7 @@ def _is_inside(file: PythonFile, node: cst.CSTNode, function: cst.FunctionDef) -
 
 
 def _after_decorator(file: PythonFile, function: cst.FunctionDef) -> int:
-    """Where the line behind the first decorator begins."""
+    """The start of the line after the first decorator."""
     end = file.span(function.decorators[0].decorator).end
     return next(each for each in file.line_starts if each >= end)
 

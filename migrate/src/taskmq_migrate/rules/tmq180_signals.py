@@ -20,7 +20,9 @@ HOOKS = {
     "celery.signals.worker_ready": ("on_ready", "worker"),
     "celery.signals.worker_shutdown": ("on_stop", "worker, report"),
 }
-NO_MATTER = frozenset({"dispatch_uid", "weak"})  # arguments of connect() that hooks do not need
+IGNORED_ARGUMENTS = frozenset(
+    {"dispatch_uid", "weak"}
+)  # arguments of connect() that hooks do not need
 
 
 class Signals(PythonRule):
@@ -110,7 +112,8 @@ def _signal_of(file: PythonFile, decorator: cst.BaseExpression) -> cst.BaseExpre
     if isinstance(decorator, cst.Call):
         connect = decorator.func
         if any(
-            each.keyword is None or each.keyword.value not in NO_MATTER for each in decorator.args
+            each.keyword is None or each.keyword.value not in IGNORED_ARGUMENTS
+            for each in decorator.args
         ):
             return None
     if not isinstance(connect, cst.Attribute) or connect.attr.value != "connect":

@@ -38,7 +38,7 @@ ELSEWHERE = (
     "celery.utils.uuid",
     "celery.uuid",
 )
-# Exceptions that TMQ114 has nothing to put in the place of.
+# Exceptions for which TMQ114 has no replacement.
 LEFT = frozenset(
     {
         "celery.exceptions.Ignore",

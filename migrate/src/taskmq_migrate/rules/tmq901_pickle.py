@@ -53,7 +53,7 @@ def _is_pickle(node: cst.BaseExpression) -> bool:
 
 
 def _said_of(file: PythonFile, node: cst.CSTNode) -> str:
-    """The setting or option that a text is the value of, or a member of."""
+    """The setting or option whose value is, or contains, this string."""
     for around in file.ancestors(node):
         if isinstance(around, cst.Arg) and around.keyword is not None:
             return _setting(around.keyword.value)

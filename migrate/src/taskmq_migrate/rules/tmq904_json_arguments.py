@@ -1,4 +1,4 @@
-"""Doctor: arguments that are something else when they arrive."""
+"""Doctor: arguments whose type changes in serialization."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ ENUMS = frozenset(
     }
 )
 MODEL = "django.db.models.Model"
-SET = "a set: JSON has none; pass a list"
+SET = "a set is not valid JSON; pass a list"
 TUPLE = "a tuple arrives as a list"
-TIMEDELTA = "a timedelta: JSON has none; pass seconds"
+TIMEDELTA = "a timedelta is not valid JSON; pass seconds"
 ENUM = "an enum member: pass its value"
 INSTANCE = "a model instance: pass its primary key, and load it in the task"
 QUERY = "a query: pass primary keys, and load the rows in the task"
@@ -98,7 +98,7 @@ class JsonArguments(PythonRule):
         return self._made(file, value) if isinstance(value, cst.Call) else ""
 
     def _made(self, file: PythonFile, call: cst.Call) -> str:
-        """What a call gives, if that is nothing for JSON."""
+        """The problem with a call's result, if it is not JSON-serializable."""
         func = call.func
         if file.is_(func, "builtins.set", "builtins.frozenset"):
             return SET
@@ -128,7 +128,7 @@ def _sent(method: str, given: Arguments) -> Iterator[cst.BaseExpression]:
 
 
 def _innermost(node: cst.BaseExpression) -> cst.BaseExpression:
-    """What the first call of a chain of calls is asked of: ``Order.objects.filter``."""
+    """The receiver of the first call in a chain, such as ``Order.objects.filter``."""
     current: cst.BaseExpression = node
     while True:
         inner = current.value if isinstance(current, cst.Attribute) else current

@@ -1,4 +1,4 @@
-"""Doctor: settings of Celery in Django's that lack the prefix that they are read with."""
+"""Doctor: Celery settings in Django's settings that lack the namespace prefix."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from taskmq_migrate.settingnames import NEW_NAMES, OLD_TO_NEW
 
 __all__ = ["RULE"]
 
-# Names that others use as well: what they mean cannot be told from them alone.
+# Names that other libraries also use, so they may not be meant for Celery.
 COMMON = frozenset({"TIMEZONE", "INCLUDE", "IMPORTS", "ENABLE_UTC"})
 BARE = frozenset(each.upper() for each in NEW_NAMES) - COMMON
 
@@ -69,7 +69,8 @@ class MissingNamespace(PythonRule):
 
 
 def _present(name: str, prefix: str) -> str:
-    """What should follow the prefix; empty for a name that is read, or is none of Celery's."""
+    """The name that should follow the prefix; empty if the name is read, or is not a Celery
+    setting."""
     if name in BARE:
         return name
     new = OLD_TO_NEW.get(name, "").upper()

@@ -1,4 +1,4 @@
-"""Doctor: options of ``celery worker`` that mean nothing here."""
+"""Doctor: options of ``celery worker`` that have no effect on the shim."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class WorkerOptions(TextRule):
             for word in command.words[place + 1 :]:
                 name = word.value.partition("=")[0]
                 if name in OPTIONS:
-                    yield file.report(word.span, f"{name} has no meaning: {OPTIONS[name]}")
+                    yield file.report(word.span, f"{name} has no effect: {OPTIONS[name]}")
 
 
 RULE = WorkerOptions()
