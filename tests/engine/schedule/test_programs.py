@@ -17,7 +17,7 @@ from taskmq.records import JobFilter
 from taskmq.schedule import Schedule, at, cron, every
 from taskmq.scheduler import DUE_AT, SCHEDULE, Entry, Scheduler, Schedules
 from taskmq.scheduler.leader import TTL
-from taskmq.scheduler.tick import OVER_FOR
+from taskmq.scheduler.tick import FINISHED_RETENTION
 from taskmq.testing import FakeClock
 from taskmq.transports.memory import MemoryTransport
 
@@ -337,7 +337,7 @@ def test_what_is_over_does_not_stay(
     scheduler = Scheduler(app, program="shop:app")
     pass_time(app, 10, scheduler)
     assert len(jobs(app)) == 2
-    clock.advance(OVER_FOR)
+    clock.advance(FINISHED_RETENTION)
     Schedules(app).add(every("send", seconds=10, name="another"), by="ann")
     scheduler._stale = True
     pass_time(app, 10, scheduler)
