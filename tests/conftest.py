@@ -19,10 +19,12 @@ import warnings
 from collections import Counter
 from collections.abc import Callable, Generator
 from pathlib import Path
+from typing import NoReturn
 
 import hypothesis
 import pytest
 from tests.dealing import dealt
+from tests.real_celery import NoCelery, celery_folder
 from tests.services import MissingProgram, find_program
 
 from taskmq.client import adoption
@@ -53,6 +55,13 @@ COVERAGE_OF_PROCESSES = ("COVERAGE_PROCESS_START", "COVERAGE_PROCESS_CONFIG")
 
 def under_ci() -> bool:
     return os.environ.get("CI", "").lower() not in ("", "0", "false")
+
+
+def unavailable(reason: str) -> NoReturn:
+    """Skip a test that lacks a prerequisite. CI has to run every test, so there it fails."""
+    if under_ci():
+        pytest.fail(f"{reason} (required under CI)", pytrace=False)
+    pytest.skip(reason)
 
 
 def pytest_configure() -> None:
@@ -148,6 +157,15 @@ def require_server() -> Callable[[str], Path]:
         pytest.skip(f"{MISSING_SERVER}{program}")
 
     return require
+
+
+@pytest.fixture(scope="session")
+def real_celery() -> Path:
+    """The folder of the real Celery, for ``PYTHONPATH``. It is installed on first use."""
+    try:
+        return celery_folder()
+    except NoCelery as error:
+        unavailable(f"the real Celery cannot be installed: {error}")
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

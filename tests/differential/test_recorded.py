@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests import services
 
 from . import recorded
 from .intended import DIFFERENCES, Difference, explained
@@ -27,14 +26,14 @@ def without_logs() -> Iterator[None]:
     logging.disable(logging.NOTSET)
 
 
-@pytest.fixture(params=["redis", "sqlite"])
+@pytest.fixture(params=["redis", "sqlite", "postgres", "rabbitmq"])
 def side(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Shim]:
-    if request.param == "redis":
-        server: services.Redis = request.getfixturevalue("redis_server")
-        server.cli("FLUSHALL")
-        urls = (server.url, server.url)
-    else:
+    if request.param == "sqlite":
         urls = (f"sqlite:///{tmp_path}/jobs.db", "rpc://")
+    elif request.param == "postgres":
+        urls = (request.getfixturevalue("postgres_url"), "rpc://")
+    else:
+        urls = tuple(request.getfixturevalue(f"{name}_url") for name in (request.param, "redis"))
     with shim(*urls, tmp_path) as made:
         yield made
 

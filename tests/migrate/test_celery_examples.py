@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 from compat.fetch import sdist, unpack
 from compat.problems import Problem
+from tests.conftest import unavailable
 from tests.migrate.tools import worker
 
 from taskmq_migrate.model import Status, Target
@@ -99,7 +100,7 @@ def examples(tmp_path_factory: pytest.TempPathFactory) -> Path:
     try:
         unpack(sdist("celery", RELEASE), ["examples"], folder)
     except Problem as problem:
-        pytest.skip(f"no package index: {problem}")
+        unavailable(f"no package index: {problem}")
     return folder / "examples"
 
 

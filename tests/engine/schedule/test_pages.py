@@ -4,7 +4,6 @@ import random
 from datetime import datetime, timedelta, timezone
 
 import pytest
-from tests.conftest import under_ci
 from tests.engine.schedule.schedule_pages import (
     PAGE,
     cases,
@@ -14,7 +13,6 @@ from tests.engine.schedule.schedule_pages import (
     runs_near,
     walked_near,
 )
-from tests.real_celery import NoCelery, celery_folder
 
 UTC = timezone.utc
 QUIET = {
@@ -23,16 +21,6 @@ QUIET = {
     "Australia/Lord_Howe": datetime(2027, 1, 30, tzinfo=UTC),
     "UTC": datetime(2028, 2, 27, tzinfo=UTC),
 }
-
-
-@pytest.fixture(scope="module")
-def real_celery() -> None:
-    try:
-        celery_folder()
-    except NoCelery as error:
-        if under_ci():
-            pytest.fail(f"a real Celery has to be installed under CI: {error}", pytrace=False)
-        pytest.skip(f"a real Celery cannot be installed here: {error}")
 
 
 def test_runs_match_a_minute_by_minute_search() -> None:

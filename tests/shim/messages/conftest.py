@@ -21,29 +21,33 @@ class Deployment:
         self._environment = {
             **os.environ,
             "HOME": str(folder),
-            "PYTHONPATH": str(Path(__file__).parent),
             "APP_FOLDER": str(folder),
             "APP_SETTINGS": json.dumps(settings),
         }
 
-    def worker(self, *options, python=sys.executable):
+    def _environment_with(self, celery):
+        """``celery`` is the folder of the real Celery, or ``None`` for the shim."""
+        folders = [Path(__file__).parent, *([celery] if celery else [])]
+        return self._environment | {"PYTHONPATH": os.pathsep.join(map(str, folders))}
+
+    def worker(self, *options, celery=None):
         name = f"w{len(self._workers)}"
-        command = [python, "-m", "celery", "-q", "-A", "canvas_app", "worker", "-n", name, *QUIET]
+        command = [sys.executable, "-m", "celery", "-q", "-A", "canvas_app", "worker", "-n", name]
         self._workers.append(
             subprocess.Popen(
-                [*command, *(options or ["-P", "solo"])],
+                [*command, *QUIET, *(options or ["-P", "solo"])],
                 cwd=self._folder,
-                env=self._environment,
+                env=self._environment_with(celery),
                 start_new_session=True,
             )
         )
 
-    def ask(self, code, python=sys.executable):
+    def ask(self, code, celery=None):
         """Run client code, and return the value that it passes to ``show``."""
         output = subprocess.check_output(
-            [python, "-c", PRELUDE + textwrap.dedent(code)],
+            [sys.executable, "-c", PRELUDE + textwrap.dedent(code)],
             cwd=self._folder,
-            env=self._environment,
+            env=self._environment_with(celery),
             timeout=100,
         )
         return json.loads(output.splitlines()[-1])

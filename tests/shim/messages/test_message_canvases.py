@@ -1,15 +1,11 @@
 """Canvases in Celery's messages, with each way of joining a chord."""
 
-import os
-import sys
-
 import pytest
 
 from celery import Celery, chord, group
 
 EVERYTHING = "show(compare(WITHOUT_CHORDS | WITH_CHORDS))"
 JOINS = [("redis", "redis"), ("rabbitmq", "django-db"), ("rabbitmq", "file")]
-CELERY = os.environ.get("REAL_CELERY_PYTHON")
 
 
 @pytest.mark.parametrize(("broker", "backend"), JOINS)
@@ -73,15 +69,23 @@ def test_protocol_1_carries_chains_as_links(deploy):
     assert deployment.ask("show(outcome(WITH_CHORDS['two chords'][0]().delay()))") == 14
 
 
-@pytest.mark.skipif(not CELERY, reason="set REAL_CELERY_PYTHON to a Python that has Celery")
+def test_a_deployment_can_run_the_real_celery(deploy, real_celery):
+    code = "import celery; show(celery.__file__)"
+    deployment = deploy("redis", "redis")
+    assert deployment.ask(code, real_celery).startswith(str(real_celery))
+    assert not deployment.ask(code).startswith(str(real_celery))
+
+
 @pytest.mark.parametrize("workers", ["celery", "shim", "celery shim"])
 @pytest.mark.parametrize(("broker", "backend"), [*JOINS, ("rabbitmq", "rpc"), ("redis", "rpc")])
-def test_celery_and_the_shim_run_each_others_canvases(deploy, broker, backend, workers):
-    pythons = {"celery": CELERY, "shim": sys.executable}
+def test_celery_and_shim_run_each_others_canvases(
+    deploy, real_celery, broker, backend, workers
+):
+    folders = {"celery": real_celery, "shim": None}
     deployment = deploy(broker, backend, taskmq_wire="celery")
     for name in workers.split():
-        deployment.worker("-c", "1", python=pythons[name])
+        deployment.worker("-c", "1", celery=folders[name])
     code = "show(compare(WITHOUT_CHORDS))" if backend == "rpc" else EVERYTHING
-    for client in pythons.keys() - {workers}:
-        actual, expected = deployment.ask(code, pythons[client])
+    for client in folders.keys() - {workers}:
+        actual, expected = deployment.ask(code, folders[client])
         assert actual == expected, client
