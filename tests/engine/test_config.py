@@ -147,6 +147,8 @@ def test_an_unknown_variable_names_the_nearest() -> None:
     [
         "TASKMQ_APP",
         "TASKMQ_DEBUG",
+        "TASKMQ_WEB_PASSWORD",
+        "TASKMQ_WIRE",
         "TASKMQ_CELERY_VERSION",
         "TASKMQ_SERVICE_HOST",
         "TASKMQ_PORT",
