@@ -12,7 +12,7 @@ from celery.concurrency.solo import TaskPool as Solo
 from celery.concurrency.thread import TaskPool as Threads
 from celery.utils import sysinfo
 from celery.utils.sysinfo import available_cpu_count
-from celery.worker.sizing import sized
+from celery.worker.sizing import resolve_concurrency
 from taskmq import ConfigError
 
 pytestmark = pytest.mark.unit
@@ -20,14 +20,14 @@ pytestmark = pytest.mark.unit
 
 @pytest.mark.parametrize("wanted", [None, 0])
 def test_by_default_there_is_one_slot_for_each_cpu(wanted: Any) -> None:
-    assert sized(wanted, Prefork) == (os.cpu_count(), "")
+    assert resolve_concurrency(wanted, Prefork) == (os.cpu_count(), "")
 
 
 def test_a_number_is_that_number() -> None:
-    assert sized(3, Prefork) == (3, "")
-    assert sized("3", Threads) == (3, "")
+    assert resolve_concurrency(3, Prefork) == (3, "")
+    assert resolve_concurrency("3", Threads) == (3, "")
     with pytest.raises(ConfigError, match="a whole number or 'auto', got 'many'"):
-        sized("many", Prefork)
+        resolve_concurrency("many", Prefork)
 
 
 @pytest.mark.parametrize(
@@ -45,12 +45,12 @@ def test_auto_heeds_affinity_and_quota(
     monkeypatch.setattr(sysinfo, "available_cpu_count", lambda: 4)
     monkeypatch.setattr(sysinfo, "cgroup_cpu_quota", lambda: quota)
     line = f"worker_concurrency='auto' resolved to {count} (pool=prefork, {told})"
-    assert sized("auto", Prefork) == (count, line)
-    assert sized(" AUTO ", Prefork)[0] == count
+    assert resolve_concurrency("auto", Prefork) == (count, line)
+    assert resolve_concurrency(" AUTO ", Prefork)[0] == count
 
 
 @pytest.mark.parametrize("pool", [Threads, Solo])
 def test_auto_is_for_child_processes(pool: Any) -> None:
-    count, told = sized("auto", pool)
+    count, told = resolve_concurrency("auto", pool)
     assert count == available_cpu_count()
     assert told.startswith("worker_concurrency='auto' only sizes the prefork pool")

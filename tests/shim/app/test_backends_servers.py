@@ -20,7 +20,7 @@ from tests.waiting import PATIENCE
 
 from celery import chord, group, states
 from celery.app.task import Context
-from celery.backends.database import DatabaseBackend, _PlainData, retry, session_cleanup
+from celery.backends.database import DatabaseBackend, _PlainDataUnpickler, retry, session_cleanup
 from celery.backends.database.models import Task
 from celery.backends.redis import RedisBackend
 from celery.exceptions import BackendStoreError, TimeoutError
@@ -338,10 +338,10 @@ def test_pickles_of_old_celerys_are_read_as_far_as_they_are_data(
     failed = {"exc_type": "KeyError", "exc_message": ["k"], "exc_module": "builtins"}
     store("data", {"a": [1, 2.5, None, "é"]})
     store("failed", failed, "FAILURE")
-    store("poison", _PlainData)
+    store("poison", _PlainDataUnpickler)
     assert backend.get_result("data") == {"a": [1, 2.5, None, "é"]}
     assert repr(backend.get_result("failed")) == "KeyError('k')"
-    with pytest.raises(ContentDisallowed, match="_PlainData"):
+    with pytest.raises(ContentDisallowed, match="_PlainDataUnpickler"):
         backend.get_result("poison")
 
 

@@ -12,7 +12,7 @@ import pytest
 from tests.waiting import PATIENCE
 
 from celery.worker import outbox as module
-from celery.worker.outbox import Outbox, Told
+from celery.worker.outbox import Outbox, PendingEvent
 
 
 class Broker:
@@ -24,7 +24,7 @@ class Broker:
         self.refused = threading.Event()
         self.forgotten = threading.Event()
 
-    def send(self, batch: Sequence[Told]) -> None:
+    def send(self, batch: Sequence[PendingEvent]) -> None:
         if self.away.is_set():
             self.refused.set()
             raise ConnectionError("nobody\nis there")
@@ -45,7 +45,7 @@ def broker() -> Broker:
 
 @pytest.fixture
 def box(broker: Broker, monkeypatch: pytest.MonkeyPatch) -> Iterator[Outbox]:
-    monkeypatch.setattr(module, "FIRST_PAUSE", 0.001)
+    monkeypatch.setattr(module, "FIRST_BACKOFF", 0.001)
     made = Outbox(broker.send, broker.forgotten.set, name="outbox-test")
     yield made
     made.close(PATIENCE)
@@ -88,7 +88,7 @@ def test_a_broker_that_is_away_is_waited_for(
 def test_what_is_too_much_is_lost_and_counted(
     box: Outbox, broker: Broker, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(module, "MOST_KEPT", 10)
+    monkeypatch.setattr(module, "MAX_BUFFERED", 10)
     broker.away.set()
     put(box, [0])
     assert broker.refused.wait(PATIENCE)

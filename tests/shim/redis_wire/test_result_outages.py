@@ -173,7 +173,7 @@ signals.task_postrun.connect(lambda **_: time.sleep(0.1), weak=False)
 
 
 def test_a_caller_that_waits_for_each_task_subscribes_before_it_publishes(site, monkeypatch):
-    monkeypatch.setattr(single, "RIGHT_AFTER", PATIENCE)
+    monkeypatch.setattr(single, "IMMEDIATE_WAIT", PATIENCE)
     app = site.app()
     site.worker()
     subscribed = app.backend.result_consumer.subscribed_to

@@ -56,12 +56,12 @@ def banner(worker: Any, *, art: bool) -> str:
     lines = text.splitlines()
     if not art:
         return "\n".join(lines)
-    left = [*(f"{one} " for one in ART), *([MARGIN] * (len(lines) - len(ART)))]
-    return "\n".join(f"{one}{line}".rstrip() for one, line in zip(left, lines, strict=True))
+    left = [*(f"{prefix} " for prefix in ART), *([MARGIN] * (len(lines) - len(ART)))]
+    return "\n".join(f"{prefix}{line}".rstrip() for prefix, line in zip(left, lines, strict=True))
 
 
 def masked(url: str | None) -> str:
-    """A URL whose password nobody should read."""
+    """The URL with its password hidden."""
     return re.sub(r"(://[^:/@]*):[^@/]*@", r"\1:**@", url or "")
 
 

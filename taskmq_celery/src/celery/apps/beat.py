@@ -37,7 +37,7 @@ Configuration ->
 
 
 class Beat:
-    """What ``celery beat`` runs. ``app.Beat(loglevel="INFO").run()`` is the same."""
+    """The ``celery beat`` program, also available as ``app.Beat(loglevel="INFO").run()``."""
 
     Service: Any = beat.Service
     app: Any = None
@@ -83,7 +83,7 @@ class Beat:
     def run(self) -> None:
         """Run until it is stopped."""
         if not self.quiet:
-            print(  # noqa: T201  # the program's own
+            print(  # noqa: T201  # command-line output
                 self.colored.cyan(f"celery beat v{VERSION_BANNER} is starting."), flush=True
             )
         self.init_loader()
@@ -91,7 +91,7 @@ class Beat:
         self.start_scheduler()
 
     def setup_logging(self, colorize: bool | None = None) -> None:
-        """Configure logging, unless the program did it itself."""
+        """Configure logging, unless the application has done so."""
         if colorize is None and self.no_color is not None:
             colorize = not self.no_color
         self.app.log.setup(
@@ -103,16 +103,19 @@ class Beat:
         )
 
     def start_scheduler(self) -> None:
-        """Make the service, say what it is, and run it."""
+        """Create the service, print the banner and run the service."""
         lock = platforms.create_pidlock(self.pidfile) if self.pidfile else None
         try:
-            where = {"scheduler_cls": self.scheduler_cls, "schedule_filename": self.schedule}
-            answering = {"remote_control": self.remote_control, "hostname": self.hostname}
+            scheduler_options = {
+                "scheduler_cls": self.scheduler_cls,
+                "schedule_filename": self.schedule,
+            }
+            control_options = {"remote_control": self.remote_control, "hostname": self.hostname}
             service = self.Service(
-                app=self.app, max_interval=self.max_interval, **where, **answering
+                app=self.app, max_interval=self.max_interval, **scheduler_options, **control_options
             )
             if not self.quiet:
-                print(self.banner(service), flush=True)  # noqa: T201  # the program's own
+                print(self.banner(service), flush=True)  # noqa: T201  # command-line output
             self.setup_logging()
             if self.socket_timeout:
                 logger.debug("Setting default socket timeout to %r", self.socket_timeout)
@@ -130,7 +133,7 @@ class Beat:
         return f"{ART}\n{self.startup_info(service)}\n"
 
     def startup_info(self, service: Any) -> str:
-        """What it is made of, line by line."""
+        """The configuration section of the banner."""
         scheduler = service.get_scheduler(lazy=True)
         more = self._remote_control_info(service)
         return STARTUP_INFO.format(
@@ -152,7 +155,7 @@ class Beat:
         return f"    . remote control -> {beat.beat_nodename(service.hostname)}"
 
     def init_loader(self) -> None:
-        """Import what a worker imports: tasks, and what puts them on the schedule."""
+        """Import the same modules as a worker, since they may add schedule entries."""
         self.app.loader.init_worker()
         self.app.finalize()
 
@@ -160,7 +163,7 @@ class Beat:
         platforms.set_process_title("celery beat", info=" ".join(sys.argv[1:]))
 
     def install_sync_handler(self, service: Any) -> None:
-        """TERM and INT end it, after the schedule is written down."""
+        """On TERM or INT, save the schedule and exit."""
 
         def stop(number: int, frame: Any) -> None:
             service.sync()

@@ -26,7 +26,7 @@ __all__ = (
 RUN_FOLDER = os.path.normpath("/var/run/celery")
 LOG_FOLDER = os.path.normpath("/var/log/celery")
 
-OF_THE_COMMAND = (
+GLOBAL_OPTIONS = (
     "-A",
     "--app",
     "-b",
@@ -46,20 +46,20 @@ NO_SUCH_PROCESS = (errno.ESRCH, errno.EPERM)
 INDEX_RANGE = re.compile(r"(\d+)-(\d+)")
 
 
-def _nothing(*args: Any) -> None:
-    """What happens where nobody listens."""
+def _noop(*args: Any) -> None:
+    """The default callback."""
 
 
 def format_opt(opt: str, value: Any) -> str:
-    """An option as a word or two: ``--flag``, ``-c 3``, ``--loglevel=INFO``."""
+    """Format an option: ``--flag``, ``-c 3``, ``--loglevel=INFO``."""
     if value is None:
         return opt
     return f"{opt}={value}" if opt.startswith("--") else f"{opt} {value}"
 
 
 class NamespacedOptionParser:
-    """Words of a command line: names of workers, options, and options of single workers, as in
-    ``image video -c 3 -c:video 10 --loglevel:image=DEBUG -- task_ignore_result=1``."""
+    """Parses node names, shared options and per-node options, as in ``image video -c 3 -c:video 10
+    --loglevel:image=DEBUG -- task_ignore_result=1``."""
 
     def __init__(self, args: Sequence[str]) -> None:
         self.args = args
@@ -70,46 +70,46 @@ class NamespacedOptionParser:
 
     def parse(self) -> None:
         """Fill ``options``, ``values``, ``namespaces`` and ``passthrough``."""
-        words = list(self.args)
-        while words:
-            word = words.pop(0)
-            if word == "--":
-                self.passthrough = " ".join([word, *words])
+        arguments = list(self.args)
+        while arguments:
+            argument = arguments.pop(0)
+            if argument == "--":
+                self.passthrough = " ".join([argument, *arguments])
                 return
-            if word.startswith("--"):
-                self.process_long_opt(word[2:])
-            elif word.startswith("-"):
-                value = words.pop(0) if words and not words[0].startswith("-") else None
-                self.process_short_opt(word[1:], value)
+            if argument.startswith("--"):
+                self.process_long_opt(argument[2:])
+            elif argument.startswith("-"):
+                value = arguments.pop(0) if arguments and not arguments[0].startswith("-") else None
+                self.process_short_opt(argument[1:], value)
             else:
-                self.values.append(word)
+                self.values.append(argument)
 
     def process_long_opt(self, arg: str, value: str | None = None) -> None:
-        """Take in ``name=value``, without the dashes."""
-        name, equals, behind = arg.partition("=")
-        self.add_option(name, behind if equals else value, short=False)
+        """Add a ``name=value`` option, given without the dashes."""
+        name, equals, inline_value = arg.partition("=")
+        self.add_option(name, inline_value if equals else value, short=False)
 
     def process_short_opt(self, arg: str, value: str | None = None) -> None:
-        """Take in a letter, without the dash, and its value."""
+        """Add a one-letter option, given without the dash."""
         self.add_option(arg, value, short=True)
 
     def add_option(self, name: str, value: Any, short: bool = False, ns: str | None = None) -> None:
-        """Take in an option: for all, or those that ``ns`` or ``name:ns`` says."""
-        name, _, of = name.partition(":")
-        of = ns or of
-        target = self.namespaces.setdefault(of, {}) if of else self.options
+        """Add an option for all nodes, or for the ones named by ``ns`` or ``name:ns``."""
+        name, _, namespace = name.partition(":")
+        namespace = ns or namespace
+        target = self.namespaces.setdefault(namespace, {}) if namespace else self.options
         target[f"{'-' if short else '--'}{name}"] = value
 
     def optmerge(self, ns: str, defaults: Mapping[str, Any] | None = None) -> dict[str, Any]:
-        """The options of one worker, with those of all."""
+        """One node's options, merged over the shared ones."""
         common = self.options if defaults is None else defaults
         return {**common, **self.namespaces.get(ns, {})}
 
 
 class Node:
-    """One worker: its command line, and its process, known by the pid file.
+    """One worker: its command line, and its process as recorded in the pid file.
 
-    Makes the folders of the pid file and the log. Raises ``OSError`` if it may not.
+    Creates the directories of the pid and log files, or raises ``OSError``.
     """
 
     def __init__(
@@ -128,11 +128,11 @@ class Node:
         self._file_option("--pidfile", "-p", f"{RUN_FOLDER}{os.sep}%n.pid")
         self._file_option("--logfile", "-f", f"{LOG_FOLDER}{os.sep}%n%I.log")
         self.options.setdefault("--executable", sys.executable)
-        # %i and %I are for the worker to fill in: it knows its children.
+        # The worker expands %i and %I itself, since they depend on the child process.
         self.expander: Callable[[str], str] = partial(
             node_format, name=name, h=name, i="%i", I="%I"
         )
-        self.argv = self._words()
+        self.argv = self._build_argv()
         self._pid: int | None = None
 
     def _file_option(self, name: str, short: str, default: str) -> None:
@@ -143,14 +143,14 @@ class Node:
         if folder and not os.path.exists(folder):
             os.makedirs(folder)
 
-    def _words(self) -> tuple[str, ...]:
+    def _build_argv(self) -> tuple[str, ...]:
         before: list[str] = []
         after: list[str] = []
         for name, value in self.options.items():
             text = value if value is None else self.expander(str(value))
             if name == "--workdir" and text is not None:
                 text = os.path.expanduser(text)
-            (before if name in OF_THE_COMMAND else after).append(format_opt(name, text))
+            (before if name in GLOBAL_OPTIONS else after).append(format_opt(name, text))
         program, celery, command = self.cmd.partition("celery")
         cmd = " ".join([program + celery, *before, command.strip()])
         rest = [self.append] if self.append else []
@@ -185,7 +185,7 @@ class Node:
 
     @property
     def pidfile(self) -> str:
-        """As the worker will name it, having got the name from here."""
+        """The pid file's path, fully expanded as the worker will expand it."""
         return node_format(self.expander(self.getopt("--pidfile", "-p")), self.name)
 
     @property
@@ -207,7 +207,7 @@ class Node:
         self._pid = value
 
     def send(self, sig: int, on_error: Callable[[Node], Any] | None = None) -> bool:
-        """Send a signal. False, after ``on_error``, if there is no process to get it."""
+        """Send a signal. If there is no such process, call ``on_error`` and return False."""
         pid = self.pid
         if pid:
             try:
@@ -217,14 +217,14 @@ class Node:
                     raise
             else:
                 return True
-        (on_error or _nothing)(self)
+        (on_error or _noop)(self)
         return False
 
     def alive(self) -> bool:
         return self.send(0)
 
     def start(self, env: Mapping[str, str] | None = None, **kwargs: Any) -> int:
-        """Run the command, which goes on in the background; its exit code."""
+        """Run the command, which detaches the worker, and return its exit code."""
         return self._waitexec(self.argv, path=self.executable, env=env, **kwargs)
 
     def prepare_argv(self, argv: Iterable[str], path: str) -> list[str]:
@@ -239,10 +239,10 @@ class Node:
         on_signalled: Callable[..., Any] | None = None,
         on_failure: Callable[..., Any] | None = None,
     ) -> int:
-        words = self.prepare_argv(argv, path)
-        (on_spawn or _nothing)(self, " ".join(words), env)
+        arguments = self.prepare_argv(argv, path)
+        (on_spawn or _noop)(self, " ".join(arguments), env)
         return self.handle_process_exit(
-            Popen(words, env=env).wait(), on_signalled=on_signalled, on_failure=on_failure
+            Popen(arguments, env=env).wait(), on_signalled=on_signalled, on_failure=on_failure
         )
 
     def handle_process_exit(
@@ -251,11 +251,11 @@ class Node:
         on_signalled: Callable[..., Any] | None = None,
         on_failure: Callable[..., Any] | None = None,
     ) -> int:
-        """Tell how a process ended; its exit code, or the number of the signal."""
+        """Report how a process ended, and return its exit code or signal number."""
         if retcode < 0:
-            (on_signalled or _nothing)(self, -retcode)
+            (on_signalled or _noop)(self, -retcode)
         elif retcode:
-            (on_failure or _nothing)(self, retcode)
+            (on_failure or _noop)(self, retcode)
         return abs(retcode)
 
     def __repr__(self) -> str:
@@ -263,8 +263,8 @@ class Node:
 
 
 class MultiParser:
-    """From parsed words to nodes. A number stands for so many workers: ``3`` for ``celery1``,
-    ``celery2``, ``celery3``."""
+    """Turns parsed arguments into nodes. A count names the nodes: ``3`` gives ``celery1``,
+    ``celery2`` and ``celery3``."""
 
     Node: ClassVar[type[Any]] = Node
 
@@ -283,7 +283,7 @@ class MultiParser:
         self.range_prefix = range_prefix
 
     def parse(self, p: NamespacedOptionParser) -> Iterator[Any]:
-        """A node for each name. Raises ``KeyError`` for the options of one that is not there."""
+        """Yield a node for each name. Raises ``KeyError`` if an option names an unknown node."""
         options = dict(p.options)
         short = options.pop("-n", None)
         host = options.pop("--hostname", None) or short
@@ -291,28 +291,28 @@ class MultiParser:
         suffix = options.pop("--suffix", self.suffix) or host or gethostname()
         suffix = "" if suffix in ('""', "''") else suffix
         range_prefix = options.pop("--range-prefix", "") or self.range_prefix
-        counted = len(p.values) == 1 and p.values[0].isdecimal()
+        is_count = len(p.values) == 1 and p.values[0].isdecimal()
         names = list(p.values)
-        if counted:
+        if is_count:
             names = [f"{range_prefix}{number}" for number in range(1, int(p.values[0]) + 1)]
-        own = self._options_by_name(p.namespaces, names, counted)
+        node_options = self._options_by_name(p.namespaces, names, is_count)
         for name in names:
             full = prefix + name if "@" in name else f"{prefix}{name}@{suffix}"
-            # With its host or without.
-            special = {**own.get(name.partition("@")[0], {}), **own.get(name, {})}
+            # Options may name the node with or without its host.
+            special = {**node_options.get(name.partition("@")[0], {}), **node_options.get(name, {})}
             yield self.Node(full, self.cmd, self.append, {**options, **special}, p.passthrough)
 
     def _options_by_name(
-        self, namespaces: Mapping[str, Mapping[str, Any]], names: list[str], counted: bool
+        self, namespaces: Mapping[str, Mapping[str, Any]], names: list[str], is_count: bool
     ) -> dict[str, dict[str, Any]]:
         found: dict[str, dict[str, Any]] = {}
         for namespace, options in namespaces.items():
-            # The end of a range may lie behind the last worker, a number on its own may not.
-            ranged = counted and INDEX_RANGE.search(namespace)
-            for key in self._parse_ns_range(namespace, counted):
+            # A range may extend past the last node, but a single index may not.
+            is_range = is_count and INDEX_RANGE.search(namespace)
+            for key in self._parse_ns_range(namespace, is_count):
                 if key.isdecimal() and key not in names:
                     if not 0 < int(key) <= len(names):
-                        if ranged:
+                        if is_range:
                             continue
                         raise KeyError(key)
                     key = names[int(key) - 1]
@@ -331,7 +331,7 @@ class MultiParser:
 
 
 class Cluster(UserList[Node]):
-    """Nodes that are started and stopped together. The ``on_…`` functions are told of each step."""
+    """Nodes that are started and stopped together. The ``on_…`` callbacks report progress."""
 
     def __init__(
         self,
@@ -357,21 +357,21 @@ class Cluster(UserList[Node]):
         self.nodes = list(nodes)
         self.cmd = cmd or "celery worker"
         self.env = env
-        self.on_stopping_preamble = on_stopping_preamble or _nothing
-        self.on_send_signal = on_send_signal or _nothing
-        self.on_still_waiting_for = on_still_waiting_for or _nothing
-        self.on_still_waiting_progress = on_still_waiting_progress or _nothing
-        self.on_still_waiting_end = on_still_waiting_end or _nothing
-        self.on_node_start = on_node_start or _nothing
-        self.on_node_restart = on_node_restart or _nothing
-        self.on_node_shutdown_ok = on_node_shutdown_ok or _nothing
-        self.on_node_status = on_node_status or _nothing
-        self.on_node_signal = on_node_signal or _nothing
-        self.on_node_signal_dead = on_node_signal_dead or _nothing
-        self.on_node_down = on_node_down or _nothing
-        self.on_child_spawn = on_child_spawn or _nothing
-        self.on_child_signalled = on_child_signalled or _nothing
-        self.on_child_failure = on_child_failure or _nothing
+        self.on_stopping_preamble = on_stopping_preamble or _noop
+        self.on_send_signal = on_send_signal or _noop
+        self.on_still_waiting_for = on_still_waiting_for or _noop
+        self.on_still_waiting_progress = on_still_waiting_progress or _noop
+        self.on_still_waiting_end = on_still_waiting_end or _noop
+        self.on_node_start = on_node_start or _noop
+        self.on_node_restart = on_node_restart or _noop
+        self.on_node_shutdown_ok = on_node_shutdown_ok or _noop
+        self.on_node_status = on_node_status or _noop
+        self.on_node_signal = on_node_signal or _noop
+        self.on_node_signal_dead = on_node_signal_dead or _noop
+        self.on_node_down = on_node_down or _noop
+        self.on_child_spawn = on_child_spawn or _noop
+        self.on_child_signalled = on_child_signalled or _noop
+        self.on_child_failure = on_child_failure or _noop
 
     @property
     def data(self) -> list[Node]:
@@ -389,7 +389,7 @@ class Cluster(UserList[Node]):
         raise KeyError(name)
 
     def start(self) -> list[int]:
-        """Start all; their exit codes."""
+        """Start all nodes and return their exit codes."""
         return [self.start_node(node) for node in self]
 
     def start_node(self, node: Node) -> int:
@@ -414,16 +414,16 @@ class Cluster(UserList[Node]):
                 node.pid = pid
                 yield node
             else:
-                (on_down or _nothing)(node)
+                (on_down or _noop)(node)
 
     def send_all(self, sig: int) -> None:
-        """Send all a signal."""
+        """Send a signal to all nodes."""
         for node in self.getpids(on_down=self.on_node_down):
             self.on_node_signal(node, signal_name(sig))
             node.send(sig, self.on_node_signal_dead)
 
     def kill(self) -> None:
-        """End all at once: what they were doing runs again elsewhere."""
+        """Kill all nodes. Their running tasks are redelivered."""
         self.send_all(signal.SIGKILL)
 
     def stop(
@@ -432,7 +432,7 @@ class Cluster(UserList[Node]):
         callback: Callable[[Node], Any] | None = None,
         sig: int = signal.SIGTERM,
     ) -> None:
-        """Tell all to end. With ``retry``, wait for it, and look every so many seconds."""
+        """Signal all nodes to stop. With ``retry``, wait for them, polling at that interval."""
         self._stop(retry, callback, sig)
 
     def stopwait(
@@ -441,33 +441,33 @@ class Cluster(UserList[Node]):
         callback: Callable[[Node], Any] | None = None,
         sig: int = signal.SIGTERM,
     ) -> None:
-        """Tell all to end, and wait for it."""
+        """Signal all nodes to stop, and wait for them."""
         self._stop(retry, callback, sig)
 
     def restart(self, sig: int = signal.SIGTERM) -> list[int]:
-        """Start each again when it has ended; their exit codes."""
+        """Restart each node after it has stopped, and return the exit codes."""
         codes: list[int] = []
 
-        def again(node: Node) -> None:
+        def restart_node(node: Node) -> None:
             node.pid = None
             self.on_node_restart(node)
             codes.append(self._start_node(node))
             self.on_node_status(node, codes[-1])
 
-        self._stop(2, again, sig)
+        self._stop(2, restart_node, sig)
         return codes
 
     def _stop(self, retry: float | None, on_down: Callable[[Node], Any] | None, sig: int) -> None:
-        told = on_down or self.on_node_down
-        nodes = list(self.getpids(on_down=told))
+        report_down = on_down or self.on_node_down
+        nodes = list(self.getpids(on_down=report_down))
         if nodes:
             for node in self.shutdown_nodes(nodes, sig=sig, retry=retry):
-                told(node)
+                report_down(node)
 
     def shutdown_nodes(
         self, nodes: Sequence[Node], sig: int = signal.SIGTERM, retry: float | None = None
     ) -> Iterator[Node]:
-        """Tell these to end; those that have, as they do. Without ``retry`` nobody waits."""
+        """Signal the nodes to stop, and yield each as it exits. Waits only with ``retry``."""
         waiting = list(nodes)
         self.on_stopping_preamble(nodes)
         for node in nodes:

@@ -1,6 +1,6 @@
 """End a stopping worker whose call to the broker does not return.
 
-That takes a ``socket_timeout`` longer than a shutdown may last, and a server that is silent.
+This needs an unresponsive server and a ``socket_timeout`` longer than a shutdown may take.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ __all__ = ("watch_shutdown",)
 logger = get_logger("celery.worker")
 
 BLOCKED_LIMIT = 20.0
-"""Seconds of one call to the broker, counted from the end of the last task."""
+"""The longest that one broker call may block after the last task has ended, in seconds."""
 CLEANUP_TIMEOUT = 2.0
 INTERVAL = 0.5
 
 
 def watch_shutdown(engine: EngineWorker, end_process: Callable[[], object]) -> None:
-    """Returns at once. Safe in a signal handler, unlike `threading.Thread.start`."""
+    """Start the watchdog thread. Safe in a signal handler, unlike `threading.Thread.start`."""
     _thread.start_new_thread(_watch, (engine, end_process))
 
 

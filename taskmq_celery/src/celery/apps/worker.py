@@ -39,23 +39,23 @@ connection_logger = get_logger("celery.worker.consumer.connection")
 
 
 class Worker(WorkController):
-    """What ``celery worker`` runs. ``app.Worker(loglevel="INFO").start()`` is the same."""
+    """The ``celery worker`` program, also available as ``app.Worker(loglevel="INFO").start()``."""
 
     quiet = False
     restart_wanted = False
-    winding_down = False
-    """Whether it gives what runs some time before a cold shutdown, and that is not over."""
+    in_soft_shutdown = False
+    """Whether running tasks are in their grace period before a cold shutdown."""
 
     def start(self) -> None:
-        printed = sys.stdout, sys.stderr
+        streams = sys.stdout, sys.stderr
         shutdown_deadline.prepare()
         try:
             super().start()
         finally:
-            # What is printed from here on, errors above all, is no log line any more.
-            sys.stdout, sys.stderr = printed
+            # Stop redirecting output to the log, so that later errors are printed directly.
+            sys.stdout, sys.stderr = streams
         if self.restart_wanted:
-            os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606  # ourselves
+            os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606  # re-executes this program
 
     def on_before_init(self, quiet: bool = False, **kwargs: Any) -> None:
         self.quiet = quiet
@@ -81,7 +81,7 @@ class Worker(WorkController):
         self.purge = purge
         self.no_color = no_color
         signals.worker_init.send(sender=self)
-        # None leaves it to the configuration; without colour there is nothing to decide.
+        # None leaves colour to the configuration.
         self._custom_logging = self.setup_logging(colorize=False if no_color else None)
 
     def on_init_blueprint(self) -> None:
@@ -115,36 +115,36 @@ class Worker(WorkController):
             self.pidlock.release()
         os._exit(self.exitcode or EX_OK)
 
-    def on_worked(self, report: Any) -> None:
-        if self.winding_down:
+    def on_engine_stopped(self, report: Any) -> None:
+        if self.in_soft_shutdown:
             safe_say("worker: Cold shutdown (MainProcess)", sys.__stdout__)
         if report.interrupted:
             self.events.cancelled(self.inspection.interrupted())
-            _say(f"Restoring {report.interrupted} unacknowledged message(s)")
+            _print_line(f"Restoring {report.interrupted} unacknowledged message(s)")
 
-    def wind_down(self, seconds: float, exitcode: int | None = None) -> None:
-        self.winding_down = True
+    def soft_shutdown(self, seconds: float, exitcode: int | None = None) -> None:
+        self.in_soft_shutdown = True
         logger.warning("Initiating Soft Shutdown, terminating in %s seconds", seconds)
-        super().wind_down(seconds, exitcode)
+        super().soft_shutdown(seconds, exitcode)
 
     def terminate(self, in_sighandler: bool = False) -> None:
-        self.winding_down = False
+        self.in_soft_shutdown = False
         super().terminate(in_sighandler)
 
     @property
     def grace(self) -> float:
-        """Seconds that what runs has before a cold shutdown (``worker_soft_shutdown_timeout``);
-        0: none. Only the first time."""
+        """Seconds that running tasks get before a cold shutdown (``worker_soft_shutdown_timeout``).
+        It is 0 once a soft or cold shutdown has begun."""
         conf = self.app.conf
         seconds: float = conf.worker_soft_shutdown_timeout or 0.0
-        if self.winding_down or self._terminated or self._engine is None:
+        if self.in_soft_shutdown or self._terminated or self._engine is None:
             return 0.0
         if not (conf.worker_enable_soft_shutdown_on_idle or self.inspection.is_busy):
             return 0.0
         return seconds
 
     def setup_logging(self, colorize: bool | None = None) -> Any:
-        """Configure logging; true if the program did it itself (``signals.setup_logging``)."""
+        """Configure logging. Returns true if a ``setup_logging`` receiver did it instead."""
         return self.app.log.setup(
             self.loglevel,
             self.logfile,
@@ -154,19 +154,21 @@ class Worker(WorkController):
         )
 
     def purge_messages(self) -> None:
-        """Delete what waits in the queues, and say how much it was."""
+        """Delete the waiting messages and print their number."""
         if self._engine is not None:
             count = self._engine.purge()
             if count:
-                _say(f"purge: Erased {count} {pluralize(count, 'message')} from the queue.\n")
+                _print_line(
+                    f"purge: Erased {count} {pluralize(count, 'message')} from the queue.\n"
+                )
 
     def emit_banner(self) -> None:
-        """Print who this is, what it is connected to, and what it can run."""
-        paint = self.app.log.colored(self.logfile, enabled=False if self.no_color else None)
-        text = f" \n{paint.cyan(self.startup_info())}\n"
+        """Print the startup banner, and the task list at level INFO or lower."""
+        colors = self.app.log.colored(self.logfile, enabled=False if self.no_color else None)
+        text = f" \n{colors.cyan(self.startup_info())}\n"
         if self.loglevel is None or self.loglevel <= logging.INFO:
             text += f"\n{self.extra_info()}\n"
-        _say(text)
+        _print_line(text)
 
     def install_platform_tweaks(self, worker: Worker) -> None:
         """Install the signal handlers. Applications replace the ``install_*`` functions."""
@@ -185,12 +187,12 @@ class Worker(WorkController):
         install_rdb_handler()
 
     def macOS_proxy_detection_workaround(self) -> None:  # noqa: N802  # Celery's name
-        """Have a variable whose name ends as those of proxies do. Without any, macOS is asked for
-        proxies, which a forked child does not survive."""
+        """Set a dummy ``*_proxy`` variable. Without one, Python asks macOS for its proxies, which
+        crashes a forked child."""
         os.environ.setdefault("celery_dummy_proxy", "set_by_celeryd")
 
     def set_process_status(self, info: str) -> Any:
-        """Show this in ``ps``, with its name and command line; with the package setproctitle."""
+        """Show ``info``, the hostname and the command line in ``ps``. Needs setproctitle."""
         shown = f"{info} ({' '.join(sys.argv)})"
         return set_mp_process_title("celeryd", info=shown, hostname=self.hostname)
 
@@ -204,13 +206,13 @@ class Worker(WorkController):
     def tasklist(
         self, include_builtins: bool = True, sep: str = "\n", int_: str = "celery."
     ) -> str:
-        """The registered tasks, sorted, each with ``sep`` between it and the next; those whose
-        names begin with ``int_`` only with ``include_builtins``."""
-        wanted = (name for name in self.app.tasks if include_builtins or not name.startswith(int_))
-        return sep.join(f"  . {name}" for name in sorted(wanted))
+        """The sorted task names, joined by ``sep``. Names that start with ``int_`` are listed only
+        with ``include_builtins``."""
+        names = (name for name in self.app.tasks if include_builtins or not name.startswith(int_))
+        return sep.join(f"  . {name}" for name in sorted(names))
 
     def _log_differences(self) -> None:
-        """One line for each thing that was asked for and is done another way, or not at all."""
+        """Log each option or setting that is ignored or works differently here."""
         if self.unpatched_pool:
             logger.warning(NOT_PATCHED, self.unpatched_pool, self.concurrency)
         has_children = self.pool_cls.engine_pool == "processes"
@@ -222,9 +224,9 @@ class Worker(WorkController):
             if self.options.get(option):
                 flag = option.replace("_", "-")
                 logger.info("Option --%s: there are no child processes to replace", flag)
-        for setting, why in unused_settings(self.app.conf).items():
+        for setting, reason in unused_settings(self.app.conf).items():
             if not (has_children and setting in PREFORK_ONLY):
-                logger.info("Setting %s: %s", setting, why)
+                logger.info("Setting %s: %s", setting, reason)
         if not self.interrupts_tasks:
             self._warn_of_limits()
 
@@ -249,12 +251,11 @@ NO_LIMITS = (
 
 
 def safe_say(msg: str, f: Any = sys.__stderr__) -> None:
-    """Print a line of its own, from a signal handler too: no buffer, no lock, and no error if
-    nobody reads it."""
+    """Print a line without buffering or locks, ignoring errors. Safe in a signal handler."""
     _print(f"\n{msg}\n", f)
 
 
-def _say(message: str) -> None:
+def _print_line(message: str) -> None:
     _print(f"{message}\n", sys.__stdout__)
 
 
@@ -262,7 +263,7 @@ def _print(text: str, stream: Any) -> None:
     if stream is None:
         return
     with contextlib.suppress(OSError, ValueError, RuntimeError):
-        stream.flush()  # closed, nobody reads it, or the signal came in the middle of a flush
+        stream.flush()  # fails if closed, a broken pipe, or already flushing when the signal came
     with contextlib.suppress(OSError, ValueError):
         data = text.encode(errors="replace")
         if hasattr(os, "writev"):  # eventlet patches os.write
@@ -297,26 +298,26 @@ def _shutdown_handler(
         if verbose:
             safe_say(text, sys.__stdout__)
 
-    def tell() -> None:
+    def send_signal() -> None:
         signals.worker_shutting_down.send(
             sender=worker.hostname, sig=sig, how=how, exitcode=exitcode
         )
 
     def stop_warm() -> None:
         say("worker: Warm shutdown (MainProcess)")
-        tell()
+        send_signal()
         worker.stop(in_sighandler=True, exitcode=exitcode)
 
     def stop_cold() -> None:
         grace = worker.grace
         if grace:
-            tell()
-            worker.wind_down(grace, exitcode=exitcode)
+            send_signal()
+            worker.soft_shutdown(grace, exitcode=exitcode)
             return
-        if worker.winding_down:
+        if worker.in_soft_shutdown:
             say("Waiting gracefully for cold shutdown to complete...")
         say("worker: Cold shutdown (MainProcess)")
-        tell()
+        send_signal()
         worker.exitcode = exitcode
         worker.terminate(in_sighandler=True)
 
@@ -337,7 +338,7 @@ def _on_first_interrupt(worker: Worker) -> None:
 
 
 def _on_second_interrupt(worker: Worker) -> None:
-    """A third one exits at once, which is the only way to leave a task in the solo pool."""
+    """Make a third Ctrl-C exit immediately, the only way to interrupt a task in the solo pool."""
     if not worker.grace:
         os_signals["INT"] = lambda *_: os._exit(EX_FAILURE)
     safe_say("worker: Hitting Ctrl+C again will terminate all running tasks!", sys.__stdout__)
@@ -375,7 +376,7 @@ def install_cry_handler(sig: str = "SIGUSR1") -> None:
 
 
 def install_rdb_handler(envvar: str = "CELERY_RDBSIG", sig: str = "SIGUSR2") -> None:
-    """Open the remote debugger, if that variable is set."""
+    """Open the remote debugger on ``sig``, if ``envvar`` is set."""
     if os.environ.get(envvar):
         from celery.contrib import rdb  # loads pdb
 

@@ -35,7 +35,7 @@ def record_added(backend: Any, request: Any, task_id: str) -> None:
 
 
 def with_added(backend: Any, parts: Any) -> Any:
-    """Finished ``parts`` plus those that they added; ``None`` if there are no new ones."""
+    """The finished ``parts`` plus the parts that they added; ``None`` if there are no new ones."""
     if not any(_added_by(backend, parts.id)):
         return None
     known = {part.id for part in parts}

@@ -1,5 +1,5 @@
-"""``arangodb://user:password@host:port/database/collection``: a document for each result, in
-ArangoDB. Both have to exist."""
+"""``arangodb://user:password@host:port/database/collection``: stores each result as an ArangoDB
+document. The database and collection must exist."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from kombu.utils.url import url_to_parts
 from celery.exceptions import ImproperlyConfigured
 
 from .base import KeyValueStoreBackend
-from .drivers import library, require
+from .drivers import optional_module, require
 
 __all__ = ("ArangoDbBackend",)
 
-py_arango_connection = library("pyArango.connection")
+py_arango_connection = optional_module("pyArango.connection")
 
 NOT_A_DICT = "arangodb_backend_settings must be a dict, got {!r}"
 OPTIONS = ("host", "port", "database", "collection", "username", "password")
@@ -35,7 +35,8 @@ WRITE = _aql(
     "UPDATE {task: @value} IN @@collection",
 )
 DELETE = "REMOVE {_key: @key} IN @@collection OPTIONS { ignoreErrors: true }"
-# A record is text: an attribute of it would be null, which is less than any date.
+# Records are stored as text, so parse them first. Otherwise date_done would be null, which is less
+# than any date.
 CLEAN_UP = _aql(
     "FOR record IN @@collection",
     "    LET done = JSON_PARSE(record.task).date_done",
@@ -98,7 +99,6 @@ class ArangoDbBackend(KeyValueStoreBackend):
 
     @property
     def db(self) -> Any:
-        """The database."""
         return self.connection[self.database]
 
     @cached_property
@@ -129,7 +129,7 @@ class ArangoDbBackend(KeyValueStoreBackend):
             self._query(DELETE, key=key)
 
     def cleanup(self) -> None:
-        """Delete the records of what ended longer ago than results are kept."""
+        """Delete expired records."""
         if self.expires:
             oldest = self.app.now() - self.expires_delta
             self._query(CLEAN_UP, checkpoint=oldest.isoformat())

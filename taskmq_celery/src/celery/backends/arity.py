@@ -17,9 +17,9 @@ def takes_new_style(
 ) -> bool:
     """Whether an error callback is called with request, exception and traceback.
 
-    One with a single parameter, or with arguments of its own that leave a single one open, gets
-    the id of the failed task. So does a method, as of a task with ``bind=True``: it may want a
-    request of its own, to be retried.
+    A callback with one parameter, or with one left after its own arguments, gets the failed task's
+    id instead. So does a bound task (``bind=True``), which may need its own request in order to
+    retry.
     """
     if isinstance(function, MethodType):
         return False

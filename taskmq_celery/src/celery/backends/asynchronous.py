@@ -1,8 +1,8 @@
 """Wait for results that are pushed by a subscription or by messages.
 
-`AsyncBackendMixin` keeps the results that somebody waits for; a `BaseResultConsumer` receives
-records and hands them over; a drainer lets it receive until a result is there. Under gevent or
-eventlet one greenlet receives for all.
+`AsyncBackendMixin` tracks the pending results. A `BaseResultConsumer` receives records and resolves
+those results, and a drainer runs the consumer until a result is ready. Under gevent or eventlet,
+one greenlet drains for all waiters.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ drainers: dict[str, type[Drainer]] = {}
 
 
 def register_drainer(name: str) -> Callable[[type[Drainer]], type[Drainer]]:
-    """Make a class the drainer of an environment: ``default``, ``eventlet`` or ``gevent``."""
+    """Register a drainer class for an environment: ``default``, ``eventlet`` or ``gevent``."""
 
     def register(cls: type[Drainer]) -> type[Drainer]:
         drainers[name] = cls
@@ -56,16 +56,16 @@ def register_drainer(name: str) -> Callable[[type[Drainer]], type[Drainer]]:
 
 @register_drainer("default")
 class Drainer:
-    """Lets a consumer receive, in the thread that waits."""
+    """Runs a result consumer in the waiting thread."""
 
     def __init__(self, result_consumer: Any) -> None:
         self.result_consumer = result_consumer
 
     def start(self) -> None:
-        """Be ready to receive."""
+        """Start draining."""
 
     def stop(self) -> None:
-        """Receive no more."""
+        """Stop draining."""
 
     def drain_events_until(
         self,
@@ -75,7 +75,7 @@ class Drainer:
         on_interval: Callable[[], Any] | None = None,
         wait: Callable[..., Any] | None = None,
     ) -> Iterator[None]:
-        """Receive until promise ``p`` is kept. Raises ``socket.timeout`` after ``timeout``."""
+        """Receive until promise ``p`` is ready. Raises ``socket.timeout`` after ``timeout``."""
         wait = wait or self.result_consumer.drain_events
         started = time.monotonic()
         while not p.ready:
@@ -84,10 +84,10 @@ class Drainer:
                 raise TimedOut
             try:
                 self.wait_for(p, wait, timeout=interval if left is None else min(interval, left))
-            except TimedOut:  # nothing came
+            except TimedOut:  # no message yet
                 pass
             except OSError as error:
-                logging.warning(  # noqa: LOG015  # where programs look for it
+                logging.warning(  # noqa: LOG015  # Celery uses the root logger here
                     "Drainer: connection error during drain_events: %r", error
                 )
                 time.sleep(interval if left is None else min(interval, left))
@@ -104,7 +104,7 @@ class Drainer:
 
 
 class greenletDrainer(Drainer):  # noqa: N801  # Celery's name
-    """Receives in a greenlet of its own, for all who wait."""
+    """Runs a result consumer in one greenlet, shared by all waiters."""
 
     spawn: Any = None
 
@@ -116,30 +116,31 @@ class greenletDrainer(Drainer):  # noqa: N801  # Celery's name
         self._greenlet: Any = None
 
     def run(self) -> None:
-        """Receive until stopped; whatever else goes wrong is told to all who wait."""
+        """Receive until stopped. An error other than a connection error is raised in every
+        waiter."""
         self._started.set()
         try:
             while not self._stopped.is_set():
                 try:
                     self.result_consumer.drain_events(timeout=1)
-                except TimedOut:  # nothing came
+                except TimedOut:  # no message yet
                     pass
                 except OSError as error:
-                    logging.warning(  # noqa: LOG015  # where programs look for it
+                    logging.warning(  # noqa: LOG015  # Celery uses the root logger here
                         "Drainer: connection error during drain_events: %r", error
                     )
                     time.sleep(1)
-                self._tell()
+                self._wake_waiters()
         except Exception as error:
             self._exc = error
             raise
         finally:
             self._shutdown.set()
-            self._tell()
+            self._wake_waiters()
 
-    def _tell(self) -> None:
-        told, self._received = self._received, self._event()
-        told.set()
+    def _wake_waiters(self) -> None:
+        event, self._received = self._received, self._event()
+        event.set()
 
     def start(self) -> None:
         self._ensure_not_shut_down()
@@ -164,31 +165,31 @@ class greenletDrainer(Drainer):  # noqa: N801  # Celery's name
 
 @register_drainer("eventlet")
 class eventletDrainer(greenletDrainer):  # noqa: N801  # Celery's name
-    """Receives in a greenlet of eventlet's."""
+    """Drains in an eventlet greenlet."""
 
     def spawn(self, func: Callable[[], Any]) -> Any:
         eventlet = import_module("eventlet")
-        made = eventlet.spawn(func)
+        greenlet = eventlet.spawn(func)
         eventlet.sleep(0)
-        return made
+        return greenlet
 
 
 @register_drainer("gevent")
 class geventDrainer(greenletDrainer):  # noqa: N801  # Celery's name
-    """Receives in a greenlet of gevent's."""
+    """Drains in a gevent greenlet."""
 
     def spawn(self, func: Callable[[], Any]) -> Any:
         gevent = import_module("gevent")
-        made = gevent.spawn(func)
+        greenlet = gevent.spawn(func)
         gevent.sleep(0)
-        return made
+        return greenlet
 
     def _event(self) -> Any:
         return import_module("gevent.event").Event()
 
 
 class AsyncBackendMixin(EngineWaits):
-    """How results are waited for where they come by themselves."""
+    """Waits for results on backends that push them."""
 
     result_consumer: Any
     _pending_results: Any
@@ -196,12 +197,12 @@ class AsyncBackendMixin(EngineWaits):
     _ensure_not_eager: Callable[[], None]
     meta_from_decoded: Callable[[dict[str, Any]], dict[str, Any]]
 
-    # -- who waits ---------------------------------------------------------------------------
+    # -- pending results ---------------------------------------------------------------------
 
     def add_pending_result(
         self, result: Any, weak: bool = False, start_drainer: bool = True
     ) -> Any:
-        """Somebody will wait for this one: let its record come."""
+        """Subscribe to a result that will be awaited."""
         if start_drainer:
             self.result_consumer.drainer.start()
         if not self._resolved_from_buffer(result):
@@ -209,7 +210,7 @@ class AsyncBackendMixin(EngineWaits):
         return result
 
     def add_pending_results(self, results: Iterable[Any], weak: bool = False) -> list[Any]:
-        """Somebody will wait for these."""
+        """Subscribe to several results."""
         self.result_consumer.drainer.start()
         return [self.add_pending_result(each, weak=weak, start_drainer=False) for each in results]
 
@@ -222,17 +223,17 @@ class AsyncBackendMixin(EngineWaits):
         return True
 
     def _add_pending_result(self, task_id: str, result: Any, weak: bool = False) -> None:
-        concrete, loose = self._pending_results
-        if any(id(result) in each.get(task_id, ()) for each in (concrete, loose)):
+        concrete, weak_results = self._pending_results
+        if any(id(result) in each.get(task_id, ()) for each in (concrete, weak_results)):
             return
         if weak:
-            loose.setdefault(task_id, WeakValueDictionary())[id(result)] = result
+            weak_results.setdefault(task_id, WeakValueDictionary())[id(result)] = result
         else:
             concrete.setdefault(task_id, {})[id(result)] = result
         self.result_consumer.consume_from(task_id)
 
     def remove_pending_result(self, result: Any) -> Any:
-        """Nobody waits for this one any more."""
+        """Stop tracking a result."""
         self._remove_pending_result(result)
         self.on_result_fulfilled(result)
         return result
@@ -246,7 +247,7 @@ class AsyncBackendMixin(EngineWaits):
                     waiting.pop(result.id, None)
 
     def on_result_fulfilled(self, result: Any) -> None:
-        """A result is there: where nobody else waits for it, its record need not come."""
+        """Unsubscribe from a ready result, unless another object still waits for the same task."""
         if not any(result.id in waiting for waiting in self._pending_results):
             self.result_consumer.cancel_for(result.id)
 
@@ -259,11 +260,11 @@ class AsyncBackendMixin(EngineWaits):
         propagate: bool = True,
         **kwargs: Any,
     ) -> Any:
-        """Wait for a result; gives its value or raises its error."""
+        """Wait for a result, then return its value or raise its error."""
         self._ensure_not_eager()
-        look = self._poller([result], kwargs.get("on_message"))
+        poll = self._poller([result], kwargs.get("on_message"))
         for _ in self._wait_for_pending(result, **kwargs):
-            look()
+            poll()
         return result.maybe_throw(callback=callback, propagate=propagate)
 
     def _wait_for_pending(
@@ -280,13 +281,13 @@ class AsyncBackendMixin(EngineWaits):
         return received
 
     def _collect_into(self, result: Any, bucket: Any) -> None:
-        """Append a result to ``bucket`` when it is there."""
+        """Append a result to ``bucket`` when it is ready."""
         self.result_consumer.buckets[id(result)] = bucket
 
     def iter_native(
         self, result: Any, no_ack: bool = True, **kwargs: Any
     ) -> Iterator[tuple[Any, Any]]:
-        """Ids and records of a result's members, as they come."""
+        """Yield the id and record of each member of a result set, as it finishes."""
         self._ensure_not_eager()
         if kwargs.get("on_message") is None:
             read_together(result.results)
@@ -297,52 +298,53 @@ class AsyncBackendMixin(EngineWaits):
             if getattr(each, "_cache", self) is None:
                 self._collect_into(each, bucket)
             else:
-                bucket.append(each)  # there already, or a group, whose members are asked for later
+                bucket.append(each)  # already ready, or a nested group that is joined later
         while bucket:
             yield self._pair(bucket.popleft())
-        look = self._poller(result.results, kwargs.get("on_message"))
+        poll = self._poller(result.results, kwargs.get("on_message"))
         for _ in self._wait_for_pending(result, no_ack=no_ack, **kwargs):
-            look()
+            poll()
             while bucket:
                 yield self._pair(bucket.popleft())
         while bucket:
             yield self._pair(bucket.popleft())
 
     def _poller(self, results: Iterable[Any], on_message: Any) -> Callable[[], None]:
-        """A function that now and then looks for outcomes which were not announced: they came
-        early, or only the engine has them. It does not block on a server that is silent."""
+        """A function that periodically polls for outcomes that were not pushed, because they came
+        early or only the engine has them. It does not block on an unresponsive server."""
         schedule = fallback.Schedule()
         reads_backend = on_message is None  # a stored result must not overtake its updates
 
-        def look() -> None:
+        def poll() -> None:
             nonlocal reads_backend
             if not self.asks_engine or not schedule.take_turn():
                 return
             left = [each.id for each in results if getattr(each, "_cache", self) is None]
-            ended = fallback.ended_among(self.app, left)  # first: workers write the backend first
+            # Read first, because workers write the backend first.
+            ended = fallback.ended_among(self.app, left)
             reads_backend = reads_backend and self.result_consumer.read_missed()
             for each in results:
                 if getattr(each, "_cache", self) is None and each.id in ended:
-                    meta = each._told(ended[each.id])
+                    meta = each._prefer_backend_record(ended[each.id])
                     if on_message is None or meta is ended[each.id]:
                         self.result_consumer.on_state_change({**meta, "task_id": each.id}, None)
 
-        return look
+        return poll
 
     def _pair(self, node: Any) -> tuple[Any, Any]:
         return (node.id, node._cache) if hasattr(node, "_cache") else (node.id, node.children)
 
     @property
     def is_async(self) -> bool:
-        """Whether results come by themselves."""
+        """Whether the backend pushes results."""
         return True
 
 
 class BaseResultConsumer:
-    """Receives records and hands them to the results that wait for them."""
+    """Receives records and resolves the pending results."""
 
     _connection_errors: tuple[type[BaseException], ...] = ()
-    """Errors after which a new connection is tried."""
+    """The exception types that trigger a reconnect."""
 
     def __init__(
         self, backend: Any, app: Celery, accept: Any, pending_results: Any, pending_messages: Any
@@ -359,37 +361,37 @@ class BaseResultConsumer:
     # -- for subclasses ----------------------------------------------------------------------
 
     def start(self, initial_task_id: str, **kwargs: Any) -> None:
-        """Connect, and receive the records of a task."""
+        """Connect, and subscribe to a task's records."""
         raise NotImplementedError
 
     def stop(self) -> None:
         """Disconnect."""
 
     def drain_events(self, timeout: float | None = None) -> None:
-        """Receive what is there, or comes within ``timeout``."""
+        """Receive the records that arrive within ``timeout``."""
         raise NotImplementedError
 
     def consume_from(self, task_id: str) -> None:
-        """Receive the records of a task as well."""
+        """Subscribe to a task's records."""
         raise NotImplementedError
 
     def cancel_for(self, task_id: str) -> None:
-        """Receive the records of a task no more."""
+        """Unsubscribe from a task's records."""
         raise NotImplementedError
 
     def _reconnect(self) -> None:
-        """Connect again."""
+        """Reconnect."""
 
     def read_missed(self) -> bool:
-        """Hand over awaited records that are stored already. False: the server is silent."""
+        """Resolve the pending results that are already stored. Returns False if the server does not
+        respond."""
         return True
 
     # -- connections -------------------------------------------------------------------------
 
     @contextmanager
     def reconnect_on_error(self) -> Iterator[None]:
-        """Connect again where the connection is lost in the block. ``RuntimeError`` if that is in
-        vain."""
+        """Reconnect if the block loses the connection. Raises ``RuntimeError`` if that fails."""
         try:
             yield
         except self._connection_errors:
@@ -408,7 +410,7 @@ class BaseResultConsumer:
         self.on_after_fork()
 
     def on_after_fork(self) -> None:
-        """In a forked child: what is connected belongs to the parent."""
+        """Called in a forked child, which must not use the parent's connection."""
 
     # -- receiving ---------------------------------------------------------------------------
 
@@ -418,7 +420,7 @@ class BaseResultConsumer:
         timeout: float | None = None,
         on_interval: Callable[[], Any] | None = None,
     ) -> Iterator[None]:
-        """Receive until promise ``p`` is kept."""
+        """Receive until promise ``p`` is ready."""
         return self.drainer.drain_events_until(p, timeout=timeout, on_interval=on_interval)
 
     def _wait_for_pending(
@@ -442,14 +444,14 @@ class BaseResultConsumer:
             self.on_message = before
 
     def on_wait_for_pending(self, result: Any, timeout: float | None = None, **kwargs: Any) -> None:
-        """Before a wait; for subclasses."""
+        """Called before each wait; for subclasses."""
 
     def on_out_of_band_result(self, message: Any) -> None:
-        """A record came for somebody else."""
+        """Handle a record that arrived while waiting for another task."""
         self.on_state_change(message.payload, message)
 
     def on_state_change(self, meta: dict[str, Any], message: Any) -> None:
-        """A record came: hand it to who waits for it, or keep it."""
+        """Resolve the results that wait for this record, or buffer it."""
         if self.on_message is not None:
             self.on_message(meta)
         if meta["status"] not in states.READY_STATES:
@@ -467,4 +469,4 @@ class BaseResultConsumer:
             bucket = self.buckets.pop(id(result), None)
             if bucket is not None:
                 bucket.append(result)
-        time.sleep(0)  # lets a greenlet that waits for it go on
+        time.sleep(0)  # let a waiting greenlet run

@@ -1,7 +1,8 @@
-"""``azureblockblob://<connection string>``: a blob for each result, in Azure's Blob Storage.
+"""``azureblockblob://<connection string>``: stores each result in Azure Blob Storage.
 
-In place of the connection string ``DefaultAzureCredential@https://account.blob.core.windows.net``
-or ``ManagedIdentityCredential@…`` leaves the key to azure-identity.
+To authenticate with azure-identity, use
+``DefaultAzureCredential@https://account.blob.core.windows.net`` or ``ManagedIdentityCredential@…``
+instead of the connection string.
 """
 
 from __future__ import annotations
@@ -17,16 +18,16 @@ from kombu.utils.objects import cached_property
 from celery.exceptions import ImproperlyConfigured
 
 from .base import KeyValueStoreBackend
-from .drivers import library, named, require
+from .drivers import optional_module, optional_names, require
 
 __all__ = ("AzureBlockBlobBackend",)
 
-azurestorage = library("azure.storage.blob")
-(BlobServiceClient,) = named("azure.storage.blob", "BlobServiceClient")
-ResourceExistsError, ResourceNotFoundError = named(
+azurestorage = optional_module("azure.storage.blob")
+(BlobServiceClient,) = optional_names("azure.storage.blob", "BlobServiceClient")
+ResourceExistsError, ResourceNotFoundError = optional_names(
     "azure.core.exceptions", "ResourceExistsError", "ResourceNotFoundError"
 )
-(AzureStorageQueuesTransport,) = named("kombu.transport.azurestoragequeues", "Transport")
+(AzureStorageQueuesTransport,) = optional_names("kombu.transport.azurestoragequeues", "Transport")
 
 SCHEME = "azureblockblob://"
 NO_STRING = "Invalid URL: azureblockblob:// has to be followed by a connection string"
@@ -36,11 +37,11 @@ SECRET_FIELDS = re.compile(
     r"(^|;)(\s*(?:accountkey|sharedaccesssignature)\s*=)[^;]*", re.IGNORECASE
 )
 SIGNATURES = re.compile(r"([?&]sig=)[^&;]*", re.IGNORECASE)
-"""What `AzureBlockBlobBackend.as_uri` hides: fields, and parameters of URLs in other fields."""
+"""The secrets that `AzureBlockBlobBackend.as_uri` masks: whole fields, and URL parameters."""
 
 
 class AzureBlockBlobBackend(KeyValueStoreBackend):
-    """Stores records as blobs of a container, which is created where it does not exist."""
+    """Stores records as blobs in a container, which is created if missing."""
 
     def __init__(
         self, url: str | None = None, container_name: str | None = None, *args: Any, **kwargs: Any
@@ -63,7 +64,7 @@ class AzureBlockBlobBackend(KeyValueStoreBackend):
 
     @cached_property
     def _blob_service_client(self) -> Any:
-        """The client; the container is there once it was asked for."""
+        """The client. The first access creates the container."""
         timeouts = {
             "connection_timeout": self._connection_timeout,
             "read_timeout": self._read_timeout,
@@ -78,7 +79,7 @@ class AzureBlockBlobBackend(KeyValueStoreBackend):
         return client
 
     def _blob(self, key: Any) -> Any:
-        # The path is put in front as it is: whoever wants a slash between them writes it.
+        # The base path is a plain prefix: it must include any trailing slash.
         return self._blob_service_client.get_blob_client(
             container=self._container_name, blob=f"{self.base_path}{bytes_to_str(key)}"
         )
@@ -88,7 +89,7 @@ class AzureBlockBlobBackend(KeyValueStoreBackend):
             found = self._blob(key).download_blob().readall()
         except ResourceNotFoundError:
             return None
-        # A pickle is bytes, anything else text.
+        # Binary serializers such as pickle need bytes; the others need text.
         return found if self.content_encoding == "binary" else found.decode()
 
     def mget(self, keys: Iterable[Any]) -> list[Any]:

@@ -1,15 +1,16 @@
 """The base classes of result backends.
 
-`Backend` encodes, decodes and says what a record consists of; a subclass stores it, by
-``_store_result`` and ``_get_task_meta_for`` (and ``_forget``, ``_save_group``, ``_restore_group``,
-``_delete_group``). `KeyValueStoreBackend` needs no more than ``get``, ``set``, ``mget`` and
-``delete``. Hooks get their arguments by position: subclasses name them as they like.
+`Backend` defines, encodes and decodes records. A subclass stores them by implementing
+``_store_result`` and ``_get_task_meta_for``, and optionally ``_forget``, ``_save_group``,
+``_restore_group`` and ``_delete_group``. A `KeyValueStoreBackend` needs only ``get``, ``set``,
+``mget`` and ``delete``. Hooks are called with positional arguments, so subclasses may rename the
+parameters.
 
-A record that says ``SUCCESS`` is final: no later one takes its place.
+A ``SUCCESS`` record is final and is never overwritten.
 
-Each part of `Backend` is a module beside this one: `payloads`, `records`, `chords`, `keyvalue`,
-`waiting`. What programs patch here (``group``, ``maybe_signature``, ``GroupResult``, ``time``) is
-called from here, for all of them.
+`Backend` is assembled from the sibling modules `payloads`, `records`, `chords`, `keyvalue` and
+`waiting`. They call ``group``, ``maybe_signature``, ``GroupResult`` and ``time`` through this
+module, because applications patch those names here.
 """
 
 from __future__ import annotations
@@ -77,23 +78,23 @@ EAGER = (
 
 
 class pending_results_t(NamedTuple):  # noqa: N801  # Celery's name
-    """The results that somebody waits for, by task id: those that are held, those that are not."""
+    """The pending results by task id, held by strong and by weak references."""
 
     concrete: Any
     weak: Any
 
 
 class _nulldict(dict):  # type: ignore[type-arg]  # noqa: N801  # Celery's name
-    """Keeps nothing: the cache of a backend that has none."""
+    """A dict that stores nothing, used when the cache is disabled."""
 
     def _ignore(self, *args: Any, **kwargs: Any) -> None:
-        """Nothing is kept."""
+        """Discard the value."""
 
     __setitem__ = update = setdefault = _ignore
 
 
 def unpickle_backend(cls: Any, args: Any, kwargs: Any) -> Any:
-    """A backend again, of whatever app is the current one."""
+    """Rebuild a pickled backend for the current app."""
     from celery._state import current_app
 
     return cls(*args, app=current_app._get_current_object(), **kwargs)
@@ -105,18 +106,18 @@ class Backend(Chords):
     TimeoutError = TimeoutError
 
     subpolling_interval: float | None = None
-    """Seconds between two looks while somebody waits; ``None`` leaves it to the caller."""
+    """The polling interval in seconds; ``None`` leaves it to the caller."""
     supports_native_join = False
     """Whether many results can be waited for at once."""
     supports_autoexpire = False
-    """Whether records vanish by themselves; otherwise somebody has to call `cleanup`."""
+    """Whether records expire automatically. Otherwise `cleanup` must be called."""
     supports_result_compression = False
     supports_failure_expires = False
     persistent = True
     written_by_worker = True
     """Whether workers write records through this class."""
     asks_engine = True
-    """Whether the engine's records are beside those that this class reads."""
+    """Whether the engine may have outcomes that this backend lacks."""
     _caller_waits = False
     """Whether the last task was waited for right after it was published."""
 
@@ -174,16 +175,16 @@ class Backend(Chords):
             )
 
     def as_uri(self, include_password: bool = False) -> str:
-        """The URL that the backend was configured with, ``**`` in place of a password."""
+        """The backend's URL, with the password masked by default."""
         url: str = self.url or ""
         if not include_password:
             url = maybe_sanitize_url(url)
         return url.removesuffix("/") if url.endswith(":///") else url
 
-    # -- what is configured ------------------------------------------------------------------
+    # -- settings ----------------------------------------------------------------------------
 
     def prepare_expires(self, value: Any, type: Any = None) -> Any:
-        """Seconds for which a record is kept; as configured where ``value`` is ``None``."""
+        """A record's lifetime in seconds; ``result_expires`` if ``value`` is ``None``."""
         if value is None:
             value = self.app.conf.result_expires
         if isinstance(value, timedelta):
@@ -191,14 +192,14 @@ class Backend(Chords):
         return type(value) if type and value is not None else value
 
     def prepare_persistent(self, enabled: bool | None = None) -> bool:
-        """Whether records outlive their server."""
+        """Whether records survive a restart of their server."""
         if enabled is not None:
             return enabled
         configured = self.app.conf.result_persistent
         return self.persistent if configured is None else configured
 
     def prepare_compression(self, compression: str | None) -> str | None:
-        """The compression to use, ``None`` where this backend cannot store bytes."""
+        """The compression to use; ``None`` if this backend cannot store bytes."""
         if not compression:
             return None
         if not self.supports_result_compression:
@@ -223,7 +224,7 @@ class Backend(Chords):
         time.sleep(amount)
 
     def _pause(self, waited: float, timeout: float | None, interval: float) -> float:
-        """Sleep until the next look, and no longer than the caller has time; how long it was."""
+        """Sleep until the next poll, at most for the remaining timeout, and return the duration."""
         left = interval if timeout is None else min(interval, timeout - waited)
         if left <= 0:
             raise TimeoutError("The operation timed out.")
@@ -239,30 +240,30 @@ class Backend(Chords):
     def _saved_parts(self, group_id: str) -> Any:
         return GroupResult.restore(group_id, backend=self)
 
-    # -- told by the worker ------------------------------------------------------------------
+    # -- lifecycle hooks ---------------------------------------------------------------------
 
     def cleanup(self) -> Any:
-        """Delete what is past its time, where that does not happen by itself."""
+        """Delete expired records, on backends that do not expire them automatically."""
 
     def process_cleanup(self) -> Any:
-        """After a task ran."""
+        """Called after each task."""
 
     def on_task_call(self, producer: Any, task_id: str) -> Any:
-        """Before a task is sent."""
+        """Called before a task is sent."""
         return {}
 
     def close(self) -> None:
-        """The app is closed: release connections. They are opened again when they are needed."""
+        """Release connections when the app closes. They reopen on demand."""
 
     def __reduce__(self, args: tuple[Any, ...] = (), kwargs: Any = None) -> Any:
         return unpickle_backend, (type(self), args, kwargs or {})
 
 
 class BaseBackend(Backend, SyncBackendMixin):
-    """Base of backends that are looked at again and again."""
+    """Base of backends that poll for results."""
 
 
-BaseDictBackend = BaseBackend  # its name in other distributions
+BaseDictBackend = BaseBackend  # an old name that other packages import
 
 
 class BaseKeyValueStoreBackend(KeyValueRecords, CountedChords, Backend):
@@ -275,21 +276,22 @@ class BaseKeyValueStoreBackend(KeyValueRecords, CountedChords, Backend):
         self._add_global_keyprefix()
         self._encode_prefixes()
         if self.implements_incr:
-            self.apply_chord = self._apply_chord_incr  # type: ignore[method-assign]  # its chords
+            self.apply_chord = self._apply_chord_incr  # type: ignore[method-assign]  # count chord parts
 
 
 class KeyValueStoreBackend(BaseKeyValueStoreBackend, SyncBackendMixin):
-    """Base of backends that store payloads under keys, and are looked at again and again."""
+    """Base of key-value backends that poll for results."""
 
 
 class DisabledBackend(BaseBackend):
-    """There is no result backend: results are not stored, and asking for one is an error."""
+    """Used when no result backend is configured. Results are not stored, and reading one is an
+    error."""
 
     written_by_worker = asks_engine = False
     _cache: Any = _nulldict()
 
     def store_result(self, *args: Any, **kwargs: Any) -> None:
-        """Nowhere to go."""
+        """Discard the result."""
 
     def ensure_chords_allowed(self) -> NoReturn:
         raise NotImplementedError(NO_CHORDS)

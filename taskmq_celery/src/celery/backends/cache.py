@@ -1,7 +1,7 @@
 """``cache+memcached://host:port/``: results in memcached. ``cache+memory://`` is this process.
 
-Results of tasks that another process runs are never in the memory of this one: with
-``cache+memory://`` they are read from the engine's records instead.
+With ``cache+memory://``, the results of tasks that ran in another process are read from the
+engine's records.
 """
 
 from __future__ import annotations
@@ -27,8 +27,9 @@ __all__ = ("CacheBackend",)
 
 logger = get_logger(__name__)
 
+DEFAULT_PORT = 11211
 MAX_RELATIVE_EXPIRES = 30 * 24 * 3600
-"""Memcached takes a longer time for a date."""
+"""Memcached interprets a larger value as a timestamp."""
 
 NO_CLIENT = "The Memcached backend requires pymemcache: pip install 'celery[pymemcache]'"
 NO_SERVERS = (
@@ -42,7 +43,7 @@ W_CHORD_EXPIRES_TOO_LONG = (
 )
 
 _DUMMY_CLIENT_CACHE: Any = LRUCache(limit=5000)
-"""What ``memory`` clients of this process share."""
+"""The storage shared by this process's ``memory`` clients."""
 
 PYLIBMC_ONLY_OPTIONS = frozenset({"behaviors", "binary", "min_compress_len"})
 RETRY_OPTIONS = {
@@ -67,19 +68,19 @@ def _pymemcache() -> dict[str, Any]:
 
 
 def get_memcache_client() -> tuple[Any, Any]:
-    """What makes a client of memcached, and what makes its keys. Raises `ImproperlyConfigured`
-    where pymemcache is missing."""
+    """Return the client factory and the key encoder. Raises `ImproperlyConfigured` if pymemcache is
+    missing."""
     parts = _pymemcache()
 
-    def make(servers: Any, **options: Any) -> Any:
+    def factory(servers: Any, **options: Any) -> Any:
         addresses = _addresses(servers)
         for name in sorted(PYLIBMC_ONLY_OPTIONS & options.keys()):
             del options[name]
             warnings.warn(
-                CDeprecationWarning(f"cache_backend_options: {name} is of pylibmc alone"),
+                CDeprecationWarning(f"cache_backend_options: {name} is supported only by pylibmc"),
                 stacklevel=2,
             )
-        again = {
+        retry_options = {
             parameter: options.pop(name)
             for name, parameter in RETRY_OPTIONS.items()
             if name in options
@@ -89,9 +90,11 @@ def get_memcache_client() -> tuple[Any, Any]:
             client = parts["base"].Client(addresses[0], **options)
         else:
             client = parts["hash"].HashClient(addresses, **options)
-        return parts["retrying"].RetryingClient(client, **again) if again else client
+        return (
+            parts["retrying"].RetryingClient(client, **retry_options) if retry_options else client
+        )
 
-    return make, bytes_to_str
+    return factory, bytes_to_str
 
 
 def get_best_memcache(*args: Any, **kwargs: Any) -> tuple[Any, Any]:
@@ -101,14 +104,14 @@ def get_best_memcache(*args: Any, **kwargs: Any) -> tuple[Any, Any]:
 
 
 def import_best_memcache() -> tuple[bool, Any, Any]:
-    """Whether it is pylibmc (never), the library, and what makes its keys."""
+    """Return whether the library is pylibmc (never), the library, and the key encoder."""
     warnings.warn(CDeprecationWarning("import_best_memcache is get_memcache_client"), stacklevel=2)
     _pymemcache()
     return False, import_module("pymemcache"), bytes_to_str
 
 
 def _addresses(servers: Any) -> list[Any]:
-    """Servers as pymemcache wants them: pairs, or paths of sockets."""
+    """Convert servers to pymemcache's form: ``(host, port)`` pairs or socket paths."""
     single = isinstance(servers, str) or (
         isinstance(servers, tuple) and len(servers) == 2 and isinstance(servers[1], int)
     )
@@ -129,11 +132,11 @@ def _address(server: Any) -> Any:
     if server.startswith("/"):
         return server
     host, _, port = server.partition(":")
-    return host, int(port or 11211)
+    return host, int(port or DEFAULT_PORT)
 
 
 class DummyClient:
-    """Memcached's calls on a dictionary of this process."""
+    """The memcached client interface over an in-process dictionary."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self.cache: Any = _DUMMY_CLIENT_CACHE
@@ -163,7 +166,7 @@ backends: dict[str, Any] = {
     **dict.fromkeys(("memcache", "memcached", "pylibmc", "pymemcache"), get_memcache_client),
     "memory": lambda: (DummyClient, bytes_to_str),
 }
-"""What gives the client's class and what makes its keys, by the scheme of the URL."""
+"""By URL scheme, a function that returns the client factory and the key encoder."""
 
 
 class CacheBackend(KeyValueStoreBackend):
@@ -194,16 +197,16 @@ class CacheBackend(KeyValueStoreBackend):
             self.servers = servers.rstrip("/").split(";")
         self.expires = self.prepare_expires(expires, type=int)
         try:
-            make = backends[self.backend]
+            factory = backends[self.backend]
         except KeyError:
             known = ", ".join(backends)
             raise ImproperlyConfigured(UNKNOWN_BACKEND.format(self.backend, known)) from None
-        self._make_client, self.key_t = make()  # type: ignore[method-assign]  # a function
+        self._make_client, self.key_t = factory()  # type: ignore[method-assign]  # a plain function
         self._encode_prefixes()
 
     @cached_property
     def client(self) -> Any:
-        """The client of memcached."""
+        """The memcached client."""
         return self._make_client(self.servers, **self.options)
 
     def get(self, key: Key) -> Any:

@@ -1,8 +1,7 @@
-"""``cassandra://``: a row for each result, in a table of Apache Cassandra or of Astra DB.
+"""``cassandra://``: stores results in a table of Apache Cassandra or Astra DB.
 
-Where that is, is said by the settings ``cassandra_*``. The table is created by the first write,
-where it does not exist. A task has a row for each time that its state was written: the newest
-counts.
+The ``cassandra_*`` settings name the cluster and table. The first write creates the table if it is
+missing. Each state change adds a row, and the newest row is the current state.
 """
 
 from __future__ import annotations
@@ -18,15 +17,15 @@ from celery.exceptions import ImproperlyConfigured
 from celery.utils.log import get_logger
 
 from .base import BaseBackend
-from .drivers import library, require
+from .drivers import optional_module, require
 
 __all__ = ("CassandraBackend",)
 
 logger = get_logger(__name__)
 
-cassandra = library("cassandra")
+cassandra = optional_module("cassandra")
 for _part in ("auth", "cluster", "query"):
-    library(f"cassandra.{_part}")
+    optional_module(f"cassandra.{_part}")
 
 DEFAULT_PORT = 9042
 DEFAULT_CONSISTENCY = "LOCAL_QUORUM"
@@ -35,7 +34,9 @@ INCOMPLETE = (
     "The Cassandra backend needs cassandra_keyspace, cassandra_table, and either cassandra_servers "
     "or cassandra_secure_bundle_path"
 )
-BOTH = "cassandra_servers and cassandra_secure_bundle_path are both set: remove one of them"
+CONFLICTING_SETTINGS = (
+    "cassandra_servers and cassandra_secure_bundle_path are both set: remove one of them"
+)
 NO_PROVIDER = "cassandra_auth_provider: there is no {!r} in cassandra.auth"
 W_CONSISTENCY = "There is no consistency level %r in Cassandra: %s is used"
 
@@ -51,10 +52,7 @@ FORGET = "DELETE FROM {table} WHERE task_id=%s"
 
 
 class CassandraBackend(BaseBackend):
-    """Stores records as rows. Raises `ImproperlyConfigured` for settings that are missing.
-
-    Several threads may use one of it.
-    """
+    """Stores records as rows. Thread-safe. Raises `ImproperlyConfigured` for missing settings."""
 
     servers: Any = None
     bundle_path: str | None = None
@@ -82,7 +80,7 @@ class CassandraBackend(BaseBackend):
         self.entry_ttl = entry_ttl or conf.get("cassandra_entry_ttl", None)
         self.cassandra_options = conf.get("cassandra_options", None) or {}
         if self.servers and self.bundle_path:
-            raise ImproperlyConfigured(BOTH)
+            raise ImproperlyConfigured(CONFLICTING_SETTINGS)
         if not ((self.servers or self.bundle_path) and self.keyspace and self.table):
             raise ImproperlyConfigured(INCOMPLETE)
         self.read_consistency = self._consistency(conf.get("cassandra_read_consistency", None))
@@ -117,9 +115,9 @@ class CassandraBackend(BaseBackend):
         return self._session is not None and (self._table_created or not write)
 
     def _get_connection(self, write: bool = False) -> None:
-        """Connect, and make the table before something is written.
+        """Connect, and create the table before the first write.
 
-        No other thread sees the session before both are done.
+        Other threads see the session only after both steps.
         """
         if self._is_ready(write):
             return
@@ -131,15 +129,15 @@ class CassandraBackend(BaseBackend):
                 if write:
                     self._create_table(session)
             finally:
-                self._session = session  # it is a good one, whatever became of the table
+                self._session = session  # usable even if creating the table failed
 
     def _connect(self) -> Any:
         options = {"auth_provider": self.auth_provider, **self.cassandra_options}
-        make = cassandra.cluster.Cluster
+        cluster_cls = cassandra.cluster.Cluster
         if self.bundle_path:
-            cluster = make(cloud={"secure_connect_bundle": self.bundle_path}, **options)
+            cluster = cluster_cls(cloud={"secure_connect_bundle": self.bundle_path}, **options)
         else:
-            cluster = make(self.servers, **{"port": self.port, **options})
+            cluster = cluster_cls(self.servers, **{"port": self.port, **options})
         try:
             session = cluster.connect(self.keyspace)
         except Exception:
@@ -150,14 +148,15 @@ class CassandraBackend(BaseBackend):
 
     def _statement(self, text: str, consistency: Any) -> Any:
         ttl = f" USING TTL {self.entry_ttl}" if self.entry_ttl else ""
-        made = cassandra.query.SimpleStatement(
+        statement = cassandra.query.SimpleStatement(
             text.format(table=self.table, columns=COLUMNS, ttl=ttl)
         )
-        made.consistency_level = consistency
-        return made
+        statement.consistency_level = consistency
+        return statement
 
     def _create_table(self, session: Any) -> None:
-        """Not with ``IF NOT EXISTS``, which costs a round of agreement: mostly it is there."""
+        """Create the table. It usually exists, and ``IF NOT EXISTS`` would cost a consensus
+        round."""
         with contextlib.suppress(cassandra.AlreadyExists):
             session.execute(self._statement(CREATE, self.write_consistency))
         self._table_created = True
@@ -184,7 +183,7 @@ class CassandraBackend(BaseBackend):
         **kwargs: Any,
     ) -> None:
         self._get_connection(write=True)
-        # The state alone is looked at: another worker's payload may be unreadable here.
+        # Read only the state: another worker's payload may not be decodable here.
         row = self._row(task_id)
         if row and row[0] == states.SUCCESS:
             return
@@ -216,7 +215,7 @@ class CassandraBackend(BaseBackend):
         self._get_connection(write=True)
         self._session.execute(self._statement(FORGET, self.write_consistency), (task_id,))
 
-    # -- as a value --------------------------------------------------------------------------
+    # -- URL and pickling --------------------------------------------------------------------
 
     def as_uri(self, include_password: bool = True) -> str:
         return "cassandra://"

@@ -1,4 +1,5 @@
-"""The backend's share of a canvas in messages: join chords, and fail the steps that cannot run."""
+"""The backend's part in running a message-based canvas: join chords, and fail the steps that cannot
+run."""
 
 from __future__ import annotations
 
@@ -86,7 +87,7 @@ def _request_for_errbacks(body: Any) -> Context:
         if shared:  # they were linked to the chain, whose result is that of its last task
             request.id = chain[0]["options"].get("task_id") or request.id
         outer = chain[0]["options"].get("chord")
-    if isinstance(outer, Mapping):  # that chord fails too, and calls its own
+    if isinstance(outer, Mapping):  # the outer chord fails too, and calls those errbacks
         request.errbacks = [each for each in request.errbacks if each not in _errbacks_of(outer)]
     return request
 
@@ -98,36 +99,38 @@ class Chords(Records):
     """Whether each part's value is kept with the count. If not, chords read stored results."""
 
     def _signature(self, stored: Any) -> Any:
-        """A signature from what is stored of one."""
+        """Rebuild a signature from its stored form."""
         raise NotImplementedError
 
     def _group(self, signatures: Any) -> Any:
-        """Signatures as a group."""
+        """Build a group from signatures."""
         raise NotImplementedError
 
     def _saved_parts(self, group_id: str) -> Any:
-        """The results of a chord's header, as they were saved."""
+        """Restore the saved results of a chord's header."""
         raise NotImplementedError
 
     def _call_task_errbacks(self, request: Any, exc: BaseException, traceback: Any) -> None:
-        """Call the error callbacks of a task: those that take the exception here and now, the
-        others, which take the task's id, as tasks."""
-        old = []
+        """Call a task's error callbacks. Callbacks that take the exception run inline; callbacks
+        that take the task id are sent as tasks."""
+        id_callbacks = []
         for each in maybe_list(request.errbacks) or []:
             errback = self._signature(each)
             if not self._takes_exception(errback):
-                old.append(errback)
+                id_callbacks.append(errback)
                 continue
             try:
                 errback(request, exc, traceback)
             except Exception:
                 logger.exception("Error callback %s of task %s failed", errback.task, request.id)
-        if not old:
+        if not id_callbacks:
             return
         info = request.delivery_info
         eager = isinstance(info, Mapping) and info.get("is_eager", False)
-        behind = self._group(old)
-        start = behind.apply if self.app.conf.task_always_eager or eager else behind.apply_async
+        callbacks = self._group(id_callbacks)
+        start = (
+            callbacks.apply if self.app.conf.task_always_eager or eager else callbacks.apply_async
+        )
         start((request.id,), parent_id=request.id, root_id=request.root_id or request.id)
 
     def _takes_exception(self, errback: Any) -> bool:
@@ -147,7 +150,7 @@ class Chords(Records):
         store_result: bool = True,
         state: str = states.FAILURE,
     ) -> None:
-        """Let the tasks that were to follow fail with the one before them."""
+        """Mark the remaining tasks of a chain as failed."""
         for step in chain or ():
             # Other tasks of the step are parts of chords that never started.
             last = {id(task) for task in last_tasks(step)}
@@ -168,7 +171,7 @@ class Chords(Records):
         return bool(task["options"].get("ignore_result", default))
 
     def chord_error_from_stack(self, callback: Any, exc: Any = None) -> Any:
-        """Let the body of a chord fail, since a part of it did."""
+        """Fail a chord's body because a part of its header failed."""
         failure: Any = sys.exc_info()[1] if exc is None else exc
         if isinstance(callback, (_chain, _chord)):
             return self._fail_nested_body(callback, failure)
@@ -178,10 +181,10 @@ class Chords(Records):
             backend = self
         chain = callback.options.get("chain")
         if isinstance(callback, group):
-            answer = self._handle_group_chord_error(
+            einfo = self._handle_group_chord_error(
                 group_callback=callback, backend=backend, exc=failure
             )
-            nested = [one for one in callback.tasks if _has_dependents(one)]
+            nested = [member for member in callback.tasks if _has_dependents(member)]
             self._fail_chain(nested, failure.__cause__ or failure)
         else:
             if callback.id is None:
@@ -191,12 +194,12 @@ class Chords(Records):
             except Exception as error:
                 reraise_outage(error)
                 failure = error
-            answer = backend.fail_from_current_stack(callback.id, exc=failure)
+            einfo = backend.fail_from_current_stack(callback.id, exc=failure)
             if isinstance(callback.options.get("chord"), Mapping):
                 self._count_part(_request_of(callback), states.FAILURE, failure)
         if isinstance(chain, (list, tuple)):
             self._fail_chain(chain, failure)
-        return answer
+        return einfo
 
     def _fail_nested_body(self, body: Any, exc: BaseException) -> Any:
         """Fail a body that is a chain or a chord, through the first step that is neither."""
@@ -210,20 +213,23 @@ class Chords(Records):
         return self.chord_error_from_stack(self._signature(first).set(chain=steps), exc)
 
     def _handle_group_chord_error(self, group_callback: Any, backend: Any, exc: Any = None) -> Any:
-        """Let every task of a group fail that was the body of a chord."""
+        """Fail every task of a group that is a chord's body."""
         failure = getattr(exc, "__cause__", None) or exc
         try:
             frozen = group_callback.freeze()
-            of_group = maybe_list(group_callback.options.get("link_error")) or []
-            own = {
+            group_errbacks = maybe_list(group_callback.options.get("link_error")) or []
+            errbacks_by_id = {
                 task["options"].get("task_id"): _errbacks_of(task)
                 for member in group_callback.tasks
                 for step in (message_steps(self.app, member)[:1] if is_canvas(member) else [member])
                 for task in last_tasks(step)
             }
             for result in frozen.results:
-                mine = own.get(result.id, [])
-                errbacks = [*mine, *(each for each in of_group if each not in mine)]
+                member_errbacks = errbacks_by_id.get(result.id, [])
+                errbacks = [
+                    *member_errbacks,
+                    *(each for each in group_errbacks if each not in member_errbacks),
+                ]
                 self._fail_member(backend, result, errbacks, failure)
             backend.mark_as_failure(frozen.id, failure)
             if not can_requeue():  # a worker knows that they were never published
@@ -288,16 +294,16 @@ class Chords(Records):
             self.chord_error_from_stack(callback, ChordError(f"Callback error: {error!r}"))
 
     def ensure_chords_allowed(self) -> None:
-        """Raises ``NotImplementedError`` where chords cannot work."""
+        """Raise ``NotImplementedError`` if this backend does not support chords."""
 
     def add_to_chord(self, chord_id: str, result: Any) -> Any:
         raise NotImplementedError("Backend does not support add_to_chord")
 
     def set_chord_size(self, group_id: str, chord_size: int) -> Any:
-        """How many parts a chord has; for backends that count them."""
+        """Record the number of parts, on backends that count them."""
 
     def on_chord_part_return(self, request: Any, state: Any, result: Any, **kwargs: Any) -> Any:
-        """A part of a chord has ended; for backends that count them."""
+        """Called when a part finishes, on backends that count them."""
 
     def apply_chord(self, header_result_args: Any, body: Any, **kwargs: Any) -> Any:
         """Called before the header of a chord is published."""
@@ -307,7 +313,7 @@ class Chords(Records):
     def fallback_chord_unlock(
         self, header_result: Any, body: Any, countdown: float = 1, **kwargs: Any
     ) -> Any:
-        """Send ``celery.chord_unlock``, which looks again until the parts have ended."""
+        """Send ``celery.chord_unlock``, which polls until the parts have finished."""
         first = next(all_tasks(body), body)
         options = {**first["options"], **body.options}
         stamps = options.get("stamped_headers") or ()
@@ -323,7 +329,7 @@ class Chords(Records):
 
 
 class CountedChords(Chords):
-    """Chords of which a backend counts the parts that have ended: the last one calls the body."""
+    """Joins chords by counting the finished parts. The last part sends the body."""
 
     implements_incr = False
     """Whether it can count the parts of a chord."""
@@ -340,7 +346,7 @@ class CountedChords(Chords):
 
     @property
     def chord_expires(self) -> Any:
-        """Seconds for which what is counted of a chord is kept; 0 or ``None`` is for ever."""
+        """The lifetime of a chord's counter in seconds; 0 or ``None`` means no expiry."""
         configured = self.app.conf.get("result_chord_expires", None)
         return self.expires if configured is None else self.prepare_expires(configured)
 

@@ -1,7 +1,7 @@
-"""``consul://host:port``: a key for each result, in the key-value store of HashiCorp's Consul.
+"""``consul://host:port``: stores each result in the key-value store of HashiCorp Consul.
 
-A key is held by a session, and deleted when that ends: that is how results expire. With
-``?one_client=1`` one client does everything, in place of a new one each time.
+Results expire because each key belongs to a session and is deleted with it. By default every
+operation uses a new client; ``?one_client=1`` reuses one.
 """
 
 from __future__ import annotations
@@ -13,20 +13,19 @@ from kombu.utils.encoding import bytes_to_str
 from kombu.utils.url import url_to_parts
 
 from .base import KeyValueStoreBackend
-from .drivers import library, require
+from .drivers import optional_module, require
 
 __all__ = ("ConsulBackend",)
 
-consul = library("consul")
+consul = optional_module("consul")
 
 DEFAULT_PORT = 8500
-SHORTEST, LONGEST = 10, 24 * 3600
-"""Seconds that a session of Consul can last."""
+MIN_SESSION_TTL, MAX_SESSION_TTL = 10, 24 * 3600
+"""The range of session TTLs that Consul accepts, in seconds."""
 
 
 class ConsulBackend(KeyValueStoreBackend):
-    """Stores records under keys. Results that are to be kept longer than a day vanish after a day,
-    which is the longest that a session lasts."""
+    """Stores records under keys. An expiry is capped at one day, the longest session TTL."""
 
     consul: Any = consul
     supports_autoexpire = True
@@ -40,8 +39,8 @@ class ConsulBackend(KeyValueStoreBackend):
         self.hostname = parts.hostname or "localhost"
         self.port = parts.port or DEFAULT_PORT
         self.path = (parts.path or "").strip("/") or None
-        wanted = bool(int((parts.query or {}).get("one_client", 0)))
-        self.one_client: Any = self._new_client() if wanted else None
+        reuses_client = bool(int((parts.query or {}).get("one_client", 0)))
+        self.one_client: Any = self._new_client() if reuses_client else None
 
     def _new_client(self) -> Any:
         return consul.Consul(host=self.hostname, port=self.port, consistency=self.consistency)
@@ -65,11 +64,11 @@ class ConsulBackend(KeyValueStoreBackend):
         name, client = self._key_to_consul_key(key), self.client()
         if not self.expires:
             return bool(client.kv.put(name, value))
-        seconds = min(max(int(self.expires), SHORTEST), LONGEST)
+        seconds = min(max(int(self.expires), MIN_SESSION_TTL), MAX_SESSION_TTL)
         session = client.session.create(name=name, behavior="delete", ttl=seconds)
         if client.kv.put(name, value, acquire=session):
             return True
-        # The session of an earlier state holds the key: it goes on doing so.
+        # The session of an earlier state still holds the key, so this one is not needed.
         client.session.destroy(session)
         return bool(client.kv.put(name, value))
 

@@ -1,5 +1,5 @@
-"""``cosmosdbsql://:key@account.documents.azure.com``: a document for each result, in Azure's Cosmos
-DB, by its SQL interface. Database and collection are created where they do not exist."""
+"""``cosmosdbsql://:key@account.documents.azure.com``: stores each result as a document in Azure
+Cosmos DB (SQL API). The database and collection are created if missing."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ from kombu.utils.url import url_to_parts
 from celery.exceptions import ImproperlyConfigured
 
 from .base import KeyValueStoreBackend
-from .drivers import library, named, require
+from .drivers import optional_module, optional_names, require
 
 __all__ = ("CosmosDBSQLBackend",)
 
-pydocumentdb = library("pydocumentdb")
-(DocumentClient,) = named("pydocumentdb.document_client", "DocumentClient")
-(HTTPFailure,) = named("pydocumentdb.errors", "HTTPFailure")
-(RetryOptions,) = named("pydocumentdb.retry_options", "RetryOptions")
-ConnectionPolicy, ConsistencyLevel, PartitionKind = named(
+pydocumentdb = optional_module("pydocumentdb")
+(DocumentClient,) = optional_names("pydocumentdb.document_client", "DocumentClient")
+(HTTPFailure,) = optional_names("pydocumentdb.errors", "HTTPFailure")
+(RetryOptions,) = optional_names("pydocumentdb.retry_options", "RetryOptions")
+ConnectionPolicy, ConsistencyLevel, PartitionKind = optional_names(
     "pydocumentdb.documents", "ConnectionPolicy", "ConsistencyLevel", "PartitionKind"
 )
 
@@ -72,7 +72,7 @@ class CosmosDBSQLBackend(KeyValueStoreBackend):
 
     @cached_property
     def _client(self) -> Any:
-        """The client; database and collection are there once it was asked for."""
+        """The client. The first access creates the database and collection."""
         policy = ConnectionPolicy()
         policy.RetryOptions = RetryOptions(
             max_retry_attempt_count=self._max_retry_attempts,
@@ -86,14 +86,14 @@ class CosmosDBSQLBackend(KeyValueStoreBackend):
         )
         partition = {"paths": ["/id"], "kind": PartitionKind.Hash}
         collection = {"id": self._collection_name, "partitionKey": partition}
-        self._unless_there(client.CreateDatabase, {"id": self._database_name})
-        self._unless_there(client.CreateCollection, self._database_link, collection)
+        self._create_if_missing(client.CreateDatabase, {"id": self._database_name})
+        self._create_if_missing(client.CreateCollection, self._database_link, collection)
         return client
 
     @staticmethod
-    def _unless_there(create: Any, *what: Any) -> None:
+    def _create_if_missing(create: Any, *args: Any) -> None:
         try:
-            create(*what)
+            create(*args)
         except HTTPFailure as error:
             if error.status_code != ERROR_EXISTS:
                 raise

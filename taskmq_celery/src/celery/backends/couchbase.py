@@ -12,14 +12,14 @@ from kombu.utils.url import url_to_parts
 from celery.exceptions import ImproperlyConfigured
 
 from .base import KeyValueStoreBackend
-from .drivers import named, require
+from .drivers import optional_names, require
 
 __all__ = ("CouchbaseBackend",)
 
-(PasswordAuthenticator,) = named("couchbase.auth", "PasswordAuthenticator")
-(Cluster,) = named("couchbase.cluster", "Cluster")
-(ClusterOptions,) = named("couchbase.options", "ClusterOptions")
-(DocumentNotFoundException,) = named("couchbase.exceptions", "DocumentNotFoundException")
+(PasswordAuthenticator,) = optional_names("couchbase.auth", "PasswordAuthenticator")
+(Cluster,) = optional_names("couchbase.cluster", "Cluster")
+(ClusterOptions,) = optional_names("couchbase.options", "ClusterOptions")
+(DocumentNotFoundException,) = optional_names("couchbase.exceptions", "DocumentNotFoundException")
 
 NOT_A_DICT = "couchbase_backend_settings must be a dict, got {!r}"
 OPTIONS = ("host", "port", "bucket", "username", "password")
@@ -60,7 +60,7 @@ class CouchbaseBackend(KeyValueStoreBackend):
 
     @property
     def connection(self) -> Any:
-        """The collection of documents."""
+        """The bucket's default collection."""
         return self._get_connection()
 
     def _get_connection(self) -> Any:
@@ -81,12 +81,12 @@ class CouchbaseBackend(KeyValueStoreBackend):
             return None
 
     def mget(self, keys: Iterable[Any]) -> dict[Any, Any]:
-        answer = self.connection.get_multi(list(keys), {"return_exceptions": True})
-        for error in answer.exceptions.values():
+        response = self.connection.get_multi(list(keys), {"return_exceptions": True})
+        for error in response.exceptions.values():
             if not isinstance(error, DocumentNotFoundException):
                 raise error
-        found = {key: each.content for key, each in answer.results.items()}
-        return {**dict.fromkeys(answer.exceptions), **found}
+        found = {key: each.content for key, each in response.results.items()}
+        return {**dict.fromkeys(response.exceptions), **found}
 
     def set(self, key: Any, value: Any) -> None:
         options = {"expiry": timedelta(seconds=self.expires)} if self.expires else {}

@@ -1,6 +1,6 @@
 """``couchdb://user:password@host:port/database``: a document for each result, in CouchDB.
 
-``couchdb+https://…`` for TLS. The database is created where it does not exist.
+Use ``couchdb+https://…`` for TLS. The database is created if missing.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from kombu.utils.encoding import bytes_to_str
 from kombu.utils.url import url_to_parts
 
 from .base import KeyValueStoreBackend
-from .drivers import library, require
+from .drivers import optional_module, require
 
 __all__ = ("CouchBackend",)
 
-pycouchdb = library("pycouchdb")
+pycouchdb = optional_module("pycouchdb")
 
 
 class CouchBackend(KeyValueStoreBackend):
@@ -52,12 +52,12 @@ class CouchBackend(KeyValueStoreBackend):
         return self._connection
 
     def _get_connection(self) -> Any:
-        place = f"{self.host}:{self.port}"
+        address = f"{self.host}:{self.port}"
         if self.username and self.password:
             login = f"{quote(self.username, safe='')}:{quote(self.password, safe='')}"
-            server = pycouchdb.Server(f"{self.scheme}://{login}@{place}", authmethod="basic")
+            server = pycouchdb.Server(f"{self.scheme}://{login}@{address}", authmethod="basic")
         else:
-            server = pycouchdb.Server(f"{self.scheme}://{place}")
+            server = pycouchdb.Server(f"{self.scheme}://{address}")
         try:
             return server.database(self.container)
         except pycouchdb.exceptions.NotFound:
@@ -76,7 +76,7 @@ class CouchBackend(KeyValueStoreBackend):
         name = bytes_to_str(key)
         try:
             self.connection.save({"_id": name, "value": value})
-        except pycouchdb.exceptions.Conflict:  # there is one: it is changed as it was read
+        except pycouchdb.exceptions.Conflict:  # the document exists: update its current revision
             document = self.connection.get(name)
             document["value"] = value
             self.connection.save(document)

@@ -7,25 +7,25 @@ from typing import Any
 
 from celery.exceptions import ImproperlyConfigured
 
-__all__ = ("library", "named", "require")
+__all__ = ("optional_module", "optional_names", "require")
 
 
-def library(name: str) -> Any:
-    """A module of a client library; ``None`` where that is not installed."""
+def optional_module(name: str) -> Any:
+    """Import a client library's module; ``None`` if it is not installed."""
     try:
         return import_module(name)
     except ImportError:
         return None
 
 
-def named(module: str, *names: str) -> tuple[Any, ...]:
-    """What a module has under these names; ``None`` for each where it is not installed."""
-    found = library(module)
+def optional_names(module: str, *names: str) -> tuple[Any, ...]:
+    """Import these names from a module; each is ``None`` if it is not installed."""
+    found = optional_module(module)
     return tuple(getattr(found, name, None) for name in names)
 
 
 def require(found: Any, package: str, backend: str, extra: str) -> None:
-    """Raise `ImproperlyConfigured`, with what to install, where a library was not found."""
+    """Raise `ImproperlyConfigured`, naming the package to install, if ``found`` is ``None``."""
     if found is None:
         raise ImproperlyConfigured(
             f"You must install {package} to use the {backend} result backend: "

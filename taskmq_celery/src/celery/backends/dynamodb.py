@@ -1,8 +1,8 @@
-"""``dynamodb://key:secret@region:port/table?read=1&write=1&ttl_seconds=86400``: an item for each
-result, in a table of Amazon DynamoDB, which is created where it does not exist.
+"""``dynamodb://key:secret@region:port/table?read=1&write=1&ttl_seconds=86400``: stores each result
+as an item in an Amazon DynamoDB table, which is created if missing.
 
-Without credentials in the URL boto3 looks for them. ``localhost`` or an IP address in place of the
-region means a local DynamoDB; ``dynamodb_endpoint_url`` any other that speaks its API.
+Without credentials in the URL, boto3 finds them. ``localhost`` or an IP address as the region
+selects a local DynamoDB; ``dynamodb_endpoint_url`` selects any compatible service.
 """
 
 from __future__ import annotations
@@ -18,35 +18,35 @@ from celery.exceptions import ImproperlyConfigured
 from celery.utils.log import get_logger
 
 from .base import KeyValueStoreBackend
-from .drivers import library, named, require
+from .drivers import optional_module, optional_names, require
 
 __all__ = ("DynamoDBBackend",)
 
 logger = get_logger(__name__)
 
-boto3 = library("boto3")
-(ClientError,) = named("botocore.exceptions", "ClientError")
+boto3 = optional_module("boto3")
+(ClientError,) = optional_names("botocore.exceptions", "ClientError")
 
-HALF_CREDENTIALS = (
+INCOMPLETE_CREDENTIALS = (
     "You need to specify both the Access Key ID and Secret of dynamodb://, or neither"
 )
 OLD_BOTO3 = "boto3 is too old for ttl_seconds of dynamodb://: its client has no {}()"
 LOCAL_REGION = "us-east-1"
-"""A local DynamoDB takes any region; boto3 wants one."""
+"""A local DynamoDB accepts any region, but boto3 requires one."""
 TABLE_WAIT = 1.0
-"""Seconds between two looks at a table that is being created."""
+"""Seconds between status checks of a table that is being created."""
 TTL_ON, TTL_OFF = ("ENABLED", "ENABLING"), ("DISABLED", "DISABLING")
 
 
 class DynamoDBAttribute(NamedTuple):
-    """The name of an attribute, and the letter of its type."""
+    """An attribute's name and DynamoDB type code."""
 
     name: str
     data_type: str
 
 
 class DynamoDBBackend(KeyValueStoreBackend):
-    """Stores records as items, and counts the parts of chords in items of their own."""
+    """Stores records as items, and each chord's counter as a separate item."""
 
     table_name = "celery"
     read_capacity_units = 1
@@ -54,8 +54,8 @@ class DynamoDBBackend(KeyValueStoreBackend):
     aws_region: str | None = None
     endpoint_url: str | None = None
     time_to_live_seconds: int | None = None
-    """How long items are kept. Negative: for ever, and the table's time to live is turned off;
-    ``None``: for ever, and the table stays as it is."""
+    """The lifetime of items. A negative value turns the table's TTL off; ``None`` leaves the table
+    unchanged. In both cases items do not expire."""
 
     supports_autoexpire = True
     supports_result_compression = True
@@ -77,19 +77,19 @@ class DynamoDBBackend(KeyValueStoreBackend):
         self._credentials: tuple[str | None, str | None] = (None, None)
         self.endpoint_url = self.app.conf.get("dynamodb_endpoint_url", None)
         if url is not None:
-            self._take_url(url)
+            self._apply_url(url)
 
-    def _take_url(self, url: str) -> None:
+    def _apply_url(self, url: str) -> None:
         parts = url_to_parts(url)
         if bool(parts.username) != bool(parts.password):
-            raise ImproperlyConfigured(HALF_CREDENTIALS)
+            raise ImproperlyConfigured(INCOMPLETE_CREDENTIALS)
         self._credentials = parts.username or None, parts.password or None
-        place = parts.hostname
-        if place and (place == "localhost" or self._is_valid_ip(place)):
-            address = f"{place}:{parts.port}" if parts.port else place
+        host = parts.hostname
+        if host and (host == "localhost" or self._is_valid_ip(host)):
+            address = f"{host}:{parts.port}" if parts.port else host
             self.endpoint_url, self.aws_region = f"http://{address}", LOCAL_REGION
         else:
-            self.aws_region = place
+            self.aws_region = host
         query = parts.query or {}
         self.read_capacity_units = int(query.get("read", self.read_capacity_units))
         self.write_capacity_units = int(query.get("write", self.write_capacity_units))
@@ -109,7 +109,7 @@ class DynamoDBBackend(KeyValueStoreBackend):
 
     @property
     def client(self) -> Any:
-        """The client; the table is there once it was asked for."""
+        """The client. The first access creates the table."""
         return self._get_client()
 
     def _get_client(
@@ -132,7 +132,7 @@ class DynamoDBBackend(KeyValueStoreBackend):
                 self._validate_ttl_methods()
                 self._set_table_ttl()
         except Exception:
-            self._client = None  # whoever asks next tries it again
+            self._client = None  # so that the next access tries again
             raise
         return self._client
 
@@ -157,14 +157,14 @@ class DynamoDBBackend(KeyValueStoreBackend):
             if error.response["Error"]["Code"] != "ResourceNotFoundException":
                 raise
         try:
-            made = self._client.create_table(**self._get_table_schema())
+            created = self._client.create_table(**self._get_table_schema())
         except ClientError as error:
-            # Another process was quicker.
+            # Another process created it first.
             if error.response["Error"]["Code"] != "ResourceInUseException":
                 raise
-            made = None
+            created = None
         self._wait_for_table_status("ACTIVE")
-        return made
+        return created
 
     def _wait_for_table_status(self, expected: str = "ACTIVE") -> None:
         while True:
@@ -177,7 +177,7 @@ class DynamoDBBackend(KeyValueStoreBackend):
     # -- time to live ------------------------------------------------------------------------
 
     def _has_ttl(self) -> bool | None:
-        """Whether items expire; ``None`` where nothing was said."""
+        """Whether items expire; ``None`` if ``ttl_seconds`` is not set."""
         seconds = self.time_to_live_seconds
         return None if seconds is None else seconds >= 0
 
@@ -194,42 +194,42 @@ class DynamoDBBackend(KeyValueStoreBackend):
         return self._client.describe_time_to_live(TableName=self.table_name)
 
     def _set_table_ttl(self) -> Any:
-        """Turn the table's time to live on or off, where it is not so already."""
+        """Turn the table's TTL on or off, if necessary."""
         described = self._get_table_ttl_description()
         now = described["TimeToLiveDescription"]
-        name, own = now.get("AttributeName"), self._ttl_field.name
+        name, ours = now.get("AttributeName"), self._ttl_field.name
         if self._has_ttl():
-            if now["TimeToLiveStatus"] in TTL_ON and name == own:
+            if now["TimeToLiveStatus"] in TTL_ON and name == ours:
                 return described
             if now["TimeToLiveStatus"] not in TTL_ON:
-                name = own
+                name = ours
         elif now["TimeToLiveStatus"] in TTL_OFF:
             return described
-        # One on another attribute, or one that is just being changed, is refused by the server.
+        # The server refuses if a TTL is set on another attribute or is being changed.
         try:
-            return self._client.update_time_to_live(**self._get_ttl_specification(name or own))
+            return self._client.update_time_to_live(**self._get_ttl_specification(name or ours))
         except ClientError:
             logger.exception("The time to live of table %s cannot be changed", self.table_name)
             raise
 
     # -- requests ----------------------------------------------------------------------------
 
-    def _of_key(self, key: str) -> dict[str, Any]:
+    def _key_attribute(self, key: str) -> dict[str, Any]:
         return {self._key_field.name: {self._key_field.data_type: key}}
 
     def _prepare_get_request(self, key: str) -> dict[str, Any]:
-        return {"TableName": self.table_name, "Key": self._of_key(key)}
+        return {"TableName": self.table_name, "Key": self._key_attribute(key)}
 
     def _prepare_item(self, key: str, field: DynamoDBAttribute, value: Any) -> dict[str, Any]:
         now = time()
         item = {
-            **self._of_key(key),
+            **self._key_attribute(key),
             field.name: {field.data_type: value},
             self._timestamp_field.name: {self._timestamp_field.data_type: str(now)},
         }
         if self._has_ttl():
-            ends = int(now + (self.time_to_live_seconds or 0))
-            item[self._ttl_field.name] = {self._ttl_field.data_type: str(ends)}
+            expires_at = int(now + (self.time_to_live_seconds or 0))
+            item[self._ttl_field.name] = {self._ttl_field.data_type: str(expires_at)}
         return {"TableName": self.table_name, "Item": item}
 
     def _prepare_put_request(self, key: str, value: Any) -> dict[str, Any]:
@@ -248,13 +248,13 @@ class DynamoDBBackend(KeyValueStoreBackend):
         }
 
     def _item_to_dict(self, raw_response: Any) -> dict[str, Any]:
-        """The attributes of an item that belong to this backend; none for no item."""
+        """This backend's attributes of an item; empty if there is no item."""
         item = raw_response.get("Item") or {}
-        own = (self._key_field, self._value_field, self._timestamp_field)
-        return {each.name: item[each.name][each.data_type] for each in own if each.name in item}
+        ours = (self._key_field, self._value_field, self._timestamp_field)
+        return {each.name: item[each.name][each.data_type] for each in ours if each.name in item}
 
     # -- keys and payloads -------------------------------------------------------------------
-    # The id of an item is what Celery makes of a key: "b'celery-task-meta-…'", quotes and all.
+    # As in Celery, an item's id is str() of the bytes key: "b'celery-task-meta-…'".
 
     def get(self, key: Any) -> Any:
         response = self.client.get_item(**self._prepare_get_request(str(key)))
@@ -270,12 +270,12 @@ class DynamoDBBackend(KeyValueStoreBackend):
         self.client.delete_item(**self._prepare_get_request(str(key)))
 
     def incr(self, key: Any) -> int:
-        answer = self.client.update_item(**self._prepare_inc_count_request(str(key)))
+        response = self.client.update_item(**self._prepare_inc_count_request(str(key)))
         count = self._count_field
-        return int(answer["Attributes"][count.name][count.data_type])
+        return int(response["Attributes"][count.name][count.data_type])
 
     def expire(self, key: Any, value: Any) -> None:
-        """Items expire by ``ttl_seconds``, which was said when they were made."""
+        """Do nothing: an item's expiry is set from ``ttl_seconds`` when it is written."""
 
     def _apply_chord_incr(self, header_result_args: Any, body: Any, **kwargs: Any) -> Any:
         key = str(self.get_key_for_chord(header_result_args[0]))

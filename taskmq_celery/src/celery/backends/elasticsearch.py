@@ -1,7 +1,7 @@
 """``elasticsearch://user:password@host:9200/index``: a document for each result, in Elasticsearch.
 
-``elasticsearch+https://…`` for TLS. A document is created, or updated as it was read: of two that
-write at once one hears of it, and looks again at what is there.
+Use ``elasticsearch+https://…`` for TLS. Updates use optimistic concurrency: of two concurrent
+writers, one gets a conflict and reads the document again.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ from kombu.utils.url import url_to_parts
 from celery import states
 
 from .base import KeyValueStoreBackend
-from .drivers import library, named, require
+from .drivers import optional_module, optional_names, require
 
 __all__ = ("ElasticsearchBackend",)
 
-elasticsearch = library("elasticsearch")
+elasticsearch = optional_module("elasticsearch")
 
-CONFLICT, TOO_MANY = 409, 429
+CONFLICT, TOO_MANY_REQUESTS = 409, 429
 ENCODED = ("result", "traceback")
-"""What is text even in records that are stored as JSON."""
+"""The fields that are encoded as text even when a record is stored as JSON."""
 
 
 def _exceptions(*names: str) -> Any:
-    """Those of these that the client has, as a tuple."""
-    found = named("elasticsearch.exceptions", *names)
+    """The named exception classes that the installed client has."""
+    found = optional_names("elasticsearch.exceptions", *names)
     return tuple(each for each in found if each is not None)
 
 
@@ -39,13 +39,13 @@ CONFLICTS = _exceptions("ConflictError")
 ERRORS = _exceptions("ApiError", "TransportError")
 
 
-class Overtaken(Exception):  # said of a write
-    """A write changed nothing: another one came first. It may be tried again."""
+class WriteConflictError(Exception):
+    """A write had no effect because another came first. It may be retried."""
 
 
 class _Client:
-    """A client of Elasticsearch 8 and later, called as before: ``body`` and ``params``, and types
-    of documents, which no longer exist."""
+    """Adapts an Elasticsearch 8+ client to the older ``body``, ``params`` and ``doc_type``
+    arguments."""
 
     def __init__(self, client: Any) -> None:
         self._client = client
@@ -71,7 +71,7 @@ class ElasticsearchBackend(KeyValueStoreBackend):
 
     index = "celery"
     doc_type: str | None = None
-    """The type of documents, for servers before version 8."""
+    """The document type, for servers before version 8."""
     scheme = "http"
     host = "localhost"
     port = 9200
@@ -85,7 +85,7 @@ class ElasticsearchBackend(KeyValueStoreBackend):
         super().__init__(*args, url=url, **kwargs)
         require(elasticsearch, "elasticsearch", "Elasticsearch", "elasticsearch")
         if url:
-            self._take_url(url)
+            self._apply_url(url)
         for name in ("retry_on_timeout", "timeout", "max_retries"):
             configured = self.app.conf.get(f"elasticsearch_{name}", None)
             if configured is not None:
@@ -93,7 +93,7 @@ class ElasticsearchBackend(KeyValueStoreBackend):
         self.es_save_meta_as_text = self.app.conf.get("elasticsearch_save_meta_as_text", True)
         self._server: Any = None
 
-    def _take_url(self, url: str) -> None:
+    def _apply_url(self, url: str) -> None:
         parts = url_to_parts(url)
         if parts.scheme and parts.scheme != "elasticsearch":
             self.scheme = parts.scheme
@@ -106,7 +106,7 @@ class ElasticsearchBackend(KeyValueStoreBackend):
 
     @property
     def server(self) -> Any:
-        """The client, made when it is first needed."""
+        """The client, created on first use."""
         if self._server is None:
             self._server = self._get_server()
         return self._server
@@ -115,65 +115,69 @@ class ElasticsearchBackend(KeyValueStoreBackend):
         address = f"{self.scheme}://{self.host}:{self.port}"
         login = (self.username, self.password) if self.username else None
         shared = {"max_retries": self.es_max_retries, "retry_on_timeout": self.es_retry_on_timeout}
-        make = elasticsearch.Elasticsearch
+        client_cls = elasticsearch.Elasticsearch
         try:
-            return make(address, http_auth=login, timeout=self.es_timeout, **shared)
-        except TypeError:  # from version 9 on these two have other names
-            made = make(address, basic_auth=login, request_timeout=self.es_timeout, **shared)
-        return _Client(made)
+            return client_cls(address, http_auth=login, timeout=self.es_timeout, **shared)
+        except TypeError:  # version 9 renamed these two arguments
+            client = client_cls(
+                address, basic_auth=login, request_timeout=self.es_timeout, **shared
+            )
+        return _Client(client)
 
     def exception_safe_to_retry(self, exc: BaseException) -> bool:
-        """Conflicts, connections that are lost, and servers that are too busy."""
-        if isinstance(exc, (Overtaken, *CONFLICTS)):
+        """True for conflicts, lost connections and overloaded servers."""
+        if isinstance(exc, (WriteConflictError, *CONFLICTS)):
             return True
         if not isinstance(exc, ERRORS):
             return False
         status = getattr(exc, "status_code", None)
-        return not isinstance(status, int) or status in (CONFLICT, TOO_MANY) or status >= 500
+        return (
+            not isinstance(status, int) or status in (CONFLICT, TOO_MANY_REQUESTS) or status >= 500
+        )
 
     # -- documents ---------------------------------------------------------------------------
 
-    def _place(self, key: Any) -> dict[str, Any]:
-        place = {"id": bytes_to_str(key), "index": self.index}
-        return {**place, "doc_type": self.doc_type} if self.doc_type else place
+    def _locator(self, key: Any) -> dict[str, Any]:
+        locator = {"id": bytes_to_str(key), "index": self.index}
+        return {**locator, "doc_type": self.doc_type} if self.doc_type else locator
 
     def _get(self, key: Any) -> Any:
-        return self.server.get(**self._place(key))
+        return self.server.get(**self._locator(key))
 
     def _index(self, id: Any, body: Any, **kwargs: Any) -> Any:
-        """Create a document. A conflict is an error of the client's: there is one already."""
+        """Create a document. The client raises a conflict if it exists."""
         document = {bytes_to_str(name): value for name, value in body.items()}
         return self.server.index(
-            **self._place(id), body=document, params={"op_type": "create"}, **kwargs
+            **self._locator(id), body=document, params={"op_type": "create"}, **kwargs
         )
 
     def _update(self, id: Any, body: Any, state: str | None, **kwargs: Any) -> Any:
-        """Put a payload in place of another one, if that does not say how the task ended.
+        """Replace a document's payload, unless that would overwrite a final state.
 
-        Raises `Overtaken` where nothing was changed.
+        Raises `WriteConflictError` if the write had no effect.
         """
         try:
-            there = self._get(id)
+            existing = self._get(id)
         except NOT_FOUND:
-            there = {}
-        if not there.get("found"):
+            existing = {}
+        if not existing.get("found"):
             return self._index(id, body, **kwargs)
-        stored = self._state_of(there)
+        stored = self._state_of(existing)
         if stored == states.SUCCESS or (
             stored in states.READY_STATES and state is not None and state in states.UNREADY_STATES
         ):
             return None
         document = {bytes_to_str(name): value for name, value in body.items()}
-        version = {"if_primary_term": there["_primary_term"], "if_seq_no": there["_seq_no"]}
-        answer = self.server.update(
-            **self._place(id), body={"doc": document}, params=version, **kwargs
+        version = {"if_primary_term": existing["_primary_term"], "if_seq_no": existing["_seq_no"]}
+        response = self.server.update(
+            **self._locator(id), body={"doc": document}, params=version, **kwargs
         )
-        if answer["result"] == "noop":
-            raise Overtaken(f"the document {bytes_to_str(id)} was not changed")
-        return answer
+        if response["result"] == "noop":
+            raise WriteConflictError(f"the document {bytes_to_str(id)} was not changed")
+        return response
 
     def _state_of(self, document: Any) -> str | None:
-        """The state that a document tells of; ``None`` where it tells of none, or is damaged."""
+        """The task state in a document; ``None`` if it is missing or unreadable."""
         try:
             state: str = self.decode_result(document["_source"]["result"])["status"]
         except Exception:
@@ -205,13 +209,13 @@ class ElasticsearchBackend(KeyValueStoreBackend):
 
     def delete(self, key: Any) -> None:
         with contextlib.suppress(*NOT_FOUND):
-            self.server.delete(**self._place(key))
+            self.server.delete(**self._locator(key))
 
     # -- encoding ----------------------------------------------------------------------------
 
     def encode(self, data: Any) -> Any:
-        """With ``elasticsearch_save_meta_as_text = False`` a record stays an object, of which the
-        value and the traceback become text, in place."""
+        """With ``elasticsearch_save_meta_as_text=False``, the record stays an object, and its
+        result and traceback are encoded in place."""
         if self.es_save_meta_as_text or not isinstance(data, dict):
             return super().encode(data)
         for name in ENCODED:

@@ -1,8 +1,7 @@
 """Encode exceptions as data, and compress stored results.
 
-Nothing that is stored is ever looked up and called, but an exception class: an exception is made
-of its class only where that is imported already and derives from ``BaseException``. What names
-anything else is a `SecurityError`.
+Decoding never calls anything but an exception class, and only one that is already imported and
+derives from ``BaseException``. A stored name of anything else raises `SecurityError`.
 """
 
 from __future__ import annotations
@@ -32,26 +31,26 @@ __all__ = (
 )
 
 EXCEPTION_ABLE_CODECS = frozenset({"pickle"})
-"""Serializers that take exceptions as they are."""
+"""Serializers that can encode exception objects."""
 
 COMPRESSED_PAYLOAD_MAGIC = b"\x00celery-compressed\x00"
-"""What a compressed payload starts with; no serializer's output does."""
+"""The prefix of a compressed payload. No serializer's output starts with it."""
 
-NOT_THERE = object()
+MISSING = object()
 
 
 # -- compression ---------------------------------------------------------------------------------
 
 
 def compress_payload(payload: Any, compression: str) -> bytes:
-    """A payload with the mark, its kind of compression and then the compressed bytes."""
+    """Compress a payload, and prefix it with the magic bytes and the compression type."""
     packed, content_type = compress(ensure_bytes(payload), compression)
     head = COMPRESSED_PAYLOAD_MAGIC + content_type.encode() + b"\x00"
     return bytes(head + ensure_bytes(packed))
 
 
 def decompress_payload(payload: Any) -> Any:
-    """What `compress_payload` packed; any other payload as it is."""
+    """Reverse `compress_payload`. Other payloads are returned unchanged."""
     if isinstance(payload, memoryview):
         payload = payload.tobytes()
     if not (isinstance(payload, bytes) and payload.startswith(COMPRESSED_PAYLOAD_MAGIC)):
@@ -66,8 +65,8 @@ def decompress_payload(payload: Any) -> Any:
 def exception_as_data(
     exc: BaseException, serializer: str, encode: Callable[[Any], Any]
 ) -> BaseException | dict[str, Any]:
-    """What is stored of an exception: itself where the serializer takes it, else its class by name
-    and its arguments, each as text if ``encode`` refuses it."""
+    """The stored form of an exception: the object itself if the serializer supports that, otherwise
+    its class name and arguments. Arguments that ``encode`` rejects become text."""
     if serializer in EXCEPTION_ABLE_CODECS:
         storable: BaseException = get_pickleable_exception(exc)
         return storable
@@ -80,10 +79,11 @@ def exception_as_data(
 
 
 def exception_from_data(stored: Any, serializer: str, default_module: str) -> Any:
-    """The exception behind what `exception_as_data` gave, or a real Celery; ``None`` for none.
+    """Rebuild an exception stored by `exception_as_data` or by Celery; ``None`` if ``stored`` is
+    empty.
 
-    Raises `SecurityError` for what names no exception class, ``ValueError`` and ``TypeError`` for
-    what is no exception at all.
+    Raises `SecurityError` if it names something other than an exception class, and ``ValueError``
+    or ``TypeError`` if it is malformed.
     """
     if not stored:
         return None
@@ -104,17 +104,17 @@ def exception_from_data(stored: Any, serializer: str, default_module: str) -> An
     kind = _class_of(name, module, message, default_module)
     try:
         return kind(*message) if isinstance(message, (tuple, list)) else kind(message)
-    except Exception:  # its constructor wants something else
+    except Exception:  # the constructor has another signature
         return Exception(f"{kind}({message})")
 
 
 def _class_of(name: str, module: str | None, message: Any, default_module: str) -> Any:
     if module is None:
         return create_exception_cls(name, default_module)
-    found: Any = sys.modules.get(str(module), NOT_THERE)
+    found: Any = sys.modules.get(str(module), MISSING)
     for part in str(name).split("."):
-        found = getattr(found, "__dict__", {}).get(part, NOT_THERE)
-        if found is NOT_THERE:
+        found = getattr(found, "__dict__", {}).get(part, MISSING)
+        if found is MISSING:
             return create_exception_cls(name, "celery.exceptions")
     if isinstance(found, type) and issubclass(found, BaseException):
         return found

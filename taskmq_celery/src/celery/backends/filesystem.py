@@ -1,4 +1,4 @@
-"""``file:///path``: a file for each result, in a directory that every program can reach."""
+"""``file:///path``: stores each result as a file in a shared directory."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ E_PATH_INVALID = (
 
 
 default_encoding = locale.getpreferredencoding(False)
-"""Of the names of files."""
+"""The encoding of file names."""
 
 
 class FilesystemBackend(KeyValueStoreBackend):
-    """Stores records as files. A reader never sees half of one."""
+    """Stores records as files. Writes are atomic."""
 
     supports_result_compression = True
 
@@ -66,7 +66,7 @@ class FilesystemBackend(KeyValueStoreBackend):
         raise ImproperlyConfigured(E_PATH_NON_CONFORMING_SCHEME)
 
     def _directory_test(self) -> None:
-        """Whether files can be written, read and deleted there."""
+        """Check that files can be written, read and deleted in the directory."""
         key = b".fs-backend-" + uuid().encode()
         try:
             self.set(key, b"test value")
@@ -105,7 +105,7 @@ class FilesystemBackend(KeyValueStoreBackend):
             return
 
     def cleanup(self) -> None:
-        """Delete the records of tasks that were written longer ago than results are kept."""
+        """Delete expired records."""
         if not self.expires:
             return
         oldest = time.time() - self.expires

@@ -1,9 +1,8 @@
-"""``gs://bucket/path?gcs_project=…&gcs_ttl=86400``: a blob for each result, in Google Cloud
+"""``gs://bucket/path?gcs_project=…&gcs_ttl=86400``: stores each result as a blob in Google Cloud
 Storage.
 
-The parts of chords are counted in Firestore, in a collection whose documents have to expire: its
-field ``expires_at`` needs a TTL policy. With ``gcs_ttl`` the bucket needs a lifecycle rule that
-deletes; it goes by the custom time of a blob.
+Chord parts are counted in a Firestore collection, whose ``expires_at`` field needs a TTL policy.
+With ``gcs_ttl``, the bucket needs a lifecycle rule that deletes blobs by their custom time.
 """
 
 from __future__ import annotations
@@ -25,19 +24,19 @@ from celery.result import GroupResult, allow_join_result
 from celery.utils.log import get_logger
 
 from .base import KeyValueStoreBackend, _create_chord_error_with_cause
-from .drivers import library, named, require
+from .drivers import optional_module, optional_names, require
 
 __all__ = ("GCSBackend",)
 
 logger = get_logger(__name__)
 
-storage = library("google.cloud.storage")
-firestore = library("google.cloud.firestore")
-firestore_admin_v1 = library("google.cloud.firestore_admin_v1")
-(Client,) = named("google.cloud.storage", "Client")
-(NotFound,) = named("google.cloud.exceptions", "NotFound")
-(DEFAULT_RETRY,) = named("google.cloud.storage.retry", "DEFAULT_RETRY")
-(HTTPAdapter,) = named("requests.adapters", "HTTPAdapter")
+storage = optional_module("google.cloud.storage")
+firestore = optional_module("google.cloud.firestore")
+firestore_admin_v1 = optional_module("google.cloud.firestore_admin_v1")
+(Client,) = optional_names("google.cloud.storage", "Client")
+(NotFound,) = optional_names("google.cloud.exceptions", "NotFound")
+(DEFAULT_RETRY,) = optional_names("google.cloud.storage.retry", "DEFAULT_RETRY")
+(HTTPAdapter,) = optional_names("requests.adapters", "HTTPAdapter")
 
 DEFAULT_THREADS = 10
 OPTIONS = (
@@ -59,13 +58,13 @@ NO_POLICY = (
     "Missing TTL policy: the GCS backend needs one on the field {} of the Firestore collection "
     "{} in project {}, or chord counters never expire"
 )
-WAS_TTL = "%s: ttl is ignored in the URL of the GCS backend; use gcs_ttl"
+W_TTL_IGNORED = "%s: ttl is ignored in the URL of the GCS backend; use gcs_ttl"
 
 
 class GCSBackend(KeyValueStoreBackend):
-    """Stores records as blobs, and counts the parts of chords in documents of Firestore.
+    """Stores records as blobs, and chord counters as Firestore documents.
 
-    Raises `ImproperlyConfigured` for what is missing, in the settings or at Google's.
+    Raises `ImproperlyConfigured` if a setting, the lifecycle rule or the TTL policy is missing.
     """
 
     implements_incr = True
@@ -85,7 +84,7 @@ class GCSBackend(KeyValueStoreBackend):
         self._firestore_client: Any = None
         self._retry_policy = DEFAULT_RETRY
         super().__init__(**kwargs)
-        self._take_options({**self._configured(), **self._params_from_url()})
+        self._apply_options({**self._configured(), **self._params_from_url()})
         if not self.bucket_name:
             raise ImproperlyConfigured(NO_BUCKET)
         if not self.project:
@@ -102,7 +101,7 @@ class GCSBackend(KeyValueStoreBackend):
     def _configured(self) -> dict[str, Any]:
         return {name: self.app.conf.get(name, None) for name in OPTIONS}
 
-    def _take_options(self, options: dict[str, Any]) -> None:
+    def _apply_options(self, options: dict[str, Any]) -> None:
         self.bucket_name = options["gcs_bucket"]
         self.project = options["gcs_project"]
         self.firestore_project = options["firestore_project"] or self.project
@@ -116,24 +115,24 @@ class GCSBackend(KeyValueStoreBackend):
         parts = url_to_parts(self.url)
         query = dict(parts.query or {})
         if "ttl" in query and "gcs_ttl" not in query:
-            logger.warning(WAS_TTL, self.as_uri())
-        place = {"gcs_bucket": parts.hostname, "gcs_base_path": parts.path}
-        return {name: value for name, value in {**place, **query}.items() if value}
+            logger.warning(W_TTL_IGNORED, self.as_uri())
+        location = {"gcs_bucket": parts.hostname, "gcs_base_path": parts.path}
+        return {name: value for name, value in {**location, **query}.items() if value}
 
-    # -- clients: none outlives a fork -------------------------------------------------------
+    # -- clients, recreated after a fork -----------------------------------------------------
 
     @property
     def client(self) -> Any:
-        """The client of Cloud Storage, of this process."""
+        """This process's Cloud Storage client."""
         with self._client_lock:
             if self._client is None or self._pid != getpid():
                 self._client = Client(project=self.project)
                 self._pid = getpid()
-                self._widen(self._client)
+                self._size_connection_pool(self._client)
             return self._client
 
-    def _widen(self, client: Any) -> None:
-        """Let as many connections be open as there are threads in `mget`."""
+    def _size_connection_pool(self, client: Any) -> None:
+        """Size the HTTP connection pool to match the threads of `mget`."""
         adapter = HTTPAdapter(pool_maxsize=self._threadpool_maxsize, max_retries=3)
         http = client._http
         http.mount("https://", adapter)
@@ -143,7 +142,7 @@ class GCSBackend(KeyValueStoreBackend):
 
     @property
     def firestore_client(self) -> Any:
-        """The client of Firestore, of this process."""
+        """This process's Firestore client."""
         with self._firestore_lock:
             if self._firestore_client is None or self._firestore_pid != getpid():
                 self._firestore_client = firestore.Client(project=self.firestore_project)
@@ -152,12 +151,12 @@ class GCSBackend(KeyValueStoreBackend):
 
     @property
     def bucket(self) -> Any:
-        """The bucket, as the client knows it."""
+        """A handle on the bucket, without its metadata."""
         return self.client.bucket(self.bucket_name)
 
     def _is_bucket_lifecycle_rule_exists(self) -> bool:
         bucket = self.bucket
-        bucket.reload()  # a bucket that was not asked for has no rules
+        bucket.reload()  # fetches the lifecycle rules
         return any(rule["action"]["type"] == "Delete" for rule in bucket.lifecycle_rules)
 
     def _is_firestore_ttl_policy_enabled(self) -> bool:
@@ -203,15 +202,15 @@ class GCSBackend(KeyValueStoreBackend):
         return self.firestore_client.collection(self._collection_name).document(bytes_to_str(key))
 
     def incr(self, key: Any) -> int:
-        """Count. Not tried again by ourselves: a count that did arrive would be one too many."""
+        """Increment a counter. Never retried, because a repeated increment would count twice."""
         written = self._firestore_document(key).set(
             {self._field_count: firestore.Increment(1)}, merge=True
         )
         return int(written.transform_results[0].integer_value)
 
     def _expire_chord_key(self, key: Any, expires: float) -> None:
-        ends = datetime.now(timezone.utc) + timedelta(seconds=expires)
-        self._firestore_document(key).set({self._field_expires: ends}, merge=True)
+        expires_at = datetime.now(timezone.utc) + timedelta(seconds=expires)
+        self._firestore_document(key).set({self._field_expires: expires_at}, merge=True)
 
     def expire(self, key: Any, value: Any) -> None:
         if key.startswith(self.chord_keyprefix):  # blobs expire by the bucket's rule
@@ -227,7 +226,7 @@ class GCSBackend(KeyValueStoreBackend):
         return super()._apply_chord_incr(header_result_args, body, **kwargs)
 
     def on_chord_part_return(self, request: Any, state: Any, result: Any, **kwargs: Any) -> None:
-        """Count a part; the saved results are looked for when it was the last."""
+        """Count a part, and read the saved results after the last one."""
         if not request.group:
             return
         size = request.chord.get("chord_size")
@@ -268,16 +267,20 @@ class GCSBackend(KeyValueStoreBackend):
             self.chord_error_from_stack(callback, ChordError(f"Callback error: {error!r}"))
 
     def _restore_deps(self, gid: str, request: Any) -> Any:
-        """The saved results of a chord's header; the body fails where they are gone."""
-        lost: Exception | None = None
+        """The saved results of a chord's header. If they are gone, the body fails."""
+        restore_error: Exception | None = None
         try:
             parts = GroupResult.restore(gid, backend=self)
         except Exception as error:
-            parts, lost = None, error
+            parts, restore_error = None, error
         if parts is None:
-            reason = f"Cannot restore group: {lost!r}" if lost else f"GroupResult {gid} is gone"
+            reason = (
+                f"Cannot restore group: {restore_error!r}"
+                if restore_error
+                else f"GroupResult {gid} is gone"
+            )
             self.chord_error_from_stack(
                 maybe_signature(request.chord, app=self.app),
-                _create_chord_error_with_cause(reason, lost),
+                _create_chord_error_with_cause(reason, restore_error),
             )
         return parts

@@ -16,10 +16,10 @@ __all__ = ("KeyValueRecords",)
 
 
 class KeyValueRecords(Records):
-    """Keeps records by ``get``, ``set``, ``mget`` and ``delete`` of a subclass."""
+    """Stores records through a subclass's ``get``, ``set``, ``mget`` and ``delete``."""
 
     key_t: Any = ensure_bytes
-    """What makes a key of text: bytes, unless the subclass says ``bytes_to_str``."""
+    """The key encoder. A subclass whose keys are text sets it to ``bytes_to_str``."""
     task_keyprefix: Any = "celery-task-meta-"
     group_keyprefix: Any = "celery-taskset-meta-"
     chord_keyprefix: Any = "chord-unlock-"
@@ -39,10 +39,10 @@ class KeyValueRecords(Records):
         for name in ("task_keyprefix", "group_keyprefix", "chord_keyprefix"):
             setattr(self, name, self.key_t(getattr(self, name)))
 
-    # -- what a subclass does ----------------------------------------------------------------
+    # -- for subclasses ----------------------------------------------------------------------
 
     def get(self, key: Any) -> Any:
-        """The payload under a key; ``None`` for none."""
+        """The payload under a key, or ``None``."""
         raise NotImplementedError("Must implement the get method.")
 
     def mget(self, keys: Any) -> Any:
@@ -61,11 +61,11 @@ class KeyValueRecords(Records):
         raise NotImplementedError("Must implement the delete method")
 
     def incr(self, key: Any) -> Any:
-        """Count."""
+        """Increment a counter and return its new value."""
         raise NotImplementedError("Does not implement incr")
 
     def expire(self, key: Any, value: Any) -> Any:
-        """Let a key vanish after so many seconds, where the store can."""
+        """Expire a key after ``value`` seconds, if the store supports that."""
 
     # -- keys --------------------------------------------------------------------------------
 
@@ -82,7 +82,7 @@ class KeyValueRecords(Records):
         return self._get_key_for(self.group_keyprefix, group_id, key)
 
     def get_key_for_chord(self, group_id: Any, key: Any = "") -> Any:
-        """The key of what is counted of a chord."""
+        """The key of a chord's counter."""
         if not group_id:
             raise ValueError(f"group_id must not be empty. Got {group_id!r} instead.")
         return self._get_key_for(self.chord_keyprefix, group_id, key)
@@ -92,7 +92,7 @@ class KeyValueRecords(Records):
         return prefix + self.key_t(text) + self.key_t(key)
 
     def _strip_prefix(self, key: Any) -> str:
-        """The id in a key of a record; another key as text."""
+        """The task or group id in a record's key. Any other key is returned as text."""
         key = self.key_t(key)
         for prefix in (self.task_keyprefix, self.group_keyprefix):
             if key.startswith(prefix):
@@ -115,9 +115,9 @@ class KeyValueRecords(Records):
         meta = self._get_result_meta(result, state, traceback, request)
         meta["task_id"] = bytes_to_str(task_id)
         info = getattr(request, "delivery_info", None)
-        first = isinstance(info, Mapping) and info.get("redelivered") is False
+        is_first_delivery = isinstance(info, Mapping) and info.get("redelivered") is False
         # Another delivery or attempt of this task may have succeeded already.
-        if (not first or state == states.RETRY) and self._get_task_meta_for(task_id)[
+        if (not is_first_delivery or state == states.RETRY) and self._get_task_meta_for(task_id)[
             "status"
         ] == states.SUCCESS:
             return result
@@ -160,7 +160,7 @@ class KeyValueRecords(Records):
     def _filter_ready(
         self,
         values: Iterable[Any],
-        READY_STATES: Any = states.READY_STATES,  # noqa: N803  # Celery's
+        READY_STATES: Any = states.READY_STATES,  # noqa: N803  # Celery's name
     ) -> Iterator[tuple[Any, dict[str, Any]]]:
         for key, payload in values:
             if payload is not None:
@@ -172,7 +172,7 @@ class KeyValueRecords(Records):
         self,
         values: Any,
         keys: Any,
-        READY_STATES: Any = states.READY_STATES,  # noqa: N803  # Celery's
+        READY_STATES: Any = states.READY_STATES,  # noqa: N803  # Celery's name
     ) -> dict[str, dict[str, Any]]:
         pairs = values.items() if hasattr(values, "items") else zip(keys, values, strict=True)
         ready = self._filter_ready(pairs, READY_STATES)
@@ -187,27 +187,27 @@ class KeyValueRecords(Records):
         on_message: Callable[..., Any] | None = None,
         on_interval: Callable[[], Any] | None = None,
         max_iterations: int | None = None,
-        READY_STATES: Any = states.READY_STATES,  # noqa: N803  # Celery's
+        READY_STATES: Any = states.READY_STATES,  # noqa: N803  # Celery's name
     ) -> Iterator[tuple[str, dict[str, Any]]]:
-        """Ids and records of tasks, as they end. Raises `TimeoutError`."""
-        left = {bytes_to_str(each) for each in task_ids}
-        for task_id in list(left):
+        """Yield the id and record of each task as it finishes. Raises `TimeoutError`."""
+        pending = {bytes_to_str(each) for each in task_ids}
+        for task_id in list(pending):
             meta = self._cache.get(task_id)
             if meta is not None and meta["status"] in READY_STATES:
-                left.discard(task_id)
+                pending.discard(task_id)
                 yield task_id, meta
-        looks, waited = 0, 0.0
-        while left:
-            keys = [self.get_key_for_task(each) for each in left]
+        polls, waited = 0, 0.0
+        while pending:
+            keys = [self.get_key_for_task(each) for each in pending]
             found = self._mget_to_results(self.mget(keys), keys, READY_STATES)
             self._cache.update(found)
-            left.difference_update(found)
+            pending.difference_update(found)
             for task_id, meta in found.items():
                 if on_message is not None:
                     on_message(meta)
                 yield task_id, meta
-            looks += 1
-            if not left or (max_iterations and looks >= max_iterations):
+            polls += 1
+            if not pending or (max_iterations and polls >= max_iterations):
                 return
             if on_interval is not None:
                 on_interval()

@@ -17,8 +17,8 @@ from celery.result import result_from_tuple
 from .base import BaseBackend
 
 
-def _names(module: str, *names: str) -> tuple[Any, ...]:
-    """What pymongo has under these names; exceptions that nobody raises where it is missing."""
+def _optional_names(module: str, *names: str) -> tuple[Any, ...]:
+    """Import these names from pymongo, or return placeholder exception classes if it is missing."""
     try:
         found = import_module(module)
     except ImportError:
@@ -34,9 +34,9 @@ def _pymongo() -> Any:
 
 
 pymongo = _pymongo()
-(Binary,) = _names("bson.binary", "Binary")
-(InvalidDocument,) = _names("bson.errors", "InvalidDocument")
-(DuplicateKeyError,) = _names("pymongo.errors", "DuplicateKeyError")
+(Binary,) = _optional_names("bson.binary", "Binary")
+(InvalidDocument,) = _optional_names("bson.errors", "InvalidDocument")
+(DuplicateKeyError,) = _optional_names("pymongo.errors", "DuplicateKeyError")
 
 __all__ = ("MongoBackend",)
 
@@ -72,12 +72,12 @@ class MongoBackend(BaseBackend):
                 "You need to install the pymongo library to use the MongoDB backend."
             )
         if self.url:
-            self._take_url(self._ensure_mongodb_uri_compliance(self.url))
+            self._apply_url(self._ensure_mongodb_uri_compliance(self.url))
         settings = self.app.conf.mongodb_backend_settings
         if settings is not None:
-            self._take_settings(settings)
+            self._apply_settings(settings)
 
-    def _take_url(self, url: str) -> None:
+    def _apply_url(self, url: str) -> None:
         self.url = url
         parsed = pymongo.uri_parser.parse_uri(url)
         self.user, self.password = parsed["username"], parsed["password"]
@@ -86,7 +86,7 @@ class MongoBackend(BaseBackend):
             self.database_name = parsed["database"]
         self.options = {**self._prepare_client_options(), **dict(parsed["options"])}
 
-    def _take_settings(self, settings: Any) -> None:
+    def _apply_settings(self, settings: Any) -> None:
         if not isinstance(settings, dict):
             raise ImproperlyConfigured("MongoDB backend settings should be grouped in a dict")
         config = dict(settings)
@@ -109,7 +109,7 @@ class MongoBackend(BaseBackend):
 
     @staticmethod
     def _ensure_mongodb_uri_compliance(url: str) -> str:
-        """A URL as pymongo wants it: with its scheme, and a host."""
+        """Add the scheme and host that pymongo requires."""
         if not url.startswith(SCHEME):
             url = f"{SCHEME}+{url}"
         return f"{url}localhost" if url == f"{SCHEME}://" else url
@@ -120,7 +120,7 @@ class MongoBackend(BaseBackend):
     # -- the connection ----------------------------------------------------------------------
 
     def _get_connection(self) -> Any:
-        """The client, made when it is first needed."""
+        """The client, created on first use."""
         if self._connection is None:
             host = self.mongo_host or self.host
             if isinstance(host, str) and not host.startswith(f"{SCHEME}://"):
@@ -138,19 +138,18 @@ class MongoBackend(BaseBackend):
 
     @cached_property
     def database(self) -> Any:
-        """The database."""
         return self._get_database()
 
     @cached_property
     def collection(self) -> Any:
-        """The records of tasks; old ones are found by their index."""
+        """The collection of task records, indexed by ``date_done`` for cleanup."""
         found = self.database[self.taskmeta_collection]
         found.create_index("date_done", background=True)
         return found
 
     @cached_property
     def group_collection(self) -> Any:
-        """The records of groups."""
+        """The collection of group records."""
         found = self.database[self.groupmeta_collection]
         found.create_index("date_done", background=True)
         return found
@@ -196,12 +195,13 @@ class MongoBackend(BaseBackend):
             self.encode(result), state, traceback, request, format_date=False
         )
         meta["_id"] = task_id
-        # A success does not match, so that another document of that id is tried: that fails, as it
-        # does where two programs write the first record at once. The second try tells them apart.
-        wanted = {"_id": task_id, "status": {"$ne": states.SUCCESS}}
+        # The filter excludes a SUCCESS record, so the upsert then fails with a duplicate key. The
+        # same error occurs when two processes insert the first record at once; the second attempt
+        # succeeds only in that case.
+        not_succeeded = {"_id": task_id, "status": {"$ne": states.SUCCESS}}
         for _ in range(2):
             try:
-                self.collection.replace_one(wanted, meta, upsert=True)
+                self.collection.replace_one(not_succeeded, meta, upsert=True)
                 break
             except DuplicateKeyError:
                 continue
@@ -229,7 +229,7 @@ class MongoBackend(BaseBackend):
         return self.collection.find_one({"_id": task_id}) is not None
 
     def _forget(self, task_id: str) -> None:
-        # Acknowledged, so that whoever asks next does not find it.
+        # An acknowledged write, so that the next read does not find the record.
         self.collection.delete_one({"_id": task_id})
 
     def _save_group(self, group_id: str, result: Any) -> Any:
@@ -259,15 +259,15 @@ class MongoBackend(BaseBackend):
         self.group_collection.delete_one({"_id": group_id})
 
     def cleanup(self) -> None:
-        """Delete the records that are older than results are kept."""
+        """Delete expired records."""
         if not self.expires:
             return
-        # In UTC: a day before is another time of day where clocks have changed.
+        # Subtract in UTC, so that a daylight-saving change does not shift the cutoff.
         oldest = self.app.now().astimezone(timezone.utc) - self.expires_delta
         for collection in (self.collection, self.group_collection):
             collection.delete_many({"date_done": {"$lt": oldest}})
 
-    # -- as a value --------------------------------------------------------------------------
+    # -- URL and pickling --------------------------------------------------------------------
 
     def as_uri(self, include_password: bool = False) -> str:
         if not self.url:

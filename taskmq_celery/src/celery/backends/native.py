@@ -1,8 +1,7 @@
-"""Results in the engine's own store.
+"""Read results from the engine's own store.
 
-State and result of a task are written by the engine in the step that ends it: a worker writes
-nothing through this class. What a program writes itself (`Task.update_state`, saved groups) is kept
-in the same store.
+The engine writes a task's state and result when it settles the job, so workers write nothing
+through this class. Application data (`Task.update_state`, saved groups) goes to the same store.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ from .store_chords import StoreChords
 __all__ = ("NativeBackend",)
 
 TASK, GROUP, CHILDREN = "celery.state", custom_states.SAVED_GROUP, "celery.children"
-"""Kinds of notes."""
+"""The kinds of documents in `custom_states`."""
 
 
 class NativeBackend(StoreChords):
@@ -41,8 +40,8 @@ class NativeBackend(StoreChords):
             meta = retried(lambda: records.meta(self.app, task_id))
             if meta["status"] in self.READY_STATES:
                 return meta
-            noted = retried(lambda: custom_states.read(self.app, TASK, task_id))
-        return meta if noted is None else {**meta, **self.decode_result(noted)}
+            stored = retried(lambda: custom_states.read(self.app, TASK, task_id))
+        return meta if stored is None else {**meta, **self.decode_result(stored)}
 
     get_task_meta_for = _get_task_meta_for
 
@@ -104,13 +103,13 @@ class NativeBackend(StoreChords):
         return not self._wire.canvases and records.are_held(self.app, task_ids)
 
     def _finished(self, task_ids: Iterable[str]) -> dict[str, dict[str, Any]]:
-        """The results of those tasks that have finished."""
+        """The records of the tasks that have finished."""
         ids = list(task_ids)
         with properly_configured():
             found = records.ended_among(self.app, ids)
             others = [each for each in ids if each not in found]
-            noted = retried(lambda: custom_states.read_many(self.app, TASK, others))
-        metas = {task_id: self.decode_result(payload) for task_id, payload in noted.items()}
+            stored = retried(lambda: custom_states.read_many(self.app, TASK, others))
+        metas = {task_id: self.decode_result(payload) for task_id, payload in stored.items()}
         return found | {k: meta for k, meta in metas.items() if meta["status"] in self.READY_STATES}
 
     def _watch(
@@ -139,7 +138,7 @@ class NativeBackend(StoreChords):
     # -- children ----------------------------------------------------------------------------
 
     def keep_children(self, task_id: str, request: Any) -> None:
-        """Note which tasks a task has called; the tracer does, for a task that has called any."""
+        """Store the ids of the tasks that a task has sent. The tracer calls it if there are any."""
         if is_from_message(request) and self._wire.broker == "kombu":
             return  # they are in the reported outcome
         children = self.encode(self.current_task_children(request))
@@ -148,13 +147,13 @@ class NativeBackend(StoreChords):
 
     def get_children(self, task_id: str) -> Any:
         with properly_configured():
-            noted = custom_states.read(self.app, CHILDREN, task_id)
-        return [] if noted is None else self.decode(noted)
+            stored = custom_states.read(self.app, CHILDREN, task_id)
+        return [] if stored is None else self.decode(stored)
 
     # -- callbacks ---------------------------------------------------------------------------
 
     def add_pending_result(self, result: Any, weak: bool = False) -> Any:
-        """Somebody waits for this one, or wants to be called: see `AsyncResult.then`."""
+        """Track a result that is awaited or has a callback (`AsyncResult.then`)."""
         self._pending_results.concrete.setdefault(result.id, {})[id(result)] = result
         return result
 
@@ -166,7 +165,7 @@ class NativeBackend(StoreChords):
             pending.pop(result.id, None)
         return result
 
-    def wait_for_pending(self, result: Any, **kwargs: Any) -> Any:  # type: ignore[override]  # the same
+    def wait_for_pending(self, result: Any, **kwargs: Any) -> Any:  # type: ignore[override]  # Celery's signature
         try:
             if kwargs.get("on_message") is None:
                 return super().wait_for_pending(result, **kwargs)
@@ -177,7 +176,7 @@ class NativeBackend(StoreChords):
             self._resolve_others()
 
     def _resolve_others(self) -> None:
-        """Whoever else is to be called is, now that somebody has waited."""
+        """After a wait, resolve the other pending results that have finished."""
         pending = self._pending_results.concrete
         if not pending:
             return
@@ -185,7 +184,7 @@ class NativeBackend(StoreChords):
             for each in list(pending.pop(task_id, {}).values()):
                 each._maybe_set_cache(dict(meta))
 
-    # -- many --------------------------------------------------------------------------------
+    # -- many results ------------------------------------------------------------------------
 
     def get_many(
         self,
@@ -197,7 +196,7 @@ class NativeBackend(StoreChords):
         on_interval: Callable[[], Any] | None = None,
         **kwargs: Any,
     ) -> Iterator[tuple[str, dict[str, Any]]]:
-        """Ids and records of tasks, as they end. Raises `TimeoutError`."""
+        """Yield the id and record of each task as it finishes. Raises `TimeoutError`."""
         ids = list(task_ids)
         if not self._can_block(ids) or on_message is not None:
             yield from self._watch(ids, timeout, interval, on_interval, on_message)
@@ -249,10 +248,10 @@ class NativeBackend(StoreChords):
 
     def _restore_group(self, group_id: str) -> Any:
         with properly_configured():
-            noted = custom_states.read(self.app, GROUP, group_id)
-        if noted is None:
+            stored = custom_states.read(self.app, GROUP, group_id)
+        if stored is None:
             return None
-        meta = self.decode(noted)
+        meta = self.decode(stored)
         return {**meta, "result": result_from_tuple(meta["result"], self.app)}
 
     def _delete_group(self, group_id: str) -> None:

@@ -20,9 +20,9 @@ __all__ = ("Payloads",)
 
 
 class Payloads:
-    """Encodes and decodes, by the serializer and the compression that the app is configured with.
+    """Encodes and decodes with the app's serializer and compression.
 
-    An ``encode`` or ``decode`` of a subclass is what everything else goes through.
+    All other methods go through ``encode`` and ``decode``, so subclasses can override those two.
     """
 
     READY_STATES = states.READY_STATES
@@ -40,12 +40,12 @@ class Payloads:
         return dumps(data, serializer=self.serializer)
 
     def encode(self, data: Any) -> Any:
-        """Data as a payload, text or bytes."""
+        """Serialize data to a text or bytes payload."""
         payload = self._encode(data)[2]
         return compress_payload(payload, self.compression) if self.compression else payload
 
     def decode(self, payload: Any) -> Any:
-        """The data behind a payload. Raises for a serializer that is not accepted."""
+        """Deserialize a payload. Raises if its serializer is not accepted."""
         if payload is None:
             return payload
         return loads(
@@ -56,32 +56,32 @@ class Payloads:
         )
 
     def encode_result(self, result: Any, state: str | None) -> Any:
-        """A value or an exception as what is stored of it."""
+        """The stored form of a return value or an exception."""
         if state in self.EXCEPTION_STATES and isinstance(result, BaseException):
             return self.prepare_exception(result)
         return self.prepare_value(result)
 
     def prepare_value(self, result: Any) -> Any:
-        """A value as what is stored of it: results of tasks as tuples."""
+        """The stored form of a value. Result objects become tuples."""
         if self.serializer != "pickle" and isinstance(result, ResultBase):
-            return result.as_tuple()  # type: ignore[attr-defined]  # all results have it
+            return result.as_tuple()  # type: ignore[attr-defined]  # every subclass has it
         return result
 
     def prepare_exception(self, exc: BaseException, serializer: str | None = None) -> Any:
-        """An exception as what is stored of it."""
+        """The stored form of an exception."""
         return exception_as_data(exc, serializer or self.serializer, self.encode)
 
     def exception_to_python(self, exc: Any) -> Any:
-        """The exception behind what is stored of it. What names anything but an exception class
-        is a `SecurityError`; nothing is called then."""
+        """Rebuild a stored exception. Raises `SecurityError`, without calling anything, if it does
+        not name an exception class."""
         return exception_from_data(exc, self.serializer, "celery.backends.base")
 
     def meta_from_decoded(self, meta: dict[str, Any]) -> dict[str, Any]:
-        """A record with its exception made one."""
+        """Rebuild the exception in a decoded record."""
         if meta["status"] in self.EXCEPTION_STATES:
             meta["result"] = self.exception_to_python(meta["result"])
         return meta
 
     def decode_result(self, payload: Any) -> dict[str, Any]:
-        """The record behind a payload."""
+        """Decode a payload into a record."""
         return self.meta_from_decoded(self.decode(payload))

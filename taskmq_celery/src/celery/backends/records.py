@@ -1,5 +1,4 @@
-"""Records of tasks and of groups: what one consists of, how it is written and read, and how that is
-tried again."""
+"""Build, write and read the records of tasks and groups, with retries."""
 
 from __future__ import annotations
 
@@ -33,7 +32,7 @@ class Records(Payloads):
     """Writes and reads records. A subclass stores them: ``_store_result``, ``_get_task_meta_for``,
     ``_forget``, ``_save_group``, ``_restore_group``, ``_delete_group``.
 
-    A record that says ``SUCCESS`` is final: no later one takes its place.
+    A ``SUCCESS`` record is final and is never overwritten.
     """
 
     always_retry: bool
@@ -49,7 +48,7 @@ class Records(Payloads):
     # -- writing -----------------------------------------------------------------------------
 
     def mark_as_started(self, task_id: str, **meta: Any) -> Any:
-        """The task runs."""
+        """Record that the task has started."""
         return self.store_result(task_id, meta, states.STARTED)
 
     def mark_as_done(
@@ -60,7 +59,7 @@ class Records(Payloads):
         store_result: bool = True,
         state: str = states.SUCCESS,
     ) -> None:
-        """The task returned ``result``."""
+        """Record that the task returned ``result``."""
         if store_result and not _is_request_ignore_result(request):
             self.store_result(task_id, result, state, request=request)
         if request and request.chord:
@@ -76,7 +75,7 @@ class Records(Payloads):
         call_errbacks: bool = True,
         state: str = states.FAILURE,
     ) -> None:
-        """The task raised ``exc``; so fails what was to run after it."""
+        """Record that the task raised ``exc``, and fail the tasks that depend on it."""
         if store_result:
             self.store_result(task_id, exc, state, traceback=traceback, request=request)
         if not request:
@@ -96,7 +95,7 @@ class Records(Payloads):
         store_result: bool = True,
         state: str = states.REVOKED,
     ) -> None:
-        """The task was taken out."""
+        """Record that the task was revoked."""
         exc = TaskRevokedError(reason)
         if store_result:
             self.store_result(task_id, exc, state, traceback=None, request=request)
@@ -112,13 +111,13 @@ class Records(Payloads):
         store_result: bool = True,
         state: str = states.RETRY,
     ) -> Any:
-        """The task will run again."""
+        """Record that the task will be retried."""
         if not store_result:
             return None
         return self.store_result(task_id, exc, state, traceback=traceback, request=request)
 
     def fail_from_current_stack(self, task_id: str, exc: Any = None) -> ExceptionInfo:
-        """The task failed by the exception that is being handled, or by ``exc``."""
+        """Record a failure with ``exc``, or with the exception being handled."""
         kind, handled, trace = sys.exc_info()
         try:
             failure: Any = handled if exc is None else exc
@@ -139,7 +138,7 @@ class Records(Payloads):
         request: Any = None,
         **kwargs: Any,
     ) -> Any:
-        """Write the record of a task. Raises `BackendStoreError` where retries were in vain."""
+        """Write a task's record. Raises `BackendStoreError` when the retries run out."""
         result = self.encode_result(result, state)
         error = partial(
             BackendStoreError, "failed to store result on the backend", task_id=task_id, state=state
@@ -170,7 +169,7 @@ class Records(Payloads):
         format_date: bool = True,
         encode: bool = False,
     ) -> dict[str, Any]:
-        """The fields of a record. ``encode`` makes payloads of its arguments."""
+        """Build a record. With ``encode``, the task's arguments are serialized."""
         done: Any = None
         if state in self.READY_STATES:
             done = self.app.now()
@@ -210,26 +209,26 @@ class Records(Payloads):
         return meta
 
     def current_task_children(self, request: Any = None) -> list[Any] | None:
-        """Results of the tasks that the task called, as tuples; ``None`` outside a task."""
+        """The results of the tasks that this task has sent, as tuples; ``None`` outside a task."""
         request = request or getattr(get_current_task(), "request", None)
         if not request:
             return None
         return [child.as_tuple() for child in getattr(request, "children", None) or []]
 
-    # -- trying again ------------------------------------------------------------------------
+    # -- retries -----------------------------------------------------------------------------
 
     def exception_safe_to_retry(self, exc: BaseException) -> bool:
-        """Whether what failed with ``exc`` may be tried again; for subclasses."""
+        """Whether an operation that raised ``exc`` may be retried; for subclasses."""
         return False
 
     def on_backend_retryable_error(self, exc: BaseException) -> None:
-        """Called before something is tried again; for subclasses."""
+        """Called before each retry; for subclasses."""
 
     def _sleep(self, amount: float) -> None:
         raise NotImplementedError
 
     def _with_retries(self, call: Callable[[], Any], failed: Callable[[], Exception]) -> Any:
-        """``call()``, again and again where ``result_backend_always_retry`` says so."""
+        """Return ``call()``, with retries if ``result_backend_always_retry`` is set."""
         retries = 0
         while True:
             try:
@@ -257,7 +256,7 @@ class Records(Payloads):
     def get_task_meta(self, task_id: str, cache: bool = True) -> dict[str, Any]:
         """The record of a task: status, result, traceback and so on.
 
-        Raises `BackendGetMetaError` where retries were in vain.
+        Raises `BackendGetMetaError` when the retries run out.
         """
         self._ensure_not_eager()
         if cache and task_id in self._cache:
@@ -273,13 +272,13 @@ class Records(Payloads):
         raise NotImplementedError("backend does not implement get_task_meta.")
 
     def get_state(self, task_id: str) -> Any:
-        """The state of a task; ``PENDING`` for one that nobody knows."""
+        """A task's state; ``PENDING`` if the task is unknown."""
         return self.get_task_meta(task_id)["status"]
 
     get_status = get_state
 
     def get_result(self, task_id: str) -> Any:
-        """What a task returned, or the exception it ended with."""
+        """A task's return value or exception."""
         return self.get_task_meta(task_id).get("result")
 
     def get_traceback(self, task_id: str) -> Any:
@@ -287,7 +286,7 @@ class Records(Payloads):
         return self.get_task_meta(task_id).get("traceback")
 
     def get_children(self, task_id: str) -> Any:
-        """Results of the tasks that a task called, as they are stored."""
+        """The stored results of the tasks that a task has sent."""
         return self.get_task_meta(task_id).get("children")
 
     def task_result_exists(self, task_id: str) -> bool:
@@ -300,11 +299,11 @@ class Records(Payloads):
         return task_id in self._cache
 
     def reload_task_result(self, task_id: str) -> None:
-        """Read a record again, whatever is in the cache."""
+        """Read a record again, bypassing the cache."""
         self._cache[task_id] = self.get_task_meta(task_id, cache=False)
 
     def reload_group_result(self, group_id: str) -> None:
-        """Read a group again, whatever is in the cache."""
+        """Read a group again, bypassing the cache."""
         self._cache[group_id] = self.get_group_meta(group_id, cache=False)
 
     def forget(self, task_id: str) -> None:
@@ -318,7 +317,7 @@ class Records(Payloads):
     # -- groups ------------------------------------------------------------------------------
 
     def get_group_meta(self, group_id: str, cache: bool = True) -> Any:
-        """The record of a group that was saved; ``None`` for none."""
+        """A saved group's record, or ``None``."""
         self._ensure_not_eager()
         if cache and group_id in self._cache:
             return self._cache[group_id]
@@ -328,7 +327,7 @@ class Records(Payloads):
         return meta
 
     def restore_group(self, group_id: str, cache: bool = True) -> Any:
-        """A group that was saved; ``None`` for none."""
+        """A saved group, or ``None``."""
         meta = self.get_group_meta(group_id, cache=cache)
         return meta["result"] if meta else None
 
@@ -337,7 +336,7 @@ class Records(Payloads):
         return self._save_group(group_id, result)
 
     def delete_group(self, group_id: str) -> Any:
-        """Forget that a group was saved."""
+        """Delete a saved group."""
         self._cache.pop(group_id, None)
         return self._delete_group(group_id)
 

@@ -1,12 +1,12 @@
-"""``redis://``, ``rediss://`` and ``sentinel://``: results in Redis, as Celery keeps them.
+"""``redis://``, ``rediss://`` and ``sentinel://``: results in Redis, in Celery's format.
 
-A record is the value of ``celery-task-meta-<id>``, and is published under that name: whoever
-waits hears of it at once, and whoever comes later reads it.
+A record is stored under ``celery-task-meta-<id>`` and published on the channel of that name.
+Waiting clients get it immediately, and later ones read the key.
 """
 
 from __future__ import annotations
 
-import time  # noqa: F401  # programs patch time.sleep by this path
+import time  # noqa: F401  # applications patch time.sleep here
 from collections.abc import Callable
 from functools import cached_property, partial
 from importlib import import_module
@@ -51,8 +51,8 @@ W_DECODED = (
     "result_compression is ignored: with decode_responses, Redis cannot return binary values"
 )
 
-CHORD_REMEMBERED = 24 * 3600
-"""Seconds for which it is known that the body of a chord was sent, where its keys never expire."""
+CHORD_DONE_TTL = 24 * 3600
+"""Seconds to remember that a chord's body was sent, when chord keys have no expiry."""
 
 GREEN_CONNECTIONS = 32
 """Connections that the greenlets of a worker share, unless ``redis_max_connections`` is set."""
@@ -92,7 +92,7 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
     stores_chord_parts = True
 
     _MAX_STR_VALUE_SIZE = 512 * 1024 * 1024
-    """More than that Redis does not take as a value."""
+    """The largest value that Redis accepts."""
 
     def __init__(
         self,
@@ -140,7 +140,7 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         )
 
     def _params_from_url(self, url: str, defaults: Any) -> dict[str, Any]:
-        """The parameters of a connection; for subclasses."""
+        """The connection parameters from a URL; subclasses override it."""
         return merged_url(url, defaults, self.redis, self.connection_class_ssl)
 
     def _failure_expires(self) -> Any:
@@ -149,10 +149,10 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
 
     def _error_classes(self) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
         errors = symbol_by_name("kombu.transport.redis:get_redis_error_classes")()
-        more = self._transport_options.get("additional_connection_errors") or ()
-        if isinstance(more, (str, type)):
-            more = (more,)
-        return (*errors.connection_errors, *filter(None, map(_error_class, more))), (
+        extra = self._transport_options.get("additional_connection_errors") or ()
+        if isinstance(extra, (str, type)):
+            extra = (extra,)
+        return (*errors.connection_errors, *filter(None, map(_error_class, extra))), (
             *errors.channel_errors,
         )
 
@@ -164,14 +164,14 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
 
     @property
     def ConnectionPool(self) -> Any:  # noqa: N802  # Celery's name
-        """The class of the pool of connections."""
+        """The connection pool class."""
         if self._ConnectionPool is None:
             self._ConnectionPool = self.redis.ConnectionPool
         return self._ConnectionPool
 
     @cached_property
     def client(self) -> Any:
-        """The client of redis-py."""
+        """The redis-py client."""
         return self._create_client(**self.connparams)
 
     def _create_client(self, **params: Any) -> Any:
@@ -202,7 +202,7 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
 
     @property
     def retry_policy(self) -> dict[str, Any]:
-        """How often a command is tried again."""
+        """The retry policy for commands."""
         if self._retry_policy is None:
             given = self._transport_options.get("retry_policy") or {}
             self._retry_policy = {**BaseKeyValueStoreBackend.retry_policy, **given}
@@ -213,15 +213,15 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         self._retry_policy = policy
 
     def ensure(self, fun: Any, args: Any, **policy: Any) -> Any:
-        """``fun(*args)``, again where the connection is lost."""
+        """Return ``fun(*args)``, retrying on connection errors."""
         policy = {**self.retry_policy, **policy}
-        lost = partial(self.on_connection_error, policy.get("max_retries"))
-        return retry_over_time(fun, self.connection_errors, args, {}, lost, **policy)
+        on_error = partial(self.on_connection_error, policy.get("max_retries"))
+        return retry_over_time(fun, self.connection_errors, args, {}, on_error, **policy)
 
     def on_connection_error(
         self, max_retries: int | None, exc: BaseException, intervals: Any, retries: int
     ) -> float:
-        """Tell that the connection is lost; seconds until the next attempt."""
+        """Log a lost connection, and return the seconds until the next attempt."""
         pause = limited_pause(next(intervals), exc)
         logger.error(E_LOST, retries, max_retries or "Inf", humanize_seconds(pause, "in "))
         return pause
@@ -250,8 +250,8 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         return self._repeatable(self.client.mget, keys)
 
     def _set_with_state(self, key: Any, value: Any, state: Any) -> Any:
-        kept = self.failure_expires if state == states.FAILURE else self.expires
-        return self.set(key, value, expires=kept)
+        ttl = self.failure_expires if state == states.FAILURE else self.expires
+        return self.set(key, value, expires=ttl)
 
     def set(self, key: Any, value: Any, expires: Any = None, **retry_policy: Any) -> Any:
         if isinstance(value, (str, bytes)) and len(value) > self._MAX_STR_VALUE_SIZE:
@@ -364,7 +364,7 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
 
     @cached_property
     def _chord_zset(self) -> bool:
-        """Whether parts are kept in the order of the header, not in that of their ends."""
+        """Whether parts are kept in header order rather than completion order."""
         return bool(self._transport_options.get("result_chord_ordered", True))
 
     @cached_property
@@ -388,10 +388,10 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         part = self.encode([1, task_id, state, self.encode_result(result, state)])
         if len(part) > self._MAX_STR_VALUE_SIZE:
             raise BackendStoreError("value too large for Redis backend")
-        keep = int(self.chord_expires or 0) or ""
-        keep_group = max(int(self.expires or 0), int(keep or 0)) if self.expires else ""
+        chord_ttl = int(self.chord_expires or 0) or ""
+        group_ttl = max(int(self.expires or 0), int(chord_ttl or 0)) if self.expires else ""
         token = uuid4().hex
-        hold = int(2 * (self.app.conf.get("result_chord_join_timeout", None) or 3.0)) or 1
+        claim_ttl = int(2 * (self.app.conf.get("result_chord_join_timeout", None) or 3.0)) or 1
         score = "+inf" if index is None else index
         arguments = [task_id, part, 1 if self._chord_zset else "", score]
         count = partial(
@@ -399,14 +399,14 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
             self._chord_part_return_script,
             redis_transactions.count_part,
             list(keys.values()),
-            [*arguments, keep, keep_group, hold, token],
+            [*arguments, chord_ttl, group_ttl, claim_ttl, token],
         )
-        ready, added, size, mine = count()
-        while can_requeue() and not mine and size and ready == int(size) + int(added or 0):
+        ready, added, size, is_claimed = count()
+        while can_requeue() and not is_claimed and size and ready == int(size) + int(added or 0):
             # Another worker has claimed the body. If it died, its claim will expire.
             self._sleep(CLAIM_POLL)
-            ready, added, size, mine = count()
-        if not mine:
+            ready, added, size, is_claimed = count()
+        if not is_claimed:
             return
         try:
             self._finish_chord(request, keys[".j"], int(size) + int(added or 0))
@@ -418,7 +418,7 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
             self._chord_cleanup_script,
             redis_transactions.clean_up,
             [keys[name] for name in (".c", ".j", ".t", ".s", ".d")],
-            [token, int(self.chord_expires or 0) or CHORD_REMEMBERED],
+            [token, int(self.chord_expires or 0) or CHORD_DONE_TTL],
         )
 
     def _finish_chord(self, request: Any, key: Any, size: int) -> None:
@@ -475,7 +475,7 @@ def _eval(source: str, keys: Any, args: Any, client: Any) -> Any:
 
 
 def _error_class(given: Any) -> Any:
-    """An exception class, from itself or a path; ``None`` for anything else."""
+    """Resolve an exception class or its import path; ``None`` for anything else."""
     try:
         found = symbol_by_name(given) if isinstance(given, str) else given
     except (ImportError, AttributeError) as error:
@@ -487,8 +487,8 @@ def _error_class(given: Any) -> Any:
 if _redis is not None:
     from redis.sentinel import SentinelManagedConnection
 
-    class SentinelManagedSSLConnection(SentinelManagedConnection, _redis.SSLConnection):  # type: ignore[misc,name-defined]  # chosen at run time
-        """A connection with TLS to whatever is the master."""
+    class SentinelManagedSSLConnection(SentinelManagedConnection, _redis.SSLConnection):  # type: ignore[misc,name-defined]  # redis is an optional import
+        """A TLS connection to the current master."""
 
     SENTINEL_SSL_CONNECTION: Any = SentinelManagedSSLConnection
 else:
@@ -496,7 +496,7 @@ else:
 
 
 class SentinelBackend(RedisBackend):
-    """Stores records in whatever Redis the sentinels say is the master."""
+    """Stores records in the Redis master that Sentinel reports."""
 
     _SERVER_URI_SEPARATOR = ";"
     sentinel: Any = _module("redis.sentinel")

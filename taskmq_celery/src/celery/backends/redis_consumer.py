@@ -38,9 +38,9 @@ class ResultConsumer(BaseResultConsumer):
         self._get_key_for_task = self.backend.get_key_for_task
         self.subscribed_to: set[Any] = set()
         self._pubsub_lock = threading.RLock()
-        self._depth = 0  # how often the thread that has the lock is inside
-        # A result that is garbage collected cancels its subscription, in the middle of anything:
-        # what cannot be sent at once is sent when the connection is free again.
+        self._depth = 0  # the nesting depth of _locked()
+        # Garbage collection can cancel a result's subscription at any point. An unsubscribe that
+        # cannot be sent immediately waits here until the connection is free.
         self._pending_unsubscribe: set[Any] = set()
 
     def on_after_fork(self) -> None:
@@ -55,7 +55,7 @@ class ResultConsumer(BaseResultConsumer):
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
-        """Use the connection alone. What was cancelled meanwhile is sent at the outermost end."""
+        """Lock the connection. Pending unsubscribes are sent when the outermost block exits."""
         with self._pubsub_lock:
             self._depth += 1
             try:
@@ -69,7 +69,7 @@ class ResultConsumer(BaseResultConsumer):
                 self._depth -= 1
 
     def _send_pending(self, *, quietly: bool = False) -> None:
-        """Unsubscribe from what was cancelled; also from what is cancelled while that is sent."""
+        """Send the pending unsubscribes, including any added meanwhile."""
         try:
             while self._depth == 1 and self._pending_unsubscribe and self._pubsub is not None:
                 keys, self._pending_unsubscribe = self._pending_unsubscribe, set()
@@ -121,13 +121,14 @@ class ResultConsumer(BaseResultConsumer):
                 self._reconnect_or_raise()
 
     def read_missed(self) -> bool:
-        """A result may be published just before its subscription takes effect."""
+        """Read the awaited keys: a result may be published just before its subscription takes
+        effect."""
         keys, pool = list(self.subscribed_to), self.backend.client.connection_pool
         if not keys or self._is_broken:
             return True
         try:
             payloads = _read_briefly(pool, keys)
-        except self._connection_errors:  # the subscription notices an outage by itself
+        except self._connection_errors:  # the subscription detects outages itself
             return True
         for meta in map(self._decode_result, filter(None, payloads or ())):
             if meta["status"] in states.READY_STATES:
@@ -144,7 +145,7 @@ class ResultConsumer(BaseResultConsumer):
             self.cancel_for(meta["task_id"])
 
     def on_wait_for_pending(self, result: Any, timeout: float | None = None, **kwargs: Any) -> None:
-        """What ended before it was subscribed to is read."""
+        """Read the results that finished before they were subscribed to."""
         metas = list(result._iter_meta(**kwargs))
         if self.on_message is not None:
             metas = self._deliver_published(metas)
@@ -155,21 +156,21 @@ class ResultConsumer(BaseResultConsumer):
                     self.backend._pending_messages.take(meta.get("task_id"), None)
 
     def _deliver_published(self, stored: list[Any]) -> list[Any]:
-        """Deliver the updates that came before ``stored`` was read. Returns those of ``stored``
-        that are still news."""
-        heard, on_message = set(), self.on_message
+        """Deliver the updates published before ``stored`` was read, and return the records of
+        ``stored`` that were not among them."""
+        delivered, on_message = set(), self.on_message
 
-        def note(meta: dict[str, Any]) -> None:
-            heard.add((meta["task_id"], meta["status"]))
+        def record(meta: dict[str, Any]) -> None:
+            delivered.add((meta["task_id"], meta["status"]))
             if on_message is not None:
                 on_message(meta)
 
-        self.on_message = note
+        self.on_message = record
         while self._has_buffered(self._pubsub):
             self.drain_events(0)
         self.on_message = on_message
         known = [meta for meta in stored if meta and meta["status"] != states.PENDING]
-        return [meta for meta in known if (meta["task_id"], meta["status"]) not in heard]
+        return [meta for meta in known if (meta["task_id"], meta["status"]) not in delivered]
 
     def drain_events(self, timeout: float | None = None) -> None:
         self._restore()
@@ -178,9 +179,9 @@ class ResultConsumer(BaseResultConsumer):
                 time.sleep(timeout)
             return
         pubsub = self._pubsub
-        waits = 0.0 if self._has_buffered(pubsub) or _readable(pubsub, timeout) else timeout
+        wait = 0.0 if self._has_buffered(pubsub) or _readable(pubsub, timeout) else timeout
         with self._locked(), self.reconnect_on_error():
-            message = pubsub.get_message(timeout=waits) if pubsub is self._pubsub else None
+            message = pubsub.get_message(timeout=wait) if pubsub is self._pubsub else None
             if message and message["type"] == "message":
                 self.on_state_change(self._decode_result(message["data"]), message)
 
@@ -216,17 +217,17 @@ class ResultConsumer(BaseResultConsumer):
         self.subscribed_to.discard(key)
         self._pending_unsubscribe.add(key)
         if not self._pubsub_lock.acquire(blocking=False):
-            return  # whoever has it sends this too, before letting go
+            return  # the lock holder sends it before releasing the lock
         try:
             if not self._depth:
                 with self._locked():
-                    pass  # at its end
+                    pass  # leaving the block sends it
         finally:
             self._pubsub_lock.release()
 
 
 def _read_briefly(pool: Any, keys: list[Any]) -> list[Any] | None:
-    """The values of keys; ``None`` if the server does not answer at once."""
+    """Read keys; ``None`` if the server does not reply within `READ_TIMEOUT`."""
     with borrowed(pool) as connection:
         connection.send_command("MGET", *keys, check_health=False)
         if connection.can_read(READ_TIMEOUT):
@@ -236,8 +237,8 @@ def _read_briefly(pool: Any, keys: list[Any]) -> list[Any] | None:
 
 
 def _readable(pubsub: Any, timeout: float | None) -> bool:
-    """Wait until something can be read, while others may use the connection; false where that
-    cannot be seen from outside."""
+    """Wait, without the lock, until the socket is readable. Returns False if there is no socket to
+    wait on."""
     sock = getattr(getattr(pubsub, "connection", None), "_sock", None)
     if not isinstance(sock, socket.socket) or sock.fileno() < 0:
         return False

@@ -12,13 +12,13 @@ __all__ = ("borrowed", "connection_from", "round_trip")
 def connection_from(pool: Any) -> Any:
     try:
         return pool.get_connection()
-    except TypeError:  # redis-py before 5.3 wants a command's name
+    except TypeError:  # redis-py before 5.3 requires a command name
         return pool.get_connection("pubsub")
 
 
 @contextmanager
 def borrowed(pool: Any) -> Iterator[Any]:
-    """A connection, which is closed if the block raises: replies may be left unread."""
+    """Borrow a connection. It is closed if the block raises, since replies may be left unread."""
     connection = connection_from(pool)
     try:
         yield connection

@@ -18,15 +18,17 @@ DONE = "done"
 def count_part(client: Any, keys: Sequence[Any], args: Sequence[Any]) -> list[Any]:
     """``chord_part.lua``, in two round trips; redis-py's own transaction would take four."""
     results, added, size, counted, group, claim = keys
-    task_id, value, ordered, score, keep, keep_group, hold, token = args
+    task_id, value, ordered, score, chord_ttl, group_ttl, claim_ttl, token = args
     member = f"{task_id}:{score}"
     guard = _guard(counted, member)
     checks = [("WATCH", claim, guard), ("GET", claim), ("SISMEMBER", counted, member)]
     adding: list[Any] = [("SET", guard, 1), ("DEL", guard), ("SADD", counted, member)]
     adding.append(("ZADD", results, score, value) if ordered else ("RPUSH", results, value))
-    rest: list[Any] = [("EXPIRE", key, keep) for key in (results, added, size, counted) if keep]
-    if keep and keep_group:
-        rest.append(("EXPIRE", group, keep_group))
+    rest: list[Any] = [
+        ("EXPIRE", key, chord_ttl) for key in (results, added, size, counted) if chord_ttl
+    ]
+    if chord_ttl and group_ttl:
+        rest.append(("EXPIRE", group, group_ttl))
     rest += [("ZCARD" if ordered else "LLEN", results), ("GET", added), ("GET", size)]
     replies = None
     with borrowed(client.connection_pool) as connection:
@@ -40,9 +42,9 @@ def count_part(client: Any, keys: Sequence[Any], args: Sequence[Any]) -> list[An
     for reply in replies:
         if isinstance(reply, Exception):
             raise reply
-    ready, extra, wanted = replies[-3:]
-    is_complete = wanted is not None and ready == int(wanted) + int(extra or 0)
-    return [ready, extra, wanted, is_complete and client.set(claim, token, ex=hold, nx=True)]
+    ready, extra, expected = replies[-3:]
+    is_complete = expected is not None and ready == int(expected) + int(extra or 0)
+    return [ready, extra, expected, is_complete and client.set(claim, token, ex=claim_ttl, nx=True)]
 
 
 def add_part(client: Any, keys: Sequence[Any], args: Sequence[Any]) -> None:

@@ -12,6 +12,7 @@ from kombu.utils.url import url_to_parts
 
 __all__ = ("conf_params", "credential_provider", "driver_params", "merged_url", "ssl_params")
 
+DEFAULT_PORT = 6379
 SSL_MISMATCH = (
     "SSL connection parameters have been provided but the specified URL scheme is redis://. "
     "A Redis SSL connection URL should use the scheme rediss://."
@@ -28,38 +29,38 @@ CERT_REQS: dict[Any, ssl.VerifyMode] = {
     **dict.fromkeys(("optional", "CERT_OPTIONAL"), ssl.CERT_OPTIONAL),
     **dict.fromkeys(("none", "CERT_NONE"), ssl.CERT_NONE),
 }
-OF_SSL = ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile", "ssl_cert_reqs")
-OF_HOST = ("host", "port", "socket_connect_timeout", "socket_keepalive")
+SSL_PARAMS = ("ssl_ca_certs", "ssl_certfile", "ssl_keyfile", "ssl_cert_reqs")
+TCP_PARAMS = ("host", "port", "socket_connect_timeout", "socket_keepalive")
 NUMBERS = {"socket_timeout": float, "socket_connect_timeout": float, "db": int, "port": int}
 FLAGS = ("decode_responses", "retry_on_timeout", "socket_keepalive", "ssl_check_hostname")
-NO = ("", "0", "f", "false", "n", "no", "off")
+FALSE_WORDS = ("", "0", "f", "false", "n", "no", "off")
 
 
 def conf_params(conf: Any, host: Any, port: Any, db: Any, password: Any) -> dict[str, Any]:
-    """The parameters that arguments and settings (``redis_…``) give."""
+    """The connection parameters from the arguments and the ``redis_*`` settings."""
 
-    def of(name: str, default: Any = None) -> Any:
+    def setting(name: str, default: Any = None) -> Any:
         return conf.get(f"redis_{name}", default)
 
     params = {
-        "host": host or of("host") or "localhost",
-        "port": port or of("port") or 6379,
-        "db": db or of("db") or 0,
-        "password": password or of("password"),
-        "max_connections": of("max_connections"),
-        "socket_timeout": _number(of("socket_timeout")),
-        "retry_on_timeout": of("retry_on_timeout") or False,
-        "socket_connect_timeout": _number(of("socket_connect_timeout")),
-        "client_name": of("client_name"),
+        "host": host or setting("host") or "localhost",
+        "port": port or setting("port") or DEFAULT_PORT,
+        "db": db or setting("db") or 0,
+        "password": password or setting("password"),
+        "max_connections": setting("max_connections"),
+        "socket_timeout": _number(setting("socket_timeout")),
+        "retry_on_timeout": setting("retry_on_timeout") or False,
+        "socket_connect_timeout": _number(setting("socket_connect_timeout")),
+        "client_name": setting("client_name"),
     }
-    if of("username"):
-        params["username"] = of("username")
-    if of("backend_health_check_interval"):
-        params["health_check_interval"] = of("backend_health_check_interval")
-    if of("socket_keepalive"):
+    if setting("username"):
+        params["username"] = setting("username")
+    if setting("backend_health_check_interval"):
+        params["health_check_interval"] = setting("backend_health_check_interval")
+    if setting("socket_keepalive"):
         params["socket_keepalive"] = True
-    if of("backend_credential_provider"):
-        params["credential_provider"] = credential_provider(of("backend_credential_provider"))
+    if setting("backend_credential_provider"):
+        params["credential_provider"] = credential_provider(setting("backend_credential_provider"))
         params.pop("username", None)
         params.pop("password")
     return params
@@ -70,8 +71,8 @@ def _number(value: Any) -> float | None:
 
 
 def credential_provider(given: Any) -> Any:
-    """A provider of redis-py's, from itself, its class or a path. Raises ``ValueError`` for what
-    is none, ``ImportError``."""
+    """Resolve a redis-py credential provider, its class or its import path. Raises ``ImportError``,
+    or ``ValueError`` for anything else."""
     base = symbol_by_name("redis:CredentialProvider")
     found = symbol_by_name(given) if isinstance(given, str) else given
     if isinstance(found, type) and issubclass(found, base):
@@ -84,7 +85,7 @@ def credential_provider(given: Any) -> Any:
 
 
 def driver_params(version: str) -> dict[str, Any]:
-    """What a connection tells the server of the program, as far as redis-py can say it."""
+    """The parameters that identify Celery to the server, if this redis-py supports them."""
     redis = symbol_by_name("redis")
     try:
         return {"driver_info": redis.DriverInfo().add_upstream_driver("celery", version)}
@@ -98,7 +99,7 @@ def driver_params(version: str) -> dict[str, Any]:
 def merged_url(
     url: str, defaults: Mapping[str, Any], redis: Any, connection_class_ssl: Any
 ) -> dict[str, Any]:
-    """The parameters of a URL on top of others."""
+    """Merge a URL's parameters over ``defaults``."""
     scheme, host, port, username, password, path, query = url_to_parts(url)
     params: dict[str, Any] = dict(defaults)
     query = dict(query)
@@ -126,13 +127,13 @@ def merged_url(
         params["connection_class"] = redis.UnixDomainSocketConnection
         params["path"] = path if path.startswith("/") else f"/{path}"
         db = query.pop("db", None) or (db if db != path else 0)
-        for name in OF_HOST:
+        for name in TCP_PARAMS:
             params.pop(name, None)
-    if any(name in query for name in OF_SSL) and scheme == "redis":
+    if any(name in query for name in SSL_PARAMS) and scheme == "redis":
         raise ValueError(SSL_MISMATCH)
     if scheme == "rediss":
         params["connection_class"] = connection_class_ssl
-        params.update({name: unquote(query.pop(name)) for name in OF_SSL if name in query})
+        params.update({name: unquote(query.pop(name)) for name in SSL_PARAMS if name in query})
     params["db"] = int(str(db).strip("/") or 0)
     params.update({name: _typed(name, value) for name, value in query.items()})
     return params
@@ -140,12 +141,12 @@ def merged_url(
 
 def _typed(name: str, value: Any) -> Any:
     if name in FLAGS and isinstance(value, str):
-        return value.lower() not in NO
+        return value.lower() not in FALSE_WORDS
     return NUMBERS[name](value) if name in NUMBERS else value
 
 
 def ssl_params(params: Mapping[str, Any]) -> dict[str, Any]:
-    """The parameters of TLS with what they say of certificates checked. Raises ``ValueError``."""
+    """Validate and convert ``ssl_cert_reqs``. Raises ``ValueError``."""
     try:
         return {**params, "ssl_cert_reqs": CERT_REQS[params["ssl_cert_reqs"]]}
     except KeyError:

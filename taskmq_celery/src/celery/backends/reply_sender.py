@@ -1,7 +1,8 @@
 """Send ``rpc://`` replies to RabbitMQ without waiting for a confirm of each.
 
 A worker's other publishes are confirmed one by one. Replies are transient, so a busy process
-checks its connection every few milliseconds instead, and resends what it cannot vouch for.
+instead checks its connection every `CHECK_INTERVAL`, and resends the unchecked replies after an
+error.
 """
 
 from __future__ import annotations
@@ -31,7 +32,8 @@ Publish = Callable[..., None]
 """Publishes one reply with the producer that it is given."""
 
 _senders: WeakKeyDictionary[Any, dict[int, ReplySender | None]] = WeakKeyDictionary()
-"""By app and process id. A child keeps its parent's, because closing it would affect the parent."""
+"""The senders by app and pid. A child keeps its parent's sender, because closing it would affect
+the parent."""
 
 
 def reply_sender(app: Celery) -> ReplySender | None:
@@ -63,7 +65,8 @@ class ReplySender:
         self._check_at = 0.0
 
     def send(self, publish: Publish) -> list[Publish]:
-        """Return the replies, this one last, that have to be sent again after an error."""
+        """Send a reply. After an error, return the replies that must be resent, ending with this
+        one."""
         with self._lock:
             self._unchecked.append(publish)
             try:
@@ -73,11 +76,11 @@ class ReplySender:
                     self._unchecked.clear()
                     self._check_at = time.monotonic() + CHECK_INTERVAL
             except BaseException as error:
-                doubtful, self._unchecked = self._unchecked, []
+                unconfirmed, self._unchecked = self._unchecked, []
                 self._disconnect()
                 if not isinstance(error, Exception):
                     raise
-                return doubtful
+                return unconfirmed
         return []
 
     def close(self) -> None:
@@ -98,5 +101,5 @@ class ReplySender:
         connection, self._connection, self._producer = self._connection, None, None
         self._check_at = 0.0
         if connection is not None:
-            with suppress(Exception):  # as above
+            with suppress(Exception):  # The broker may be gone.
                 connection.collect()

@@ -34,12 +34,13 @@ logger = get_logger(__name__)
 
 Meta = dict[str, Any]
 
-PATIENT = 1.0
+SHORT_TIMEOUT = 1.0
 """Seconds. With a shorter timeout, ``get`` first fetches the replies that are queued."""
 
 
 class BacklogLimitExceeded(Exception):
-    """Celery raises this for a long reply queue. Here the whole queue is read."""
+    """Celery raises this for a long reply queue. It is never raised here: the whole queue is
+    read."""
 
 
 class RPCBackend(NativeBackend):
@@ -82,7 +83,8 @@ class RPCBackend(NativeBackend):
     # -- the reply queue ---------------------------------------------------------------------
 
     def _create_exchange(self, name: Any, type: str = "direct", delivery_mode: int = 2) -> Any:
-        """The default exchange. Celery, too, ignores ``result_exchange`` unless a subclass acts."""
+        """The default exchange. As in Celery, ``result_exchange`` is ignored unless a subclass uses
+        it."""
         return self.Exchange(None)
 
     @property
@@ -98,8 +100,8 @@ class RPCBackend(NativeBackend):
     def binding(self) -> Any:
         """The reply queue."""
         lifetime = {"durable": True, "auto_delete": True, "expires": self.expires}
-        make: Any = self.Queue
-        return make(self.oid, self.exchange, self.oid, **lifetime)
+        queue_cls: Any = self.Queue
+        return queue_cls(self.oid, self.exchange, self.oid, **lifetime)
 
     @property
     def replies_by_message(self) -> bool:
@@ -108,7 +110,7 @@ class RPCBackend(NativeBackend):
 
     def on_task_call(self, producer: Any, task_id: str) -> None:
         if self._wire.broker == "kombu" and not task_join_will_block():
-            # Without a limit, as in Celery: a caller that was connected outlasts a broker restart.
+            # Unlimited retries, as in Celery, so that a connected caller survives a broker restart.
             producer.maybe_declare(self.binding, retry=self.app.conf.task_publish_retry)
 
     @property
@@ -170,8 +172,8 @@ class RPCBackend(NativeBackend):
             "serializer": self.serializer,
         }
 
-        def publish(producer: Any, **more: Any) -> None:
-            producer.publish(meta, **options, **more)
+        def publish(producer: Any, **extra: Any) -> None:
+            producer.publish(meta, **options, **extra)
 
         is_plain = self.app._confirms_publishes and not (self.persistent or options["declare"])
         sender = reply_sender(self.app) if is_plain else None
@@ -240,11 +242,11 @@ class RPCBackend(NativeBackend):
         arrived: deque[Meta] = deque()
         expects_replies = self.replies_by_message or on_message is not None
         # Waiting also yields the replies that are queued, and saves a fetch's round trip.
-        least_wait = FIRST_PAUSE if timeout is None or timeout >= PATIENT else 0.0
+        min_wait = FIRST_PAUSE if timeout is None or timeout >= SHORT_TIMEOUT else 0.0
         with self._inbox.listening(arrived.append), engine_wakeups(self.app, left) as sleep:
             for pause in pauses(timeout, interval, on_interval):
                 if expects_replies:
-                    self._receive(arrived, self._awaited(left), pause or least_wait, on_message)
+                    self._receive(arrived, self._awaited(left), pause or min_wait, on_message)
                 else:
                     sleep(pause)
                     self._receive(arrived, set(left), 0, on_message)
@@ -260,7 +262,7 @@ class RPCBackend(NativeBackend):
                     return
 
     def _awaited(self, task_ids: set[str]) -> set[str]:
-        """All of these tasks, unless the caller has a final reply to pass on first."""
+        """The tasks to wait for: all of them, or none if a final reply is ready to be returned."""
         replies = map(self._inbox.latest, task_ids)
         return set() if any(each and self._is_ready(each) for each in replies) else set(task_ids)
 

@@ -1,7 +1,7 @@
-"""``s3://``: an object for each result, in a bucket of Amazon S3 or of a store that speaks its API.
+"""``s3://``: stores each result as an object in Amazon S3 or a compatible store.
 
-Which bucket, and with what credentials, is said by the settings ``s3_*``. Objects stay until they
-are deleted: let the bucket expire them.
+The ``s3_*`` settings give the bucket and credentials. Objects never expire: configure a lifecycle
+rule on the bucket.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from kombu.utils.encoding import bytes_to_str
 from celery.exceptions import ImproperlyConfigured
 
 from .base import KeyValueStoreBackend
-from .drivers import library, named, require
+from .drivers import optional_module, optional_names, require
 
 __all__ = ("S3Backend",)
 
-boto3 = library("boto3")
-(ClientError,) = named("botocore.exceptions", "ClientError")
+boto3 = optional_module("boto3")
+(ClientError,) = optional_names("botocore.exceptions", "ClientError")
 
 NO_BUCKET = "Missing bucket name: set s3_bucket to the bucket for results"
 NO_CREDENTIALS = (
@@ -58,7 +58,7 @@ class S3Backend(KeyValueStoreBackend):
 
     def _get_s3_object(self, key: Any) -> Any:
         name = bytes_to_str(key)
-        # The path is put in front as it is: whoever wants a slash between them writes it.
+        # The base path is a plain prefix: it must include any trailing slash.
         return self._s3_resource.Object(self.bucket_name, f"{self.base_path or ''}{name}")
 
     def get(self, key: Any) -> Any:
@@ -70,7 +70,7 @@ class S3Backend(KeyValueStoreBackend):
             if error.response["Error"]["Code"] in (NOT_FOUND, "NoSuchKey"):
                 return None
             raise
-        # A pickle is bytes, anything else text.
+        # Binary serializers such as pickle need bytes; the others need text.
         return body if self.content_encoding == "binary" else body.decode("utf-8")
 
     def mget(self, keys: Iterable[Any]) -> list[Any]:

@@ -1,4 +1,4 @@
-"""How results are waited for."""
+"""Wait for results by polling."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class EngineWaits:
     get_task_meta: Callable[..., dict[str, Any]]
 
     def _polls_both(self, task_ids: Iterable[str]) -> bool:
-        """Whether these tasks may end in the engine as well as in the backend."""
+        """Whether these tasks' outcomes may be in the engine as well as in the backend."""
         if not self.asks_engine:
             return False
         if not first_url(self.app.conf.broker_write_url).startswith("memory"):
@@ -51,21 +51,22 @@ class EngineWaits:
         interval: float,
         on_interval: Callable[[], Any] | None,
     ) -> Iterator[tuple[str, dict[str, Any]]]:
-        """Where lookups are rationed, the engine is consulted only now and then."""
-        is_rationed = fallback.lookup_interval(self.app) > 0
+        """Poll the backend and the engine. If engine lookups are rate-limited, most polls skip
+        it."""
+        is_rate_limited = fallback.lookup_interval(self.app) > 0
         schedule, is_first = fallback.Schedule(), True
 
         def finished(ids: list[str]) -> dict[str, dict[str, Any]]:
             nonlocal is_first
-            in_engine, is_first = is_first or not is_rationed or schedule.take_turn(), False
+            in_engine, is_first = is_first or not is_rate_limited or schedule.take_turn(), False
             return self._finished_anywhere(ids, in_engine=in_engine)
 
-        pace = timeout, interval, on_interval
-        return poll(self.app, finished, task_ids, *pace, wakeups=not is_rationed)
+        timing = timeout, interval, on_interval
+        return poll(self.app, finished, task_ids, *timing, wakeups=not is_rate_limited)
 
 
 class SyncBackendMixin(EngineWaits):
-    """How results are waited for where the only way is to look again."""
+    """Waits for results on backends that must be polled."""
 
     _ensure_not_eager: Callable[[], None]
     _pause: Callable[[float, float | None, float], float]
@@ -79,7 +80,8 @@ class SyncBackendMixin(EngineWaits):
         on_message: Callable[..., Any] | None = None,
         on_interval: Callable[[], Any] | None = None,
     ) -> Iterator[tuple[Any, Any]]:
-        """Ids and records of a result's members, as they end; groups among them at once."""
+        """Yield the id and record of each member as it finishes. Nested groups are yielded
+        immediately."""
         self._ensure_not_eager()
         members: dict[Any, list[Any]] = {}
         for each in result.results:
@@ -118,7 +120,7 @@ class SyncBackendMixin(EngineWaits):
         callback: Callable[..., Any] | None = None,
         propagate: bool = True,
     ) -> Any:
-        """Wait for a result; gives its value or raises its error."""
+        """Wait for a result, then return its value or raise its error."""
         self._ensure_not_eager()
         if on_message is not None:
             raise ImproperlyConfigured("Backend does not support on_message callback")
@@ -138,7 +140,7 @@ class SyncBackendMixin(EngineWaits):
         no_ack: bool = True,
         on_interval: Callable[[], Any] | None = None,
     ) -> dict[str, Any]:
-        """Block until a task is finished; its record. Raises `TimeoutError`."""
+        """Block until a task finishes, and return its record. Raises `TimeoutError`."""
         self._ensure_not_eager()
         if self._polls_both([task_id]):
             return dict(self._poll_both([task_id], timeout, interval, on_interval))[task_id]
@@ -152,14 +154,14 @@ class SyncBackendMixin(EngineWaits):
             waited += self._pause(waited, timeout, interval)
 
     def add_pending_result(self, result: Any, weak: bool = False) -> Any:
-        """Somebody will wait for this one: there is nothing to prepare."""
+        """Do nothing: polling needs no subscription."""
         return result
 
     def remove_pending_result(self, result: Any) -> Any:
-        """Nobody waits for this one any more."""
+        """Do nothing: polling needs no subscription."""
         return result
 
     @property
     def is_async(self) -> bool:
-        """Whether results come by themselves."""
+        """Whether the backend pushes results."""
         return False

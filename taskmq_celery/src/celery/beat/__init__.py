@@ -1,10 +1,10 @@
-"""The scheduler of periodic tasks: what ``celery beat`` runs.
+"""The periodic task scheduler behind ``celery beat``.
 
-`Service` asks a `Scheduler` again and again what is due, and waits for as long as it says. A
-scheduler has `ScheduleEntry` objects and calls their tasks. Libraries subclass both, to keep
-schedules elsewhere (``celery beat -S …``); `PersistentScheduler` is what runs without them.
+`Service` calls `Scheduler.tick` in a loop, and sleeps for the time that it returns. A scheduler
+holds `ScheduleEntry` objects and sends their tasks. Libraries subclass both to store schedules
+elsewhere (``celery beat -S …``); the default is `PersistentScheduler`.
 
-The logging functions are looked up here at the time of use: programs replace them here.
+The submodules look up the logging functions here on each use, because applications patch them.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from celery.utils.log import get_logger
 logger = get_logger(__name__)
 debug, info, warning, error = logger.debug, logger.info, logger.warning, logger.error
 
-# After the names above, which these modules look up here.
+# Imported last, because these modules use the names above.
 from .embedded import EmbeddedService, _Process, _Threaded  # noqa: E402
 from .entries import (  # noqa: E402
     BeatLazyFunc,

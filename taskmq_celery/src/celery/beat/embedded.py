@@ -1,4 +1,4 @@
-"""A beat inside another program: ``celery worker -B``."""
+"""Run beat inside another program, as in ``celery worker -B``."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ __all__ = ("EmbeddedService", "WorkerBeat")
 
 
 class _Threaded(Thread):
-    """In a thread."""
+    """Runs beat in a thread."""
 
     def __init__(self, app: Celery, **kwargs: Any) -> None:
         super().__init__(name="Beat", daemon=True)
@@ -28,7 +28,7 @@ class _Threaded(Thread):
         self.service.start()
 
     def stop(self) -> None:
-        """Stop, and wait for it."""
+        """Stop the service and wait for it."""
         self.service.stop(wait=True)
 
 
@@ -40,8 +40,8 @@ class WorkerBeat(_Threaded):
         self.service.start(embedded_process=True)
 
 
-class _Process(multiprocessing.get_context("fork").Process):  # type: ignore[misc]  # one of several
-    """In a process of its own."""
+class _Process(multiprocessing.get_context("fork").Process):  # type: ignore[misc]  # a dynamic base class
+    """Runs beat in a child process."""
 
     def __init__(self, app: Celery, **kwargs: Any) -> None:
         super().__init__(name="Beat")
@@ -56,7 +56,7 @@ class _Process(multiprocessing.get_context("fork").Process):  # type: ignore[mis
         self.service.start(embedded_process=True)
 
     def stop(self) -> None:
-        """End it."""
+        """Stop the service and its process."""
         self.service.stop()
         self.terminate()
         self.join()
@@ -65,9 +65,9 @@ class _Process(multiprocessing.get_context("fork").Process):  # type: ignore[mis
 def EmbeddedService(  # noqa: N802  # Celery's name
     app: Celery, max_interval: float | None = None, **kwargs: Any
 ) -> Any:
-    """A beat that is not started yet, in a process, or with ``thread=True`` in a thread.
+    """Create an unstarted beat that runs in a process, or in a thread with ``thread=True``.
 
-    It has ``start()`` and ``stop()``. In a thread it looks at the schedule every second at least.
+    It has ``start()`` and ``stop()``. In a thread, it checks the schedule at least once a second.
     """
     if kwargs.pop("thread", False):
         return _Threaded(app, max_interval=1, **kwargs)

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 __all__ = ("BeatLazyFunc", "ScheduleEntry", "SchedulingError", "event_t")
 
-COMPARED = ("task", "args", "kwargs", "options", "schedule")
+EDITABLE_FIELDS = ("task", "args", "kwargs", "options", "schedule")
 
 
 class SchedulingError(Exception):
@@ -25,7 +25,7 @@ class SchedulingError(Exception):
 
 
 class BeatLazyFunc:
-    """An argument that is worked out each time the task is due.
+    """An argument that is evaluated each time the task is due.
 
     >>> app.conf.beat_schedule = {"report": {
     ...     "task": "report", "schedule": 3600.0, "args": (BeatLazyFunc(datetime.date.today),)}}
@@ -39,7 +39,7 @@ class BeatLazyFunc:
         return self.delay()
 
     def delay(self) -> Any:
-        """The value now."""
+        """Evaluate the argument."""
         given: Any = self._func_params
         return self._func(*given["args"], **given["kwargs"])
 
@@ -56,7 +56,7 @@ def _evaluate_entry_kwargs(entry_kwargs: Mapping[str, Any] | None) -> dict[str, 
 
 
 class event_t(NamedTuple):  # noqa: N801  # Celery's name
-    """When to look at an entry: ``time`` is epoch seconds."""
+    """A heap item. ``time`` is when to check the entry, in epoch seconds."""
 
     time: float
     priority: int
@@ -65,10 +65,10 @@ class event_t(NamedTuple):  # noqa: N801  # Celery's name
 
 @total_ordering
 class ScheduleEntry:
-    """A task that is called again and again.
+    """A periodic task.
 
-    ``schedule`` is a schedule, seconds, or a ``timedelta``; ``options`` are those of
-    ``apply_async``. An entry is never changed by its runs: `next` gives what takes its place.
+    ``schedule`` is a schedule, seconds or a ``timedelta``; ``options`` are passed to
+    ``apply_async``. A run does not modify the entry: `next` returns its replacement.
     """
 
     name: Any = None
@@ -109,11 +109,11 @@ class ScheduleEntry:
     _default_now = default_now
 
     def is_due(self) -> Any:
-        """Whether it is due, and in how many seconds to look again."""
+        """Whether the entry is due, and the seconds until the next check."""
         return self.schedule.is_due(self.last_run_at)
 
     def next(self, last_run_at: datetime.datetime | None = None) -> ScheduleEntry:
-        """The entry after it has run: now, or at ``last_run_at``."""
+        """The entry as it is after a run now, or at ``last_run_at``."""
         changed = {
             "last_run_at": last_run_at or self.default_now(),
             "total_run_count": self.total_run_count + 1,
@@ -123,12 +123,12 @@ class ScheduleEntry:
     __next__ = _next_instance = next
 
     def update(self, other: ScheduleEntry) -> None:
-        """Take over what the user may change; what has been stays."""
-        vars(self).update({name: getattr(other, name) for name in COMPARED})
+        """Copy the editable fields from ``other``, and keep the run history."""
+        vars(self).update({name: getattr(other, name) for name in EDITABLE_FIELDS})
 
     def editable_fields_equal(self, other: ScheduleEntry) -> bool:
-        """Whether both call the same, in the same way, at the same times."""
-        return all(getattr(self, name) == getattr(other, name) for name in COMPARED)
+        """Whether both entries have the same task, arguments, options and schedule."""
+        return all(getattr(self, name) == getattr(other, name) for name in EDITABLE_FIELDS)
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         return iter(vars(self).items())
@@ -150,8 +150,8 @@ class ScheduleEntry:
     def __eq__(self, other: object) -> bool:
         return isinstance(other, ScheduleEntry) and self.editable_fields_equal(other)
 
-    __hash__ = None  # type: ignore[assignment]  # entries can be changed
+    __hash__ = None  # type: ignore[assignment]  # entries are mutable
 
 
-# Where Celery has them: files of schedules name the place.
+# Schedule files refer to these classes by Celery's module name.
 ScheduleEntry.__module__ = BeatLazyFunc.__module__ = SchedulingError.__module__ = "celery.beat"

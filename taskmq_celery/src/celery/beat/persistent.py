@@ -1,4 +1,4 @@
-"""A schedule that is kept in a file: when each entry ran last survives a restart."""
+"""A scheduler that stores each entry's last run in a file, so that it survives a restart."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from celery.utils.time import maybe_make_aware
 from taskmq_celery.message import KEY
 
 from .entries import ScheduleEntry
-from .scheduler import Scheduler, _all_of
+from .scheduler import Scheduler, _run_all
 
 __all__ = ("PersistentScheduler",)
 
@@ -34,22 +34,24 @@ UNREADABLE: tuple[type[BaseException], ...] = (
     ValueError,
     *dbm.error,
 )
-"""What a file raises that was cut off, or written by another version."""
+"""The errors raised by a truncated file, or one from another version."""
 
 CLOCK_SKEW = 60.0
 """Seconds by which the clocks of two beats may differ."""
+CLAIM_RETRY_DELAYS = (0.05, 0.5)
+"""The range of seconds before retrying a lost claim, which both competing beats may have lost."""
 STORE_RETRY_INTERVAL = 1.0
-"""Seconds after which to look again, when the store did not answer."""
+"""Seconds before retrying when the store is unavailable."""
 
-STAMPS = ("__version__", "tz", "utc_enabled")
+METADATA_KEYS = ("__version__", "tz", "utc_enabled")
 
 
 class PersistentScheduler(Scheduler):
-    """The default: entries are in the file ``schedule_filename``, in Celery's format.
+    """The default scheduler. Its entries are in ``schedule_filename``, in Celery's format.
 
-    A file that cannot be read is made anew; one that was written with another time zone is
-    emptied. Any number of these may run for one app, on any number of hosts: each run of an entry
-    is sent once, by whichever is first, and when it was is in the store, too.
+    An unreadable file is recreated, and a file written with another time zone is cleared. Any
+    number of instances may run for one app, on any hosts: the first to claim a run sends it, and
+    records it in the store.
     """
 
     persistence: Any = shelve
@@ -59,7 +61,7 @@ class PersistentScheduler(Scheduler):
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self.schedule_filename = kwargs.get("schedule_filename")
-        self._seen: dict[str, Run | None] = {}  # of what is due, the run before
+        self._previous_runs: dict[str, Run | None] = {}  # the previous run of each due entry
         super().__init__(*args, **kwargs)
 
     def setup_schedule(self) -> None:
@@ -71,9 +73,9 @@ class PersistentScheduler(Scheduler):
         self._create_schedule()
         now = {"tz": self.app.conf.timezone, "utc_enabled": self.app.conf.enable_utc}
         for name, value in now.items():
-            kept = self._store.get(name)
-            if kept is not None and kept != value:
-                beat.warning("Reset: %s changed from %r to %r", name, kept, value)
+            stored = self._store.get(name)
+            if stored is not None and stored != value:
+                beat.warning("Reset: %s changed from %r to %r", name, stored, value)
                 self._store.clear()
         self._store.setdefault("entries", {})
         self.merge_inplace(self.app.conf.beat_schedule)
@@ -84,7 +86,7 @@ class PersistentScheduler(Scheduler):
         beat.debug("Current schedule:\n%s", "\n".join(map(repr, self.schedule.values())))
 
     def _catch_up(self) -> None:
-        """Know what has run where this file was not: a run that was missed meanwhile is due."""
+        """Adopt the runs that other beats have recorded. A run that all of them missed is due."""
         entries = list(self.schedule.values())
         if self._journal is None or not entries:
             return
@@ -101,7 +103,7 @@ class PersistentScheduler(Scheduler):
         return self.persistence.open(self.schedule_filename, writeback=True)
 
     def _create_schedule(self) -> None:
-        """Make sure that the file can be read, and has entries of a format that is known."""
+        """Make sure that the file is readable and has a known format."""
         try:
             self._store["entries"]
         except UNREADABLE as exc:
@@ -109,11 +111,11 @@ class PersistentScheduler(Scheduler):
                 beat.warning("beat: the entries of the schedule cannot be read (%r): reset", exc)
             try:
                 self._store["entries"] = {}
-            except UNREADABLE as worse:
-                self._store = self._destroy_open_corrupted_schedule(worse)
+            except UNREADABLE as write_error:
+                self._store = self._destroy_open_corrupted_schedule(write_error)
                 self._store["entries"] = {}
             return
-        missing = next((name for name in STAMPS if name not in self._store), None)
+        missing = next((name for name in METADATA_KEYS if name not in self._store), None)
         if missing is not None:
             beat.warning("DB Reset: Account for new %s field", missing)
             self._store.clear()
@@ -128,11 +130,11 @@ class PersistentScheduler(Scheduler):
     def _remove_db(self) -> None:
         for suffix in self.known_suffixes:
             with _missing_ok():
-                os.remove(f"{self.schedule_filename}{suffix}")  # noqa: PTH107  # Celery's seam
+                os.remove(f"{self.schedule_filename}{suffix}")  # noqa: PTH107  # patched by Celery's tests
 
     def get_schedule(self) -> Any:
         entries = self._store["entries"]
-        if entries is not self._bound:  # read from the file anew, as after each `sync`
+        if entries is not self._bound:  # reloaded from the file, as after each `sync`
             self._bound = entries
             for entry in entries.values():
                 if isinstance(entry, ScheduleEntry):
@@ -144,27 +146,27 @@ class PersistentScheduler(Scheduler):
     def set_schedule(self, schedule: Any) -> None:
         self._store["entries"] = schedule
 
-    # -- with others -------------------------------------------------------------------------
+    # -- coordination between beats ----------------------------------------------------------
 
     @cached_property
     def _journal(self) -> LastRuns | None:
-        """What all beats of the app have run; ``None`` for a store of this process alone."""
+        """The shared record of all beats' runs; ``None`` if the store is local to this process."""
         journal = LastRuns(self.app)
         return journal if journal.is_shared else None
 
     def is_due(self, entry: Any) -> Any:
-        """Whether an entry is due: not if another beat has just run it, nor while the store is
-        away, since then it could not be sent."""
+        """Whether an entry is due. It is not if another beat has just run it, or while the store is
+        unavailable, since it could not be sent."""
         due = super().is_due(entry)
         if not due[0] or self._journal is None:
             return due
         try:
-            last = self._seen[entry.name] = self._journal.read(entry)[0]
+            last = self._previous_runs[entry.name] = self._journal.read(entry)[0]
             if last and last.at > _epoch(entry) and not self._is_in_future(entry, last.at):
                 self._adopt(entry, last)
                 due = super().is_due(entry)
             if due[0] and not self._journal.claim(entry, last):
-                return schedstate(False, random.uniform(0.05, 0.5))  # both may have lost
+                return schedstate(False, random.uniform(*CLAIM_RETRY_DELAYS))
         except OperationalError as exc:
             beat.warning("beat: %s is due, but the store is unavailable: %s", entry.name, exc)
             return schedstate(False, STORE_RETRY_INTERVAL)
@@ -189,8 +191,8 @@ class PersistentScheduler(Scheduler):
 
     def _options(self, entry: Any) -> dict[str, Any]:
         options = super()._options(entry)
-        if self._journal is not None and entry.name in self._seen:
-            options[KEY] = self._journal.key_of(entry, self._seen[entry.name])
+        if self._journal is not None and entry.name in self._previous_runs:
+            options[KEY] = self._journal.key_of(entry, self._previous_runs[entry.name])
         return options
 
     def apply_async(
@@ -198,8 +200,8 @@ class PersistentScheduler(Scheduler):
     ) -> Any:
         result = super().apply_async(entry, producer=producer, advance=advance, **kwargs)
         now = self.schedule.get(entry.name)
-        if self._journal is not None and now is not None and entry.name in self._seen:
-            self._journal.note(now, _epoch(now), self._seen.pop(entry.name))
+        if self._journal is not None and now is not None and entry.name in self._previous_runs:
+            self._journal.note(now, _epoch(now), self._previous_runs.pop(entry.name))
         return result
 
     def sync(self) -> None:
@@ -207,7 +209,7 @@ class PersistentScheduler(Scheduler):
             self._store.sync()
 
     def close(self) -> None:
-        _all_of((self.sync, self._close_store, self._release))
+        _run_all((self.sync, self._close_store, self._release))
 
     def _close_store(self) -> None:
         if self._store is not None:
@@ -228,7 +230,7 @@ def _missing_ok() -> Any:
 
 
 def _epoch(entry: Any) -> float:
-    """When an entry ran last."""
+    """An entry's last run, in epoch seconds."""
     return float(maybe_make_aware(entry.last_run_at).timestamp())
 
 

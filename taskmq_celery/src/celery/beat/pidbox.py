@@ -1,4 +1,4 @@
-"""A beat that can be asked whether it lives: ``celery inspect ping -d celerybeat@host``."""
+"""Let beat answer liveness probes: ``celery inspect ping -d celerybeat@host``."""
 
 from __future__ import annotations
 
@@ -27,16 +27,16 @@ GIVEN_UP = (
 
 
 def beat_nodename(hostname: str | None = None) -> str:
-    """The name that a beat answers by: ``celerybeat@host`` unless something else is given."""
+    """A beat's node name, by default ``celerybeat@host``."""
     return host_format(default_nodename(hostname, NODENAME_DEFAULT))
 
 
 class _Stopping(BaseException):
-    """Ends a connection attempt: nobody needs it any more."""
+    """Raised to abandon a connection attempt on shutdown."""
 
 
 class _BeatNode(Node):
-    """Leaves messages unanswered while the scheduler hangs: silence is what probes notice."""
+    """Does not reply while the scheduler hangs, so that probes fail."""
 
     beat_pidbox: Any = None
 
@@ -49,26 +49,26 @@ class _BeatNode(Node):
                 box.tick_age(),
             )
             return None
-        answer: Any = Node.dispatch
-        return answer(self, method, *args, **kwargs)
+        base_dispatch: Any = Node.dispatch
+        return base_dispatch(self, method, *args, **kwargs)
 
 
 class BeatPidbox:
-    """Answers ``ping`` for a `Service`, in a thread of its own, as long as it ticks."""
+    """Answers ``ping`` for a `Service` from a separate thread, as long as the service ticks."""
 
     retry_interval = 5.0
     """Seconds between the loss of a connection and the next attempt."""
     join_timeout = 3.0
     min_tick_age = 60.0
-    """A shorter silence of the scheduler is never taken for a fault."""
+    """The lower bound of the default `max_tick_age`."""
 
     def __init__(self, service: Any) -> None:
         self.service = service
         self.app = service.app
         self.hostname = beat_nodename(service.hostname)
         self.state = AttributeDict(app=self.app, hostname=self.hostname)
-        make: Any = _BeatNode
-        self.node = make(
+        node_cls: Any = _BeatNode
+        self.node = node_cls(
             self.hostname,
             state=self.state,
             handlers={"ping": self._ping},
@@ -82,11 +82,11 @@ class BeatPidbox:
     def _ping(self, state: Any, **_kwargs: Any) -> dict[str, str]:
         return {"ok": "pong"}
 
-    # -- is it well? -------------------------------------------------------------------------
+    # -- health ------------------------------------------------------------------------------
 
     @property
     def max_tick_age(self) -> float:
-        """Seconds of silence of the scheduler from which on it is taken to hang; 0: for ever."""
+        """Seconds without a tick after which the scheduler counts as hung; 0 disables the check."""
         given = self.app.conf.beat_remote_control_max_tick_age
         if given is not None:
             return float(given)
@@ -95,19 +95,19 @@ class BeatPidbox:
         return max(2.0 * interval, self.min_tick_age)
 
     def tick_age(self) -> float | None:
-        """Seconds since the last look at the schedule; ``None`` before the first."""
+        """Seconds since the last tick; ``None`` before the first."""
         last = self.service._last_tick
         return None if last is None else time.monotonic() - last
 
     def is_stale(self) -> bool:
         """Whether the scheduler hangs."""
-        age, most = self.tick_age(), self.max_tick_age
-        return bool(age is not None and most and age > most)
+        age, limit = self.tick_age(), self.max_tick_age
+        return bool(age is not None and limit and age > limit)
 
-    # -- its life ----------------------------------------------------------------------------
+    # -- lifecycle ---------------------------------------------------------------------------
 
     def fanout_support(self) -> tuple[bool, Any]:
-        """Whether the broker can broadcast, and what it is."""
+        """Whether the broker supports broadcasts, and its transport name."""
         connection = self.app.connection_for_read()
         try:
             return connection.supports_exchange_type("fanout"), connection.transport_cls
@@ -115,7 +115,7 @@ class BeatPidbox:
             connection.release()
 
     def start(self) -> None:
-        """Answer from now on, if the broker can broadcast."""
+        """Start answering, if the broker supports broadcasts."""
         if self.thread is not None:
             return
         supported, transport = self.fanout_support()
@@ -128,7 +128,7 @@ class BeatPidbox:
         self.thread.start()
 
     def stop(self) -> None:
-        """Answer no more."""
+        """Stop answering."""
         self._shutdown.set()
         if self.thread is None:
             return
@@ -179,20 +179,21 @@ class BeatPidbox:
         return connection
 
     def _retries(self) -> Any:
-        """How often to try: on the first time another setting may say whether to try again."""
+        """The connection retry limit. ``broker_connection_retry_on_startup`` governs the first
+        attempt."""
         conf = self.app.conf
-        wanted = conf.broker_connection_retry
+        should_retry = conf.broker_connection_retry
         if self.first_connection_attempt and conf.broker_connection_retry_on_startup is not None:
-            wanted = conf.broker_connection_retry_on_startup
-        return conf.broker_connection_max_retries if wanted else 0
+            should_retry = conf.broker_connection_retry_on_startup
+        return conf.broker_connection_max_retries if should_retry else 0
 
     def _abort_if_stopping(self) -> None:
         if self._shutdown.is_set():
             raise _Stopping
 
     def _error_handler(self, exc: Exception, interval: float) -> None:
-        again = humanize_seconds(interval, "in", " ")
-        beat.error("beat: remote control: %s. Trying again %s...", exc, again)
+        delay = humanize_seconds(interval, "in", " ")
+        beat.error("beat: remote control: %s. Trying again %s...", exc, delay)
 
     def _consume_from(self, connection: Any) -> None:
         channel = connection.channel()
@@ -203,11 +204,11 @@ class BeatPidbox:
                 with suppress(TimeoutError):
                     connection.drain_events(timeout=1.0)
         finally:
-            with suppress(Exception):  # the connection may be what has failed
+            with suppress(Exception):  # the connection may be broken
                 consumer.cancel()
 
     def on_message(self, body: Any, message: Any) -> None:
-        """Answer what is known; whatever is wrong with a message ends nothing."""
+        """Handle a known command. Errors are logged and do not stop the thread."""
         if not isinstance(body, dict) or body.get("method") not in self.node.handlers:
             return
         try:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 __all__ = ("DEFAULT_MAX_INTERVAL", "Scheduler")
 
 DEFAULT_MAX_INTERVAL = 300
-"""Longest time in seconds between two looks at the schedule."""
+"""The longest time between two ticks, in seconds."""
 
 PRIORITY = 5
 CLEANUP = "celery.backend_cleanup"
@@ -46,11 +46,11 @@ def reraise(kind: type[BaseException], value: BaseException, tb: Any = None) -> 
 
 
 class Scheduler:
-    """Knows the entries of ``data``, and which of them is due next.
+    """Holds the entries and finds the next one that is due.
 
-    To keep entries elsewhere override `setup_schedule`, `get_schedule` (or the property
-    ``schedule``), `sync` and `close`; ``Entry`` is the class of entries. Nothing here sleeps:
-    `tick` does what is to be done now. With ``lazy`` the schedule is not set up.
+    To store entries elsewhere, override `setup_schedule`, `get_schedule` (or the ``schedule``
+    property), `sync` and `close`. ``Entry`` is the entry class. The scheduler never sleeps: `tick`
+    does the work that is due now. With ``lazy``, the schedule is not set up.
     """
 
     Entry: Any = ScheduleEntry
@@ -58,7 +58,7 @@ class Scheduler:
     sync_every: Any = 3 * 60
     """Longest time in seconds between two calls of `sync`."""
     sync_every_tasks: int | None = None
-    """Most tasks that are sent between two calls of `sync`; 0: any number."""
+    """The maximum number of tasks sent between two calls of `sync`; 0 means no limit."""
     logger = get_logger("celery.beat")
 
     _last_sync: float | None = None
@@ -89,12 +89,12 @@ class Scheduler:
     # -- the schedule ------------------------------------------------------------------------
 
     def setup_schedule(self) -> None:
-        """Fill the schedule: with what the app has, and what every app needs."""
+        """Load the default entries and the app's ``beat_schedule``."""
         self.install_default_entries(self.data)
         self.merge_inplace(self.app.conf.beat_schedule)
 
     def install_default_entries(self, data: Any) -> None:
-        """Add the cleaning of a result backend that does not expire results by itself."""
+        """Add the cleanup task, if the result backend does not expire results itself."""
         if not self.app.conf.result_expires or self.app.backend.supports_autoexpire:
             return
         if CLEANUP not in self.app.conf.beat_schedule:
@@ -115,20 +115,20 @@ class Scheduler:
     """The entries, by name."""
 
     def add(self, **kwargs: Any) -> Any:
-        """Put an entry on the schedule, in place of one of its name; gives it."""
+        """Add or replace an entry, and return it."""
         entry = self.Entry(app=self.app, **kwargs)
         self.schedule[entry.name] = entry
         return entry
 
     def update_from_dict(self, dict_: Mapping[str, Any]) -> None:
-        """Put entries on the schedule: as in the setting ``beat_schedule``."""
+        """Add entries, given in the format of ``beat_schedule``."""
         self.schedule.update({name: self._maybe_entry(name, each) for name, each in dict_.items()})
 
     def merge_inplace(self, b: Mapping[str, Any]) -> None:
-        """Make the schedule that of ``b``. Entries that stay keep when they ran last."""
+        """Replace the schedule with ``b``. Entries that remain keep their run history."""
         schedule = self.schedule
-        for gone in set(schedule) - set(b):
-            schedule.pop(gone, None)
+        for removed in set(schedule) - set(b):
+            schedule.pop(removed, None)
         for name, given in b.items():
             entry = self._maybe_entry(name, given)
             if name in schedule:
@@ -152,21 +152,21 @@ class Scheduler:
 
     @property
     def info(self) -> str:
-        """A line about where the schedule is, for the banner."""
+        """The banner line that says where the schedule is stored."""
         return ""
 
-    # -- what is due -------------------------------------------------------------------------
+    # -- due entries -------------------------------------------------------------------------
 
     def is_due(self, entry: Any) -> Any:
-        """Whether an entry is due, and in how many seconds to look again."""
+        """Whether an entry is due, and the seconds until the next check."""
         return entry.is_due()
 
     def adjust(self, n: Any, drift: float = -0.010) -> Any:
-        """A time to wait, less what waking up takes."""
+        """Shorten a sleep by the wake-up latency."""
         return n + drift if n and n > 0 else n
 
     def _when(self, entry: Any, next_time_to_run: Any) -> float:
-        """The time in so many seconds by the clock of an entry, in epoch seconds."""
+        """The epoch time ``next_time_to_run`` seconds from now, by the entry's clock."""
         now = maybe_make_aware(entry.default_now())
         return float(now.timestamp() + (self.adjust(next_time_to_run) or 0))
 
@@ -175,7 +175,7 @@ class Scheduler:
         event_t: Callable[..., Any] = event_t,
         heapify: Callable[[list[Any]], None] = heapq.heapify,
     ) -> None:
-        """Look at all entries: when each is due next."""
+        """Rebuild the heap from each entry's next due time."""
         heap = []
         for entry in self.schedule.values():
             try:
@@ -187,7 +187,7 @@ class Scheduler:
         self._heap = heap
 
     def _is_due_failed(self, entry: Any) -> tuple[bool, float]:
-        """One broken entry does not stop the others: it is looked at again later."""
+        """Log a broken entry and check it again later, so that it does not stop the others."""
         beat.error(
             "beat: cannot compute when entry %s is due; retrying in %s seconds",
             entry.name,
@@ -203,9 +203,9 @@ class Scheduler:
         heappop: Callable[[list[Any]], Any] = heapq.heappop,
         heappush: Callable[[list[Any], Any], None] = heapq.heappush,
     ) -> Any:
-        """Call the entry that is due longest, if there is one; in how many seconds to ask again.
+        """Send the most overdue entry, if any, and return the seconds until the next tick.
 
-        0 says that another one may be due already.
+        A return value of 0 means that another entry may be due already.
         """
         if self._heap is None or not self.schedules_equal(self.old_schedulers, self.schedule):
             self.old_schedulers = copy.copy(self.schedule)
@@ -219,7 +219,7 @@ class Scheduler:
             is_due, wait = self.is_due(entry)
         except Exception:
             is_due, wait = self._is_due_failed(entry)
-        if heap[0] is not event:  # the question has changed the schedule
+        if heap[0] is not event:  # is_due() changed the schedule
             return min(self._wait_for(heap[0]), self.max_interval)
         heappop(heap)
         if is_due:
@@ -238,14 +238,14 @@ class Scheduler:
         return event[0] - self._when(event[2], 0)
 
     def reserve(self, entry: Any) -> Any:
-        """Note that an entry runs now; gives what takes its place."""
+        """Record that an entry runs now, and return its replacement."""
         new_entry = self.schedule[entry.name] = next(entry)
         return new_entry
 
-    # -- calling -----------------------------------------------------------------------------
+    # -- sending -----------------------------------------------------------------------------
 
     def apply_entry(self, entry: Any, producer: Any = None) -> None:
-        """Call the task of an entry. That it cannot be sent is logged."""
+        """Send an entry's task, and log a failure."""
         beat.info("Scheduler: Sending due task %s (%s)", entry.name, entry.task)
         try:
             result = self.apply_async(entry, producer=producer, advance=False)
@@ -260,20 +260,20 @@ class Scheduler:
     def apply_async(
         self, entry: Any, producer: Any = None, advance: bool = True, **kwargs: Any
     ) -> Any:
-        """Call the task of an entry, with ``advance`` after `reserve`. Raises `SchedulingError`."""
+        """Send an entry's task, after `reserve` if ``advance`` is set. Raises `SchedulingError`."""
         if advance:
             entry = self.reserve(entry)
         task = self.app.tasks.get(entry.task)
         try:
             args = _evaluate_entry_args(entry.args)
-            named = _evaluate_entry_kwargs(entry.kwargs)
+            task_kwargs = _evaluate_entry_kwargs(entry.kwargs)
             options = {**self._options(entry), "producer": producer}
             if task is not None:
-                return task.apply_async(args, named, **options)
-            return self.send_task(entry.task, args, named, **options)
+                return task.apply_async(args, task_kwargs, **options)
+            return self.send_task(entry.task, args, task_kwargs, **options)
         except Exception as exc:
-            what = f"Couldn't apply scheduled task {entry.name}: {exc}"
-            raise SchedulingError(what).with_traceback(sys.exc_info()[2]) from exc
+            message = f"Couldn't apply scheduled task {entry.name}: {exc}"
+            raise SchedulingError(message).with_traceback(sys.exc_info()[2]) from exc
         finally:
             self._tasks_since_sync += 1
             if self.should_sync():
@@ -283,16 +283,16 @@ class Scheduler:
         return dict(entry.options or {})
 
     def send_task(self, *args: Any, **kwargs: Any) -> Any:
-        """Call a task that this process does not know."""
+        """Send a task that is not registered in this process."""
         return self.app.send_task(*args, **kwargs)
 
-    # -- keeping -----------------------------------------------------------------------------
+    # -- persistence -------------------------------------------------------------------------
 
     def should_sync(self) -> bool:
-        """Whether it is time to write down what has happened."""
-        late = self._last_sync is None or time.monotonic() - self._last_sync > self.sync_every
-        many = self.sync_every_tasks and self._tasks_since_sync >= self.sync_every_tasks
-        return bool(late or many)
+        """Whether it is time to save the schedule."""
+        is_overdue = self._last_sync is None or time.monotonic() - self._last_sync > self.sync_every
+        has_enough_tasks = self.sync_every_tasks and self._tasks_since_sync >= self.sync_every_tasks
+        return bool(is_overdue or has_enough_tasks)
 
     def _do_sync(self) -> None:
         try:
@@ -303,11 +303,11 @@ class Scheduler:
             self._tasks_since_sync = 0
 
     def sync(self) -> None:
-        """Write down what has happened; for subclasses."""
+        """Save the schedule; for subclasses."""
 
     def close(self) -> None:
-        """Write down what has happened, and let go of the broker, whatever fails."""
-        _all_of((self.sync, self._release))
+        """Save the schedule and release the broker connection, even if saving fails."""
+        _run_all((self.sync, self._release))
 
     def _release(self) -> None:
         connection = vars(self).pop("connection", None)
@@ -322,7 +322,7 @@ class Scheduler:
 
     @cached_property
     def connection(self) -> Any:
-        """A connection of kombu's, for subclasses that publish by themselves."""
+        """A kombu connection, for subclasses that publish directly."""
         return self.app.connection_for_write()
 
     @cached_property
@@ -336,18 +336,18 @@ class Scheduler:
         return producer
 
     def _ensure_connected(self) -> Any:
-        """`connection`, once the broker answers."""
+        """Return `connection` once it is connected."""
 
         def failed(exc: Exception, interval: float) -> None:
-            again = humanize_seconds(interval, "in", " ")
-            beat.error("beat: Connection error: %s. Trying again %s...", exc, again)
+            delay = humanize_seconds(interval, "in", " ")
+            beat.error("beat: Connection error: %s. Trying again %s...", exc, delay)
 
         retries = self.app.conf.broker_connection_max_retries
         return self.connection.ensure_connection(failed, retries)
 
 
-def _all_of(steps: Iterable[Callable[[], None]]) -> None:
-    """Do every step, whichever fails. The first error is raised, others are logged."""
+def _run_all(steps: Iterable[Callable[[], None]]) -> None:
+    """Run every step despite errors. The first error is raised, and later ones are logged."""
     first: Exception | None = None
     for step in steps:
         try:

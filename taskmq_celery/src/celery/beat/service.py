@@ -24,9 +24,9 @@ __all__ = ("Service",)
 class Service:
     """Runs a scheduler until it is stopped.
 
-    ``scheduler_cls`` is a class, its path, or the name of an entry point of the group
-    ``celery.beat_schedulers``. ``remote_control``: answer ``inspect().ping()``, by the name
-    ``hostname``. What is not given comes from the settings ``beat_…``.
+    ``scheduler_cls`` is a class, an import path, or the name of a ``celery.beat_schedulers`` entry
+    point. With ``remote_control``, the service answers ``inspect().ping()`` as ``hostname``.
+    Missing arguments come from the ``beat_*`` settings.
     """
 
     scheduler_cls: Any = PersistentScheduler
@@ -50,15 +50,15 @@ class Service:
         self.remote_control = remote_control
         self.hostname = hostname
         self.effective_max_interval: float | None = None
-        """What the scheduler has settled on, once it runs."""
+        """The scheduler's actual ``max_interval``, once it runs."""
         self._last_tick: float | None = None
         self._pidbox: Any = None
         self._is_shutdown = threading.Event()
         self._is_stopped = threading.Event()
 
     def __reduce__(self) -> tuple[Any, ...]:
-        what = (self.app, self.max_interval, self.schedule_filename, self.scheduler_cls)
-        return type(self), (*what, self.remote_control, self.hostname)
+        args = (self.app, self.max_interval, self.schedule_filename, self.scheduler_cls)
+        return type(self), (*args, self.remote_control, self.hostname)
 
     def start(self, embedded_process: bool = False) -> None:
         """Run until `stop` is called, or the process is interrupted."""
@@ -100,7 +100,7 @@ class Service:
         self._is_stopped.set()
 
     def stop(self, wait: bool = False) -> None:
-        """Let `start` return; ``wait`` until it has closed the scheduler."""
+        """Make `start` return. With ``wait``, block until the scheduler is closed."""
         beat.info("beat: Shutting down...")
         self._is_shutdown.set()
         if wait:
@@ -109,7 +109,7 @@ class Service:
     def get_scheduler(
         self, lazy: bool = False, extension_namespace: str = "celery.beat_schedulers"
     ) -> Any:
-        """Make the scheduler; ``lazy``: without its schedule, for a look at its class."""
+        """Create the scheduler. With ``lazy``, its schedule is not loaded."""
         aliases = dict(load_extension_class_names(extension_namespace))
         return symbol_by_name(self.scheduler_cls, aliases=aliases)(
             app=self.app,

@@ -17,20 +17,21 @@ ALIASES = {
     "solo": "celery.concurrency.solo:TaskPool",
     "processes": "celery.concurrency.prefork:TaskPool",
 }
-if sys.modules.get("concurrent.futures", ...) is not None:  # a program may do without threads
+# Absent if the application has blocked it.
+if sys.modules.get("concurrent.futures", ...) is not None:
     ALIASES["threads"] = "celery.concurrency.thread:TaskPool"
 
-OWN = "custom"
-"""The name of the class that the variable ``CELERY_CUSTOM_WORKER_POOL`` names."""
+CUSTOM = "custom"
+"""The pool name that selects the class in ``CELERY_CUSTOM_WORKER_POOL``."""
 
 
 def get_implementation(cls: Any) -> Any:
-    """The pool class of a name, of a ``module:Class`` path, or ``cls`` itself."""
-    if cls == OWN:
+    """Resolve a pool name, a ``module:Class`` path or a class."""
+    if cls == CUSTOM:
         cls = os.environ.get("CELERY_CUSTOM_WORKER_POOL") or cls
     return symbol_by_name(cls, ALIASES)
 
 
 def get_available_pool_names() -> tuple[str, ...]:
     """The names that ``-P`` takes."""
-    return (*ALIASES, OWN)
+    return (*ALIASES, CUSTOM)

@@ -1,10 +1,9 @@
-"""Where programs set how long a child of the prefork pool may take to begin."""
+"""The module in which applications set the prefork child's startup timeout. Celery's asynchronous
+pool is not implemented."""
 
 from __future__ import annotations
 
 __all__ = ("PROC_ALIVE_TIMEOUT",)
 
 PROC_ALIVE_TIMEOUT = 4.0
-"""Seconds. Nothing reads it: the engine's children are forked, and get a task when they say that
-they are there, however long that takes. Celery's own pool, which is in the module of this name, is
-not here."""
+"""Kept because applications assign it. It is not read: use ``worker_proc_alive_timeout``."""

@@ -1,12 +1,13 @@
 """The base class of pools, and their interface for direct use.
 
-Tasks are run by the engine, on a pool of its own: of a worker's pool it takes the kind and the
-size, and tells it of the worker's start and end. A program that has work of its own to be done,
-such as `Request.execute_using_pool`, gives it to `BasePool.apply_async`.
+The engine runs tasks in its own pool. It takes only the type and size from the worker's pool, which
+is notified when the worker starts and stops. Applications submit direct calls, such as
+`Request.execute_using_pool`, to `BasePool.apply_async`.
 """
 
 from __future__ import annotations
 
+import logging
 import os
 import sys
 import threading
@@ -31,22 +32,21 @@ __all__ = ("BasePool", "apply_target")
 logger = get_logger("celery.pool")
 
 
-Waiting = list[tuple[Callable[[], Any], Callable[[str], Any]]]
+DeferredCallbacks = list[tuple[Callable[[], Any], Callable[[str], Any]]]
 
 
 class _Accepting(threading.local):
-    """What waits in this thread for the end of the call that is being accepted."""
+    """The callbacks that this thread defers until the call being accepted has ended."""
 
-    waiting: Waiting | None = None
+    waiting: DeferredCallbacks | None = None
 
 
 _accepting = _Accepting()
 
 
-def put_off(done: Callable[[], Any], lost: Callable[[str], Any]) -> bool:
-    """Where a pool is telling that it has accepted a call (`accepting`): have ``done`` called when
-    the call is over, or ``lost``, with the reason, if its process is lost before. False elsewhere.
-    """
+def defer_until_call_ends(done: Callable[[], Any], lost: Callable[[str], Any]) -> bool:
+    """Inside `accepting`, defer ``done`` until the call ends; ``lost`` gets the reason if its
+    process dies first. Returns False outside `accepting`."""
     if _accepting.waiting is None:
         return False
     _accepting.waiting.append((done, lost))
@@ -54,9 +54,9 @@ def put_off(done: Callable[[], Any], lost: Callable[[str], Any]) -> bool:
 
 
 @contextmanager
-def accepting() -> Iterator[Waiting]:
-    """While ``accept_callback`` is called: what has come by `put_off`, which is its user's."""
-    waiting: Waiting = []
+def accepting() -> Iterator[DeferredCallbacks]:
+    """Collect the callbacks deferred during ``accept_callback``. The caller must run them."""
+    waiting: DeferredCallbacks = []
     _accepting.waiting = waiting
     try:
         yield waiting
@@ -76,12 +76,12 @@ def apply_target(
     monotonic: Callable[[], float] = monotonic,
     **_: Any,
 ) -> None:
-    """Call a function here and now.
+    """Call a function in the current thread.
 
-    ``accept_callback`` is called before, with the process and the time, ``callback`` after it,
-    with what it has returned. Exceptions are raised, and so is what ends the worker, or is named
-    by ``propagate``; what else is no ``Exception`` is given to ``callback``, as the
-    ``ExceptionInfo`` of a `WorkerLostError`.
+    ``accept_callback`` is called first with the pid and time, and ``callback`` afterwards with the
+    return value. ``Exception`` subclasses, worker shutdowns and the types in ``propagate`` are
+    raised. Any other ``BaseException`` reaches ``callback`` as the ``ExceptionInfo`` of a
+    `WorkerLostError`.
     """
     with accepting() as waiting:
         if accept_callback:
@@ -104,17 +104,17 @@ def apply_target(
     _call_done(waiting)
 
 
-def _call_done(waiting: Waiting) -> None:
+def _call_done(waiting: DeferredCallbacks) -> None:
     for done, _ in waiting:
         done()
 
 
 class BasePool:
-    """A kind of pool: which of the engine's it runs on, and what the banner calls it.
+    """A pool type, which names the engine pool that runs its tasks.
 
-    Subclasses say in `on_apply` how a call is done, and in ``on_start``, ``on_stop``,
-    ``on_terminate`` and ``on_close`` what they do at those times. A worker starts its pool before
-    it takes the first task, and stops it when nothing runs any more.
+    Subclasses implement direct calls in `on_apply`, and may override ``on_start``, ``on_stop``,
+    ``on_terminate`` and ``on_close``. A worker starts its pool before the first task and stops it
+    after the last.
     """
 
     RUN, CLOSE, TERMINATE = 0x1, 0x2, 0x3
@@ -128,17 +128,18 @@ class BasePool:
     task_join_will_block: bool = True
     body_can_be_buffer: bool = False
     own_process: ClassVar[bool] = False
-    """Whether its users expect ``worker_process_init`` and its counterpart."""
+    """Whether tasks run in the worker's process, which then sends the ``worker_process_*``
+    signals."""
 
     _state: int | None = None
     _pool: Any = None
     _does_debug = True
     _resize: Callable[[int], Any] | None = None
-    """Gives the worker that it belongs to more slots, or less."""
+    """Set by the worker: adds or removes slots."""
     _child_pids: Callable[[], Iterable[int]] | None = None
     """Set by the worker: lists the processes that run its tasks."""
     _waiting: Callable[[], int] | None = None
-    """How many tasks wait in the queues of that worker."""
+    """Set by the worker: counts the tasks waiting in its queues."""
 
     def __init__(
         self,
@@ -155,56 +156,56 @@ class BasePool:
         self.callbacks_propagate = callbacks_propagate
         self.app = app
         self.options = options
-        self._does_debug = logger.isEnabledFor(10)
+        self._does_debug = logger.isEnabledFor(logging.DEBUG)
 
     # -- for subclasses ----------------------------------------------------------------------
 
     def on_start(self) -> None:
-        """When it is started."""
+        """Called when the pool starts."""
 
     def did_start_ok(self) -> bool:
-        """Whether what `on_start` has begun is there."""
+        """Whether `on_start` succeeded."""
         return True
 
     def flush(self) -> None:
-        """Have done what waits to be done."""
+        """Flush pending work."""
 
     def on_stop(self) -> None:
-        """When it is to finish what runs, and stop."""
+        """Called on a warm shutdown."""
 
     def on_terminate(self) -> None:
-        """When it is to stop, whatever runs."""
+        """Called on a cold shutdown."""
 
     def on_close(self) -> None:
-        """When it gets no more to do."""
+        """Called when the pool stops accepting calls."""
 
     def on_apply(self, *args: Any, **kwargs: Any) -> Any:
-        """Do a call, given as to `apply_target`. This one does nothing."""
+        """Run a call; the arguments are those of `apply_target`. The default does nothing."""
 
     def prepare_calls(self) -> None:
-        """Calls will come: do what is to be done for them before the worker has threads."""
+        """Prepare for direct calls. Called before the worker starts any threads."""
 
     def on_soft_timeout(self, job: Any) -> None:
-        """A call has run for longer than its soft limit."""
+        """Called when a call exceeds its soft time limit."""
 
     def on_hard_timeout(self, job: Any) -> None:
-        """A call has run for longer than its hard limit."""
+        """Called when a call exceeds its hard time limit."""
 
     def maintain_pool(self, *args: Any, **kwargs: Any) -> None:
-        """Replace what has ended. The engine sees to its own."""
+        """Replace dead workers. Does nothing here, because the engine maintains its own pool."""
 
     def register_with_event_loop(self, loop: Any) -> None:
-        """Called when the worker's event loop is about to begin, where there is one."""
+        """Called before the worker's event loop starts, if it has one."""
 
     def terminate_job(self, pid: int, signal: Any = None) -> None:
-        """End what runs in a process. Raises ``NotImplementedError`` where it cannot."""
-        raise NotImplementedError(f"{type(self).__name__} cannot end what runs")
+        """Terminate the call in a process. Raises ``NotImplementedError`` if unsupported."""
+        raise NotImplementedError(f"{type(self).__name__} cannot terminate a running call")
 
     def restart(self) -> None:
-        """Begin anew. Raises ``NotImplementedError`` where it cannot."""
+        """Restart the pool. Raises ``NotImplementedError`` if unsupported."""
         raise NotImplementedError(f"{type(self).__name__} cannot be restarted")
 
-    # -- its life ----------------------------------------------------------------------------
+    # -- lifecycle ---------------------------------------------------------------------------
 
     def start(self) -> None:
         self.on_start()
@@ -227,12 +228,12 @@ class BasePool:
         """Whether it was started and not stopped."""
         return self._state == self.RUN
 
-    # -- its work ----------------------------------------------------------------------------
+    # -- calls and sizing --------------------------------------------------------------------
 
     def apply_async(
         self, target: Callable[..., Any], args: Any = None, kwargs: Any = None, **options: Any
     ) -> Any:
-        """Have a function called; what `on_apply` gives."""
+        """Submit a call, and return the result of `on_apply`."""
         if self._does_debug:
             logger.debug(
                 "TaskPool: Apply %s (args:%s kwargs:%s)", target, saferepr(args), saferepr(kwargs)
@@ -247,15 +248,15 @@ class BasePool:
         )
 
     def grow(self, n: int = 1) -> None:
-        """Have so many slots more. Raises ``ValueError`` where their number is fixed, and while
-        it belongs to no worker that runs."""
-        self._resized(n)
+        """Add ``n`` slots. Raises ``ValueError`` if the size is fixed or the pool has no running
+        worker."""
+        self._resize_by(n)
 
     def shrink(self, n: int = 1) -> None:
-        """Have so many slots less: what runs in them is finished first. Like `grow`."""
-        self._resized(-n)
+        """Remove ``n`` slots after their tasks finish. Raises like `grow`."""
+        self._resize_by(-n)
 
-    def _resized(self, by: int) -> None:
+    def _resize_by(self, by: int) -> None:
         if self._resize is None:
             raise ValueError(f"{type(self).__name__} belongs to no worker, so it cannot be resized")
         self._resize(by)
@@ -277,5 +278,5 @@ class BasePool:
 
     @property
     def info(self) -> dict[str, Any]:
-        """What the worker's statistics tell of it."""
+        """The pool's section of the worker's statistics."""
         return self._get_info()

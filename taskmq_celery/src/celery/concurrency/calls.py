@@ -1,8 +1,8 @@
-"""A program's own calls to the prefork pool, in processes of their own.
+"""Run an application's direct calls to the prefork pool in separate processes.
 
-The engine's children run jobs. What else a program wants done (`BasePool.apply_async`), a batch of
-messages for example, is done by these: forks of one small process, which is made before the worker
-has threads, where it is known that it will be needed. A thread for each looks after it.
+The engine's children run only jobs. Calls to `BasePool.apply_async`, such as a batch of messages,
+run in children of a small fork server. When the need is known in advance, the fork server starts
+before the worker has threads. One thread supervises each child.
 """
 
 from __future__ import annotations
@@ -32,18 +32,18 @@ __all__ = ("CallProcesses",)
 
 logger = get_logger("celery.pool")
 
-PARTING = 5
-"""Seconds that what still runs has when the worker is gone."""
+EXIT_TIMEOUT = 5
+"""Seconds that running calls get to finish after the worker exits."""
 
 ACCEPTED, RETURNED, RAISED = range(3)
 
 
 class CallProcesses:
-    """``limit`` processes at most; ``begin`` is called in each before its first call, ``end``
-    after its last. Forks this process at once."""
+    """Up to ``limit`` processes. Each calls ``begin`` before its first call and ``end`` after its
+    last. The constructor forks the fork server."""
 
     def __init__(self, limit: int, begin: Callable[[], Any], end: Callable[[], Any]) -> None:
-        self._nursery, far = socket.socketpair()
+        self._fork_server, child_end = socket.socketpair()
         self._threads = ThreadPoolExecutor(limit, thread_name_prefix="calls")
         self._idle: SimpleQueue[Child] = SimpleQueue()
         self._busy: set[int] = set()
@@ -51,9 +51,9 @@ class CallProcesses:
             stream.flush()
         self._pid = os.fork()
         if self._pid == 0:
-            self._nursery.close()
-            _in_child(lambda: _serve_births(far, begin, end))
-        far.close()
+            self._fork_server.close()
+            _in_child(lambda: _run_fork_server(child_end, begin, end))
+        child_end.close()
 
     def submit(
         self,
@@ -64,29 +64,31 @@ class CallProcesses:
         accept_callback: Callable[[int, float], Any] | None,
         error_callback: Callable[[Any], Any] | None,
     ) -> Future[Any]:
-        """Have a call done. Raises ``RuntimeError`` once they are stopped, and what pickle raises
-        for what it cannot pickle."""
+        """Submit a call. Raises ``RuntimeError`` after a stop, and pickle's error for an
+        unpicklable call."""
         call = pickle.dumps((target, tuple(args), dict(kwargs or {})))
-        return self._threads.submit(self._do, call, callback, accept_callback, error_callback)
+        return self._threads.submit(self._run_call, call, callback, accept_callback, error_callback)
 
-    def _do(self, call: bytes, callback: Any, accept_callback: Any, error_callback: Any) -> Any:
+    def _run_call(
+        self, call: bytes, callback: Any, accept_callback: Any, error_callback: Any
+    ) -> Any:
         child = self._child()
         try:
             with accepting() as waiting:
                 try:
                     child.connection.send_bytes(call)
-                    pid, when = child.hear(ACCEPTED)
+                    pid, when = child.receive(ACCEPTED)
                     if accept_callback is not None:
                         accept_callback(pid, when)
                     self._busy.add(pid)
                 except (EOFError, OSError) as error:
-                    raise _lost(child, error) from None
+                    raise _worker_lost_error(child, error) from None
             try:
                 kind, value = child.connection.recv()
             except (EOFError, OSError) as error:
-                lost = _lost(child, error)
-                for _, tell in waiting:
-                    tell(str(lost))
+                lost = _worker_lost_error(child, error)
+                for _, on_lost in waiting:
+                    on_lost(str(lost))
                 raise lost from None
             finally:
                 self._busy.discard(pid)
@@ -107,23 +109,23 @@ class CallProcesses:
     def _child(self) -> Child:
         with contextlib.suppress(Exception):
             return self._idle.get_nowait()
-        near, far = socket.socketpair()
-        socket.send_fds(self._nursery, [b"+"], [far.fileno()])
-        far.close()
-        return Child(Connection(near.detach()))
+        parent_end, child_end = socket.socketpair()
+        socket.send_fds(self._fork_server, [b"+"], [child_end.fileno()])
+        child_end.close()
+        return Child(Connection(parent_end.detach()))
 
     def terminate_job(self, pid: int, number: int) -> None:
-        """Send a signal to the process of a call that runs."""
+        """Send a signal to the process of a running call."""
         if pid in self._busy:
             os.kill(pid, number)
 
     def stop(self) -> None:
-        """Finish what runs and what waits; then they end."""
+        """Finish the running and queued calls, then stop the processes."""
         self._threads.shutdown(wait=True)
         self._close()
 
     def terminate(self) -> None:
-        """End them, whatever runs."""
+        """Kill the busy processes and cancel the queued calls."""
         for pid in list(self._busy):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
@@ -133,82 +135,85 @@ class CallProcesses:
     def _close(self) -> None:
         while not self._idle.empty():
             self._idle.get().connection.close()
-        self._nursery.close()
+        self._fork_server.close()
         with contextlib.suppress(ChildProcessError):
             os.waitpid(self._pid, 0)
 
 
 class Child:
-    """A process that does calls, one after the other, until nobody holds the other end."""
+    """A process that runs calls in sequence until its connection closes."""
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self.pid = 0
 
-    def hear(self, expected: int) -> Any:
-        kind, *said = self.connection.recv()
+    def receive(self, expected: int) -> Any:
+        kind, *fields = self.connection.recv()
         if kind != expected:
-            raise OSError(f"process {self.pid} said {kind}, not {expected}")
-        self.pid = said[0]
-        return said
+            raise OSError(f"process {self.pid} sent message type {kind}, expected {expected}")
+        self.pid = fields[0]
+        return fields
 
 
-def _lost(child: Child, error: BaseException) -> WorkerLostError:
-    who = f"process {child.pid}" if child.pid else "a process"
-    return WorkerLostError(f"{who} of the pool ended in the middle of a call: {error!r}")
+def _worker_lost_error(child: Child, error: BaseException) -> WorkerLostError:
+    process = f"process {child.pid}" if child.pid else "a process"
+    return WorkerLostError(f"{process} of the pool ended in the middle of a call: {error!r}")
 
 
-# -- in the processes ----------------------------------------------------------------------------
+# -- in the forked processes ---------------------------------------------------------------------
 
 
-def _in_child(live: Callable[[], Any]) -> None:
-    """Of a fork: what is further up the stack, and is to be done at exit, is the parent's."""
+def _in_child(main: Callable[[], Any]) -> None:
+    """Run ``main`` in a fork, then exit without unwinding the parent's stack or running its exit
+    handlers."""
     try:
-        signal.signal(signal.SIGINT, signal.SIG_IGN)  # a terminal sends it to the worker, too
+        signal.signal(signal.SIGINT, signal.SIG_IGN)  # a terminal also sends it to the worker
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         signal.set_wakeup_fd(-1)
-        live()
+        main()
     except Exception:
         logger.exception("Pool process %d failed and is exiting", os.getpid())
     finally:
         os._exit(0)
 
 
-def _serve_births(parent: socket.socket, begin: Callable[[], Any], end: Callable[[], Any]) -> None:
-    """Make a child whenever the worker asks, until it is gone."""
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # it ends with the worker
+def _run_fork_server(
+    parent: socket.socket, begin: Callable[[], Any], end: Callable[[], Any]
+) -> None:
+    """Fork a child for each request from the worker, until the worker exits."""
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # it exits with the worker
     os.setpgid(0, 0)
     while True:
-        asked, descriptors, *_ = socket.recv_fds(parent, 1, 1)
+        request, descriptors, *_ = socket.recv_fds(parent, 1, 1)
         _reap()
-        if not asked:
-            _wait_for_the_end()
+        if not request:
+            _wait_for_children()
             return
         if os.fork() == 0:
             parent.close()
             util._run_after_forkers()  # type: ignore[attr-defined]  # It has no public name.
             connection = Connection(descriptors[0])
-            _in_child(lambda: _do_calls(connection, begin, end))  # noqa: B023  # never returns
+            _in_child(lambda: _serve_calls(connection, begin, end))  # noqa: B023  # never returns
         os.close(descriptors[0])
 
 
 def _reap() -> None:
-    """Let go of those that have ended."""
+    """Reap the children that have exited."""
     with contextlib.suppress(ChildProcessError):
         while os.waitpid(-1, os.WNOHANG)[0]:
             pass
 
 
-def _wait_for_the_end() -> None:
-    """The worker is gone, and has told the children so; a call that hangs is ended by force."""
+def _wait_for_children() -> None:
+    """Wait for the children after the worker has exited, and kill them after `EXIT_TIMEOUT`."""
     signal.signal(signal.SIGALRM, lambda *_: os.killpg(0, signal.SIGKILL))
-    signal.alarm(PARTING)
+    signal.alarm(EXIT_TIMEOUT)
     with contextlib.suppress(ChildProcessError):
         while True:
             os.wait()
 
 
-def _do_calls(connection: Connection, begin: Callable[[], Any], end: Callable[[], Any]) -> None:
+def _serve_calls(connection: Connection, begin: Callable[[], Any], end: Callable[[], Any]) -> None:
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     begin()
     while True:
@@ -219,11 +224,11 @@ def _do_calls(connection: Connection, begin: Callable[[], Any], end: Callable[[]
             return
         connection.send((ACCEPTED, os.getpid(), monotonic()))
         try:
-            target, args, kwargs = pickle.loads(call)  # noqa: S301  # the worker's own
-            answer = RETURNED, target(*args, **kwargs)
+            target, args, kwargs = pickle.loads(call)  # noqa: S301  # pickled by the worker
+            reply = RETURNED, target(*args, **kwargs)
         except Exception as error:
-            answer = RAISED, error
+            reply = RAISED, error
         try:
-            connection.send(answer)
-        except Exception as error:  # it cannot be pickled
-            connection.send((RAISED, RuntimeError(f"{answer[1]!r}: {error}")))
+            connection.send(reply)
+        except Exception as error:  # the result cannot be pickled
+            connection.send((RAISED, RuntimeError(f"{reply[1]!r}: {error}")))

@@ -48,18 +48,18 @@ def _trace_in_pool(
     kwargs: dict[str, Any],
     request: dict[str, Any],
 ) -> Any:
-    """Have the pool call the tracer, and return its answer. Raises what either raises."""
-    answers: list[Any] = []
+    """Call the tracer through the pool and return its result. Errors from either propagate."""
+    results: list[Any] = []
     errors: SimpleQueue[BaseException | None] = SimpleQueue()
 
     @with_job_context
     def target(*_: Any) -> tuple[int, Any, float | None]:
         try:
-            answers.append(trace(task_id, args, kwargs, request))
+            results.append(trace(task_id, args, kwargs, request))
         except BaseException as error:
             errors.put(error)
             raise
-        returned, failure, runtime, text = answers[-1]
+        returned, failure, runtime, text = results[-1]
         return (0, text, runtime) if failure is None else (1, returned, runtime)
 
     call = pool.apply_async(
@@ -78,6 +78,6 @@ def _trace_in_pool(
         errors.put(None)  # in case the pool has dropped the callbacks
     if (error := errors.get()) is not None:
         raise error
-    if not answers:
+    if not results:
         raise RuntimeError(f"{type(pool).__name__} did not run task {task_id}")
-    return answers[-1]
+    return results[-1]

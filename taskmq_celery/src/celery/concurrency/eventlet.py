@@ -10,7 +10,7 @@ __all__ = ("TaskPool",)
 
 
 class TaskPool(thread.TaskPool):
-    """Runs on the engine's eventlet pool. The threads for a program's own calls are green too."""
+    """Runs tasks in the engine's eventlet pool. Direct calls also run in green threads."""
 
     name = engine_pool = "eventlet"
     is_green = True

@@ -73,8 +73,8 @@ class Timer(timer.Timer):
 
 
 class TaskPool(thread.TaskPool):
-    """Runs on the engine's gevent pool. A program's own calls get a ``gevent.pool.Pool``, or
-    threads in a process that is not monkey-patched."""
+    """Runs tasks in the engine's gevent pool. Direct calls use a ``gevent.pool.Pool``, or threads
+    if the process is not monkey-patched."""
 
     name = engine_pool = "gevent"
     is_green = True
@@ -129,7 +129,7 @@ class TaskPool(thread.TaskPool):
         if pid in self._pool_map:
             gevent.kill(self._pool_map[pid])
 
-    def _resized(self, by: int) -> None:
+    def _resize_by(self, by: int) -> None:
         if self._resize is None:
             self.limit = (self.limit or 0) + by
         else:

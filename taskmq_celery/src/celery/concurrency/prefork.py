@@ -32,14 +32,14 @@ logger = get_logger(__name__)
 POOL_UNUSED = "%s names a billiard pool class, which is not used: taskmq starts the children."
 
 _process_hostname: str | None = None
-"""In a child: the name of its worker, the sender of the signals of its life."""
+"""In a child: the worker's hostname, which is the sender of the process signals."""
 
 
 class TaskPool(BasePool):
-    """Runs on the engine's processes pool: children are forked, and can be killed and replaced.
+    """Runs tasks in the engine's process pool, whose children can be killed and replaced.
 
-    A program's own calls are done in processes beside it, as many as its limit, which are there
-    once they are needed. Those calls have no limits of time.
+    Direct calls run in up to ``limit`` additional processes, started on demand. They have no time
+    limits.
     """
 
     name = "prefork"
@@ -61,8 +61,7 @@ class TaskPool(BasePool):
         return [pid for pid in pids if pid != os.getpid()]
 
     def on_apply(self, *args: Any, **kwargs: Any) -> ApplyResult:
-        """Do a call, given as to `BasePool.apply_async`, in one of the processes. Raises
-        ``RuntimeError`` once it is stopped."""
+        """Run a direct call in a separate process. Raises ``RuntimeError`` after a stop."""
         return self._call(*args, **kwargs)
 
     def _call(
@@ -78,7 +77,7 @@ class TaskPool(BasePool):
         if self._stopped:
             raise RuntimeError("the pool is stopped: it takes no more calls")
         return ApplyResult(
-            self._prepared().submit(
+            self._call_processes().submit(
                 target, args or (), kwargs, callback, accept_callback, error_callback
             )
         )
@@ -93,10 +92,10 @@ class TaskPool(BasePool):
         }
 
     def prepare_calls(self) -> None:
-        """Fork what will make the processes."""
-        self._prepared()
+        """Start the fork server for direct calls."""
+        self._call_processes()
 
-    def _prepared(self) -> CallProcesses:
+    def _call_processes(self) -> CallProcesses:
         if self._calls is None:
             app, hostname = self.options.get("initargs") or (self.app, "")
             self._calls = CallProcesses(
@@ -107,18 +106,18 @@ class TaskPool(BasePool):
         return self._calls
 
     def terminate_job(self, pid: int, signal: Any = None) -> None:
-        """Send a signal (SIGTERM) to the process of a call."""
+        """Send a signal (SIGTERM by default) to the process of a direct call."""
         if self._calls is not None:
             self._calls.terminate_job(pid, signal or SIGTERM)
 
     def on_stop(self) -> None:
-        """Finish the calls."""
+        """Wait for the direct calls."""
         self._stopped = True
         if self._calls is not None:
             self._calls.stop()
 
     def on_terminate(self) -> None:
-        """End the calls."""
+        """Kill the direct calls."""
         self._stopped = True
         if self._calls is not None:
             self._calls.terminate()
@@ -132,7 +131,7 @@ class ChildProcess(NamedTuple):
 
 
 class ChildList:
-    """What applications read from billiard's pool, as ``worker.pool._pool``."""
+    """The attributes that applications read from billiard's pool, as ``worker.pool._pool``."""
 
     def __init__(self, pool: TaskPool) -> None:
         self._task_pool = pool
@@ -171,7 +170,7 @@ def _on_soft_limit_signal(*_: Any) -> None:
 
 
 def process_initializer(app: Any, hostname: str) -> None:
-    """In a child, before its first task."""
+    """Initialize a child before its first task."""
     if multiprocessing.current_process().name == "MainProcess":
         name_process("fork", 0)
     platforms.signals["USR1"] = _on_soft_limit_signal
@@ -186,8 +185,8 @@ def process_initializer(app: Any, hostname: str) -> None:
 
 
 def _set_up_logging(app: Any, hostname: str) -> None:
-    """From the variables that the worker has set. A fork already has the worker's handlers, and
-    needs new ones only if the log file's name has its index."""
+    """Configure logging from the worker's environment variables. A fork inherits the handlers, and
+    needs new ones only if the log file's name contains its index."""
     logfile = os.environ.get("CELERY_LOG_FILE") or None
     if logfile and "%i" in logfile.lower():
         app.log.already_setup = False
@@ -201,42 +200,41 @@ def _set_up_logging(app: Any, hostname: str) -> None:
 
 
 def process_destructor(pid: int, exitcode: int) -> None:
-    """In a child, after its last."""
+    """Send ``worker_process_shutdown`` after a child's last task."""
     signals.worker_process_shutdown.send(sender=_process_hostname, pid=pid, exitcode=exitcode)
 
 
 def end_child(exitcode: int) -> None:
-    """Do what is done in a child after its last task: `process_destructor`, and what libraries do
-    by replacing ``workloop`` and ``_do_exit`` of ``billiard.pool.Worker``, to send what they have
-    collected."""
+    """Run a child's exit hooks: `process_destructor`, and any patches to ``workloop`` and
+    ``_do_exit`` of ``billiard.pool.Worker``, with which libraries flush their data."""
     billiard = sys.modules.get("billiard.pool")
-    if billiard is None:  # nobody can have replaced anything
+    if billiard is None:  # not imported, so not patched
         process_destructor(os.getpid(), exitcode)
         return
-    last = _ended(billiard.Worker)
-    last.workloop(pid=os.getpid())
-    with contextlib.suppress(_EndedError):
-        last._do_exit(os.getpid(), exitcode)
+    idle_worker = _idle_billiard_worker(billiard.Worker)
+    idle_worker.workloop(pid=os.getpid())
+    with contextlib.suppress(_SkipExitError):
+        idle_worker._do_exit(os.getpid(), exitcode)
 
 
-class _EndedError(Exception):
-    """The process does not exit here: the engine ends it."""
+class _SkipExitError(Exception):
+    """Stops billiard from exiting the process, which is the engine's job."""
 
 
-def _ended(worker: Any) -> Any:
-    """A worker of billiard's that has no more tasks: its loop is over at once."""
+def _idle_billiard_worker(worker: Any) -> Any:
+    """A billiard worker whose loop returns immediately."""
 
-    class Ended(worker):  # type: ignore[misc]  # a class without types
+    class IdleWorker(worker):  # type: ignore[misc]  # billiard is untyped
         maxtasks = 0
         max_memory_per_child = on_ready_counter = None
-        inqW_fd = synqW_fd = wait_for_job = wait_for_syn = None  # noqa: N815  # billiard's
+        inqW_fd = synqW_fd = wait_for_job = wait_for_syn = None  # noqa: N815  # billiard's names
 
         def __init__(self) -> None:
             self.outq: SimpleQueue[Any] = SimpleQueue()
 
         def on_exit(self, pid: int, exitcode: int) -> None:
-            # By name: libraries replace it in this module.
+            # Looked up in the module on each call, because libraries patch it.
             process_destructor(pid, exitcode)
-            raise _EndedError
+            raise _SkipExitError
 
-    return Ended()
+    return IdleWorker()

@@ -13,11 +13,10 @@ __all__ = ("TaskPool",)
 
 
 class TaskPool(BasePool):
-    """Runs on the engine's pool of that name. A program's own calls are done at once, in the
-    thread that asks for them.
+    """Runs tasks in the engine's solo pool. Direct calls run immediately in the calling thread.
 
-    It is in the worker's process, which it tells of (``worker_process_init``) when it is made:
-    ``initargs`` are the app and the worker's name.
+    The constructor sends ``worker_process_init`` in the worker's process. ``initargs`` are the app
+    and the hostname.
     """
 
     name = "solo"
@@ -27,7 +26,7 @@ class TaskPool(BasePool):
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self.on_apply = apply_target  # type: ignore[method-assign]  # with no frame between
+        self.on_apply = apply_target  # type: ignore[method-assign]  # avoids an extra stack frame
         self.limit = 1
         initargs = self.options.get("initargs") or (None, None)
         signals.worker_process_init.send(sender=initargs[1])

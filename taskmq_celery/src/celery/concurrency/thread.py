@@ -13,37 +13,36 @@ __all__ = ("TaskPool",)
 
 
 class ApplyResult:
-    """A call that a `TaskPool` does or will do; ``f`` is its future."""
+    """A call submitted to a `TaskPool`; ``f`` is its future."""
 
     def __init__(self, future: Future[Any]) -> None:
         self.f = future
         self.get = self.f.result
 
     def wait(self, timeout: float | None = None) -> None:
-        """Wait for its end, for so many seconds at most. Raises what it has raised."""
+        """Wait up to ``timeout`` seconds for the call, and raise its exception, if any."""
         self.f.result(timeout)
 
 
 class TaskPool(BasePool):
-    """Runs on the engine's pool of that name. A program's own calls are done in threads beside
-    it, as many as its limit, which are there once they are needed."""
+    """Runs tasks in the engine's thread pool. Direct calls run in up to ``limit`` additional
+    threads, started on demand."""
 
     name = "thread"
     body_can_be_buffer = True
     signal_safe = False
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
-        """As `BasePool`: ``limit`` is how many threads there are."""
         super().__init__(*args, **kwargs)
         self._stopped = False
 
     @cached_property
     def executor(self) -> ThreadPoolExecutor:
-        """The threads for a program's own calls."""
+        """The threads for direct calls."""
         return ThreadPoolExecutor(max_workers=self.limit)
 
     def on_stop(self) -> None:
-        """Finish the calls that run; what waits is not done."""
+        """Finish the running calls and cancel the queued ones."""
         self._stopped = True
         if "executor" in vars(self):
             self.executor.shutdown(wait=True, cancel_futures=True)
@@ -57,7 +56,7 @@ class TaskPool(BasePool):
         accept_callback: Callable[[int, float], Any] | None = None,
         **_: Any,
     ) -> ApplyResult:
-        """Do a call in one of the threads. Raises ``RuntimeError`` once it is stopped."""
+        """Run a direct call in a thread. Raises ``RuntimeError`` after a stop."""
         if self._stopped:
             raise RuntimeError("the pool is stopped: it takes no more calls")
         return ApplyResult(

@@ -1,4 +1,4 @@
-"""Results of tasks: handles that ask the store, and results of tasks that ran here."""
+"""Task results: handles that query the backend, and the results of eager calls."""
 
 from __future__ import annotations
 
@@ -24,6 +24,6 @@ __all__ = (
 BaseAsyncResult = AsyncResult
 
 for _each in (AsyncResult, EagerResult, GroupResult, ResultBase, ResultSet):
-    _each.__module__ = __name__  # where a pickle of theirs says that they are
+    _each.__module__ = __name__  # the module name that pickles record
 Thenable.register(AsyncResult)
 Thenable.register(ResultSet)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-import celery.result as surface  # programs patch what it names
+import celery.result as surface  # applications patch names in it
 from celery._state import _set_task_join_will_block, _task_join_will_block
 
 __all__ = ("allow_join_result", "assert_will_not_block", "denied_join_result")
@@ -18,28 +18,28 @@ See https://docs.celeryq.dev/en/latest/userguide/tasks.html\
 
 
 def assert_will_not_block() -> None:
-    """Raises ``RuntimeError`` in a thread that runs a task."""
+    """Raise ``RuntimeError`` if this thread is running a task."""
     if surface.task_join_will_block():
         raise RuntimeError(E_WOULDBLOCK)
 
 
 @contextmanager
 def allow_join_result() -> Iterator[None]:
-    """Let the task in this thread wait for another result meanwhile."""
-    before = getattr(_task_join_will_block, "value", None)
+    """Allow a task to wait for other results inside the block."""
+    previous = getattr(_task_join_will_block, "value", None)
     _set_task_join_will_block(False)
     try:
         yield
     finally:
-        _set_task_join_will_block(before)
+        _set_task_join_will_block(previous)
 
 
 @contextmanager
 def denied_join_result() -> Iterator[None]:
-    """Treat this thread as one that runs a task meanwhile."""
-    before = getattr(_task_join_will_block, "value", None)
+    """Forbid waiting for results inside the block, as in a task."""
+    previous = getattr(_task_join_will_block, "value", None)
     _set_task_join_will_block(True)
     try:
         yield
     finally:
-        _set_task_join_will_block(before)
+        _set_task_join_will_block(previous)

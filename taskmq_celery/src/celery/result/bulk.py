@@ -11,15 +11,15 @@ __all__ = ("asks_engine", "read_together")
 
 
 def asks_engine(backend: Any) -> bool:
-    """Whether the records of a backend are beside the engine's own."""
+    """Whether the engine may have outcomes that this backend lacks."""
     return getattr(backend, "asks_engine", False) is True
 
 
 def read_together(results: Iterable[Any], *, in_engine: bool = True) -> list[Any]:
     """Cache the outcomes of finished tasks. Returns the results that may be finished.
 
-    Only a Redis backend is read here. The results of another backend all stay in the list, and
-    read it themselves.
+    Only a Redis backend is read here. Results on other backends are all returned, and read their
+    own records.
     """
     results = list(results)
     unread = [each for each in results if getattr(each, "_cache", results) is None]
@@ -33,10 +33,10 @@ def read_together(results: Iterable[Any], *, in_engine: bool = True) -> list[Any
             if each.id in ready:
                 each._maybe_set_cache(dict(ready[each.id]))
         unread = [each for each in unread if each._cache is None]
-    due = [each for each in unread if in_engine and each._takes_engine_turn()]
+    due = [each for each in unread if in_engine and each._is_engine_check_due()]
     ended = fallback.ended_among(backend.app, [each.id for each in due])
     for each in due:
         if each.id in ended:
-            each._maybe_set_cache(each._told(ended[each.id]))
+            each._maybe_set_cache(each._prefer_backend_record(ended[each.id]))
     pending = {id(each) for each in unread if backend.is_async and each._cache is None}
     return [each for each in results if id(each) not in pending]

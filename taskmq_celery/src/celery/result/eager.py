@@ -1,4 +1,4 @@
-"""Results of tasks that ran where they were called."""
+"""The results of tasks that ran in the calling process."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ __all__ = ("EagerResult",)
 
 
 class EagerResult(AsyncResult):
-    """The result of a task that ran here and now, by ``apply()``."""
+    """The result of a task run by ``apply()``."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class EagerResult(AsyncResult):
         }
 
     @property
-    def _cache(self) -> dict[str, Any]:  # type: ignore[override]  # it is always there
+    def _cache(self) -> dict[str, Any]:  # type: ignore[override]  # always available
         return self._get_task_meta()
 
     def exists(self) -> bool:
@@ -58,7 +58,7 @@ class EagerResult(AsyncResult):
         return self.on_ready.then(callback, on_error)
 
     def __del__(self) -> None:
-        """Nobody waits for it."""
+        """Do nothing: an eager result is never pending."""
 
     def ready(self) -> bool:
         return True
@@ -70,7 +70,7 @@ class EagerResult(AsyncResult):
         disable_sync_subtasks: bool = True,
         **kwargs: Any,
     ) -> Any:
-        """What the task returned; raises what it raised, unless ``propagate`` is off."""
+        """Return the task's value. Raises its exception, unless ``propagate`` is off."""
         if disable_sync_subtasks:
             assert_will_not_block()
         if self.successful():
@@ -81,10 +81,10 @@ class EagerResult(AsyncResult):
             return self._result
         return None
 
-    wait = get  # type: ignore[assignment]  # the same
+    wait = get  # type: ignore[assignment]  # Celery's signature
 
     def forget(self) -> None:
-        """There is nothing to forget."""
+        """Do nothing: the result is not stored."""
 
     def revoke(self, *args: Any, **kwargs: Any) -> None:
         """Make the state ``REVOKED``."""

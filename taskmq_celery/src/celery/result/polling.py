@@ -1,4 +1,4 @@
-"""The pace of polling for a result: quick at first, then every ``interval`` seconds."""
+"""Poll for results: frequently at first, then every ``interval`` seconds."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def poll(
     *,
     wakeups: bool = True,
 ) -> Iterator[tuple[str, dict[str, Any]]]:
-    """Ids and results of tasks, as ``finished`` finds them. Raises `TimeoutError`."""
+    """Yield the id and record of each task as ``finished`` finds it. Raises `TimeoutError`."""
     left = set(task_ids)
     with engine_wakeups(app, left, enabled=wakeups) as sleep:
         for pause in pauses(timeout, interval, on_interval):

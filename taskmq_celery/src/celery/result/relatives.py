@@ -1,4 +1,4 @@
-"""A result and those of the tasks that its task called."""
+"""Traverse a result and the results of the tasks that it sent."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ __all__ = ("Relatives", "ResultBase", "leaves")
 
 
 class ResultBase:
-    """Base of results. ``parent`` is the result of the task before, in a chain."""
+    """Base of results. In a chain, ``parent`` is the previous task's result."""
 
     parent: Any = None
 
 
 def leaves(result: Any) -> Iterator[Any]:
-    """The result itself, or the results of the single tasks in a set."""
+    """The result itself, or the individual task results in a set."""
     if isinstance(result, ResultBase) and isinstance(vars(result).get("results"), list):
         for each in vars(result)["results"]:
             yield from leaves(each)
@@ -27,18 +27,18 @@ def leaves(result: Any) -> Iterator[Any]:
 
 
 class Relatives(ResultBase):
-    """Walks from a result to those of the tasks that its task called."""
+    """Methods that traverse a result's descendants: the tasks that its task sent, recursively."""
 
     id: Any = None
     ready: Any
 
     @property
     def graph(self) -> Any:
-        """This result and those of the tasks that it called, as a graph."""
+        """This result and its descendants, as a graph."""
         return self.build_graph()
 
     def build_graph(self, intermediate: bool = False, formatter: Any = None) -> Any:
-        """The graph of results; ``intermediate`` takes tasks that have not ended for leaves."""
+        """Build the graph of results. With ``intermediate``, unfinished tasks count as leaves."""
         from celery.utils.graph import DependencyGraph, GraphFormatter
 
         graph = DependencyGraph(formatter=formatter or GraphFormatter(root=self.id, shape="oval"))
@@ -49,17 +49,16 @@ class Relatives(ResultBase):
         return graph
 
     def get_leaf(self) -> Any:
-        """What the last of the tasks called by tasks returned."""
+        """The return value of the last descendant."""
         value = None
         for _, node in self.iterdeps():
             value = node.get()
         return value
 
     def iterdeps(self, intermediate: bool = False) -> Iterator[tuple[Any, Any]]:
-        """This result and those of the tasks that it called, breadth first, each with the one
-        that it belongs to.
+        """Yield ``(parent, result)`` for this result and its descendants, breadth first.
 
-        Raises `IncompleteStream` at a task that has not ended, unless ``intermediate``.
+        Raises `IncompleteStream` at an unfinished task, unless ``intermediate`` is set.
         """
         pending: deque[tuple[Any, Any]] = deque([(None, self)])
         while pending:
@@ -71,9 +70,9 @@ class Relatives(ResultBase):
                 raise IncompleteStream
 
     def collect(self, intermediate: bool = False, **kwargs: Any) -> Iterator[tuple[Any, Any]]:
-        """Wait for this result and those of the tasks that it called: pairs of result and value.
+        """Wait for this result and its descendants, and yield ``(result, value)`` pairs.
 
-        With a task that calls ten others, each of which calls one that gives a square:
+        For a task that sends ten tasks, each of which sends one that returns a square:
 
         >>> [value for _, value in result.collect() if isinstance(value, int)]
         [0, 1, 4, 9, 16, 25, 36, 49, 64, 81]

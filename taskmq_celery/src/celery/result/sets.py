@@ -1,4 +1,4 @@
-"""Several results as one."""
+"""Collections of results."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ __all__ = ("GroupResult", "ResultSet")
 
 
 class ResultSet(ResultBase):
-    """Several results as one."""
+    """An ordered collection of results."""
 
     _app: Any = None
     results: Any = None
@@ -49,7 +49,7 @@ class ResultSet(ResultBase):
     # -- as a set ----------------------------------------------------------------------------
 
     def add(self, result: Any) -> None:
-        """Add a result, unless it is there."""
+        """Add a result, unless it is already a member."""
         if result not in self.results:
             self.results.append(result)
             if self._on_full.ready:
@@ -64,7 +64,8 @@ class ResultSet(ResultBase):
         self._on_full.then(promise(self._on_ready, weak=True))
 
     def remove(self, result: Any) -> None:
-        """Take a result out, given as such or by its id. Raises ``KeyError`` if it is not there."""
+        """Remove a result, given as an object or an id. Raises ``KeyError`` if it is not a
+        member."""
         wanted = self.app.AsyncResult(result) if isinstance(result, str) else result
         try:
             self.results.remove(wanted)
@@ -72,18 +73,18 @@ class ResultSet(ResultBase):
             raise KeyError(result) from None
 
     def discard(self, result: Any) -> None:
-        """Take a result out, if it is there."""
+        """Remove a result, if it is a member."""
         wanted = self.app.AsyncResult(result) if isinstance(result, str) else result
         if wanted in self.results:
             self.results.remove(wanted)
 
     def update(self, results: Iterable[Any]) -> None:
-        """Add those that are not there."""
+        """Add the results that are not members yet."""
         for each in results:
             self.add(each)
 
     def clear(self) -> None:
-        """Take all out."""
+        """Remove all results."""
         self.results[:] = []
 
     def __iter__(self) -> Iterator[Any]:
@@ -96,27 +97,27 @@ class ResultSet(ResultBase):
     def __len__(self) -> int:
         return len(self.results)
 
-    # -- looking -----------------------------------------------------------------------------
+    # -- state -------------------------------------------------------------------------------
 
     def successful(self) -> bool:
-        """Whether every task returned."""
+        """Whether every task succeeded."""
         return all(result.successful() for result in self.results)
 
     def failed(self) -> bool:
-        """Whether a task raised."""
+        """Whether any task failed."""
         return any(result.failed() for result in read_together(self.results))
 
     def maybe_throw(
         self, callback: Callable[..., Any] | None = None, propagate: bool = True
     ) -> None:
-        """Raise the error of the first that has one."""
+        """Raise the error of the first failed task, if any."""
         for result in self.results:
             result.maybe_throw(callback=callback, propagate=propagate)
 
     maybe_reraise = maybe_throw
 
     def waiting(self) -> bool:
-        """Whether a task is not finished."""
+        """Whether any task is unfinished."""
         return any(not result.ready() for result in self.results)
 
     def ready(self) -> bool:
@@ -124,7 +125,7 @@ class ResultSet(ResultBase):
         return all(result.ready() for result in self.results)
 
     def completed_count(self) -> int:
-        """How many tasks returned."""
+        """The number of tasks that succeeded."""
         return sum(int(result.successful()) for result in read_together(self.results))
 
     def _failed_join_report(self) -> Iterator[Any]:
@@ -135,7 +136,7 @@ class ResultSet(ResultBase):
             and each.state in states.PROPAGATE_STATES
         )
 
-    # -- acting ------------------------------------------------------------------------------
+    # -- actions -----------------------------------------------------------------------------
 
     def forget(self) -> None:
         """Delete the results."""
@@ -150,7 +151,7 @@ class ResultSet(ResultBase):
         wait: bool = False,
         timeout: float | None = None,
     ) -> None:
-        """Take the tasks out; see `AsyncResult.revoke`."""
+        """Revoke all tasks; see `AsyncResult.revoke`."""
         self.app.control.revoke(
             [leaf.id for leaf in leaves(self)],
             connection=connection,
@@ -161,7 +162,7 @@ class ResultSet(ResultBase):
         )
 
     def then(self, callback: Callable[..., Any], on_error: Any = None, weak: bool = False) -> Any:
-        """Call ``callback(result)`` once every task is finished and this program has seen it."""
+        """Call ``callback(result)`` once this process has seen every task finish."""
         for each in leaves(self):
             if each._cache is None:
                 each.backend.add_pending_result(each, weak=weak)
@@ -169,7 +170,7 @@ class ResultSet(ResultBase):
 
     def _on_ready(self) -> None:
         backend = self.backend
-        if backend is None or backend.is_async:  # tasks that ran here have none
+        if backend is None or backend.is_async:  # eager results have no backend
             self.on_ready()
 
     # -- waiting -----------------------------------------------------------------------------
@@ -186,7 +187,7 @@ class ResultSet(ResultBase):
         on_interval: Callable[[], Any] | None = None,
         **kwargs: Any,
     ) -> Any:
-        """Wait for what every task returns; see `join`."""
+        """Wait for every task's return value; see `join`."""
         join = self.join_native if self.supports_native_join else self.join
         return join(
             timeout=timeout,
@@ -210,11 +211,11 @@ class ResultSet(ResultBase):
         disable_sync_subtasks: bool = True,
         on_interval: Callable[[], Any] | None = None,
     ) -> Any:
-        """Wait for the results one after the other; gives them as a list, or one by one to
+        """Wait for the results in order. Returns the values as a list, or passes each to
         ``callback(id, value)``.
 
-        Raises the first error on the way, unless ``propagate`` is off; `TimeoutError` after
-        ``timeout`` seconds; ``RuntimeError`` inside a task (see `allow_join_result`).
+        Raises the first task error unless ``propagate`` is off, `TimeoutError` after ``timeout``
+        seconds, and ``RuntimeError`` inside a task (see `allow_join_result`).
         """
         if disable_sync_subtasks:
             assert_will_not_block()
@@ -255,10 +256,10 @@ class ResultSet(ResultBase):
         on_message: Callable[..., Any] | None = None,
         on_interval: Callable[[], Any] | None = None,
     ) -> Iterator[tuple[Any, Any]]:
-        """Ids and records of the tasks, as they end."""
+        """Yield the id and record of each task as it finishes."""
         if not self._on_full.finalized:
             self._on_full.finalized = True
-            _look(self._on_full)
+            _check_barrier(self._on_full)
         found: Iterator[tuple[Any, Any]] = self.backend.iter_native(
             self,
             timeout=timeout,
@@ -280,7 +281,8 @@ class ResultSet(ResultBase):
         on_interval: Callable[[], Any] | None = None,
         disable_sync_subtasks: bool = True,
     ) -> Any:
-        """`join`, with all results asked for at once: an error is raised when it occurs."""
+        """Like `join`, but waits for all results at once, so an error is raised as soon as it
+        occurs."""
         if disable_sync_subtasks:
             assert_will_not_block()
         join_nested = methodcaller(
@@ -291,24 +293,24 @@ class ResultSet(ResultBase):
             disable_sync_subtasks=disable_sync_subtasks,
         )
         with waiting(self.backend, timeout):
-            waited = self.iter_native(timeout, interval, no_ack, on_message, on_interval)
-            return self._collect(waited, join_nested, callback, propagate=propagate)
+            finished = self.iter_native(timeout, interval, no_ack, on_message, on_interval)
+            return self._collect(finished, join_nested, callback, propagate=propagate)
 
     def _collect(
         self,
-        waited: Iterable[tuple[Any, Any]],
+        finished: Iterable[tuple[Any, Any]],
         join_nested: Callable[[Any], Any],
         callback: Callable[..., Any] | None,
         *,
         propagate: bool,
     ) -> Any:
-        places: dict[Any, list[int]] = {}
-        for place, result in enumerate(self.results):
-            places.setdefault(result.id, []).append(place)
+        positions: dict[Any, list[int]] = {}
+        for position, result in enumerate(self.results):
+            positions.setdefault(result.id, []).append(position)
         values: list[Any] = [None] * len(self.results)
-        for task_id, meta in waited:
-            if isinstance(meta, list):  # the results of a group among these
-                value = join_nested(self.results[places[task_id][0]])
+        for task_id, meta in finished:
+            if isinstance(meta, list):  # a nested group
+                value = join_nested(self.results[positions[task_id][0]])
             else:
                 value = meta["result"]
                 if propagate and meta["status"] in states.PROPAGATE_STATES:
@@ -316,11 +318,11 @@ class ResultSet(ResultBase):
             if callback is not None:
                 callback(task_id, value)
                 continue
-            for place in places[task_id]:
-                values[place] = value
+            for position in positions[task_id]:
+                values[position] = value
         return None if callback is not None else values
 
-    # -- what it is bound to -----------------------------------------------------------------
+    # -- app and backend ---------------------------------------------------------------------
 
     @property
     def app(self) -> Any:
@@ -338,7 +340,7 @@ class ResultSet(ResultBase):
 
     @property
     def supports_native_join(self) -> Any:
-        """Whether all can be asked for at once; ``None`` if there are none."""
+        """Whether the backend can wait for all results at once; ``None`` for an empty set."""
         return self.results[0].supports_native_join if self.results else None
 
     def __eq__(self, other: object) -> bool:
@@ -383,24 +385,24 @@ class GroupResult(ResultSet):
     # -- saving ------------------------------------------------------------------------------
 
     def save(self, backend: Any = None) -> Any:
-        """Write the ids down, for `restore`: nobody else remembers which tasks are a group."""
+        """Store the group's member ids for `restore`. They are not stored otherwise."""
         return (backend or self.app.backend).save_group(self.id, self)
 
     def delete(self, backend: Any = None) -> None:
-        """Forget what `save` wrote."""
+        """Delete the record that `save` wrote."""
         (backend or self.app.backend).delete_group(self.id)
 
     @classmethod
     def restore(cls, id: str, backend: Any = None, app: Celery | None = None) -> Any:
-        """A group that was saved; ``None`` if it was not."""
-        bound: Any = cls.app  # of the class that an app makes for itself
+        """Load a saved group; ``None`` if there is none."""
+        bound: Any = cls.app  # set on the app's own subclass
         app = app or (current_app if isinstance(bound, property) else bound)
         return (backend or app.backend).restore_group(id)
 
-    # -- as a value --------------------------------------------------------------------------
+    # -- comparison and serialization --------------------------------------------------------
 
     def as_tuple(self) -> tuple[Any, Any]:
-        """A form that can be stored: see `result_from_tuple`."""
+        """A serializable form; see `result_from_tuple`."""
         parent = self.parent
         return (self.id, parent and parent.as_tuple()), [each.as_tuple() for each in self.results]
 
@@ -432,21 +434,21 @@ class GroupResult(ResultSet):
         return _unpickle_group, (self.id, self.results, self.parent)
 
     def __reduce_args__(self) -> tuple[Any, ...]:
-        """Its id and its members."""
+        """The group's id and members."""
         return self.id, self.results
 
 
 def _barrier_of(results: list[Any]) -> Any:
-    """What is full when all results are there. Nobody waits for them yet."""
-    made = barrier([_promise_of(each) for each in results])
+    """A barrier that completes when all results are ready. It does not subscribe to them."""
+    all_ready = barrier([_promise_of(each) for each in results])
     if results:
-        _look(made)
-    return made
+        _check_barrier(all_ready)
+    return all_ready
 
 
-def _look(waiting: Any) -> None:
-    """Let a barrier find out whether all that it waits for is there already: one part more, that is
-    ready, makes it look. (Its own ``finalize`` does so again for every call from a callback.)"""
+def _check_barrier(waiting: Any) -> None:
+    """Make a barrier check whether it is complete, by adding one part that is already done. Its own
+    ``finalize`` would fire again on every call from a callback."""
     waiting.size += 1
     waiting()
 

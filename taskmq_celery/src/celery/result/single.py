@@ -1,4 +1,4 @@
-"""The result of one task, asked for in the store."""
+"""The result of a single task."""
 
 from __future__ import annotations
 
@@ -28,24 +28,26 @@ if TYPE_CHECKING:
 
 __all__ = ("AsyncResult", "result_from_tuple")
 
-RIGHT_AFTER = 0.05
+NEGLIGIBLE_DELAY = 0.1
+"""Seconds of an outage that are not deducted from the caller's timeout."""
+IMMEDIATE_WAIT = 0.05
 """Seconds. A caller that waits so soon after publishing will probably do it again, so its next task
 is subscribed to before it is published, which saves a round trip."""
 
 
 class AsyncResult(Relatives, Subscriptable):
-    """The result of a task that was called, by its id. Every look asks the backend, until the task
-    is finished.
+    """The result of a sent task, identified by its id. Each access queries the backend until the
+    task has finished.
 
-    Where the backend has no record of the end, the engine is consulted if it can be reached: it has
-    the outcomes that no worker could write to the backend.
+    If the backend has no final record, the engine is consulted when reachable: it has the outcomes
+    that no worker could write to the backend.
     """
 
     app: Any = None
     backend: Any = None
     id: Any = None
     _checked_at = -math.inf
-    """When the engine last had no outcome of the task, by ``time.monotonic``."""
+    """The monotonic time at which the engine last had no outcome for the task."""
 
     TimeoutError = TimeoutError
 
@@ -69,7 +71,7 @@ class AsyncResult(Relatives, Subscriptable):
 
     @property
     def ignored(self) -> bool:
-        """Whether the call said that nobody wants the result; `get` gives ``None`` then."""
+        """Whether the task was sent with ``ignore_result``. If so, `get` returns ``None``."""
         return getattr(self, "_ignored", False)
 
     @ignored.setter
@@ -80,7 +82,7 @@ class AsyncResult(Relatives, Subscriptable):
 
     @property
     def on_ready(self) -> Any:
-        """A promise that is kept with this result when it is there."""
+        """A promise that is fulfilled with this result when it is ready."""
         if self._on_ready is None:
             self._on_ready = promise()
             if self._cache is not None:
@@ -97,8 +99,8 @@ class AsyncResult(Relatives, Subscriptable):
         on_error: Callable[..., Any] | None = None,
         weak: bool = False,
     ) -> Any:
-        """Call ``callback(result)`` when the result is there. Records come while anything waits
-        for results in this process."""
+        """Call ``callback(result)`` when the result is ready. Records are received only while this
+        process waits for some result."""
         self.backend.add_pending_result(self, weak=weak)
         return self.on_ready.then(callback, on_error)
 
@@ -118,30 +120,31 @@ class AsyncResult(Relatives, Subscriptable):
         EXCEPTION_STATES: frozenset[str] = states.EXCEPTION_STATES,  # noqa: N803  # Celery's name
         PROPAGATE_STATES: frozenset[str] = states.PROPAGATE_STATES,  # noqa: N803  # Celery's name
     ) -> Any:
-        """Wait for what the task returns.
+        """Wait for the task's return value.
 
-        Raises what the task raised, unless ``propagate`` is off; `TimeoutError` after ``timeout``
-        seconds; ``RuntimeError`` inside a task (see `allow_join_result`). ``callback(id, value)``
-        is called with what it gives; ``on_interval()`` every ``interval`` seconds until then.
+        Raises the task's exception unless ``propagate`` is off, `TimeoutError` after ``timeout``
+        seconds, and ``RuntimeError`` inside a task (see `allow_join_result`). ``callback(id,
+        value)`` gets the value, and ``on_interval()`` is called every ``interval`` seconds while
+        waiting.
         """
         if self.ignored:
             return None
         if disable_sync_subtasks:
             assert_will_not_block()
-        behind = follow_parents and propagate and self.parent is not None
+        checks_parents = follow_parents and propagate and self.parent is not None
         with waiting(self.backend, timeout) as time_left:
-            if behind:
+            if checks_parents:
                 self._maybe_reraise_parent_error()
-                on_interval = _both(on_interval, self._maybe_reraise_parent_error)
+                on_interval = _chain_callbacks(on_interval, self._maybe_reraise_parent_error)
             if self._cache is not None:
                 return self.maybe_throw(propagate=propagate, callback=callback)
-            if time.monotonic() - self._checked_at < RIGHT_AFTER and asks_engine(self.backend):
+            if time.monotonic() - self._checked_at < IMMEDIATE_WAIT and asks_engine(self.backend):
                 self.backend._caller_waits = True
             self.backend.add_pending_result(self)
             try:
                 return self.backend.wait_for_pending(
                     self,
-                    timeout=_shortened(timeout, time_left()),
+                    timeout=_remaining_timeout(timeout, time_left()),
                     interval=interval,
                     on_interval=on_interval,
                     no_ack=no_ack,
@@ -150,13 +153,13 @@ class AsyncResult(Relatives, Subscriptable):
                     on_message=on_message,
                 )
             except Exception as error:
-                if behind and (self.on_ready.ready or not error.__cause__):  # else an outage
+                if checks_parents and (self.on_ready.ready or not error.__cause__):  # not an outage
                     self._maybe_reraise_parent_error()
                 raise
 
     wait = get
 
-    def _takes_engine_turn(self) -> bool:
+    def _is_engine_check_due(self) -> bool:
         """Whether the engine is to be consulted now."""
         now = time.monotonic()
         if now - self._checked_at < fallback.lookup_interval(self.app):
@@ -164,10 +167,10 @@ class AsyncResult(Relatives, Subscriptable):
         self._checked_at = now
         return True
 
-    def _told(self, meta: dict[str, Any]) -> dict[str, Any]:
-        """The backend's record of a task that has ended, or else the engine's."""
-        told: dict[str, Any] = self.backend.get_task_meta(self.id)
-        return told if told["status"] in states.READY_STATES else meta
+    def _prefer_backend_record(self, meta: dict[str, Any]) -> dict[str, Any]:
+        """The backend's record if it is final, otherwise the engine's ``meta``."""
+        record: dict[str, Any] = self.backend.get_task_meta(self.id)
+        return record if record["status"] in states.READY_STATES else meta
 
     def _maybe_reraise_parent_error(self) -> None:
         parents = [leaf for each in reversed(list(self._parents())) for leaf in leaves(each)]
@@ -183,7 +186,7 @@ class AsyncResult(Relatives, Subscriptable):
     def maybe_throw(
         self, propagate: bool = True, callback: Callable[..., Any] | None = None
     ) -> Any:
-        """The result as it is now; raises it if it is an error, unless ``propagate`` is off."""
+        """Return the current result. Raises it if it is an error, unless ``propagate`` is off."""
         meta = self._get_task_meta() if self._cache is None else self._cache
         value = meta["result"]
         if meta["status"] in states.PROPAGATE_STATES and propagate:
@@ -195,17 +198,18 @@ class AsyncResult(Relatives, Subscriptable):
     maybe_reraise = maybe_throw
 
     def throw(self, *args: Any, **kwargs: Any) -> None:
-        """Have it fail for those who wait by `then`: an exception, and whether to raise it if
-        nobody does (``propagate``), which is so unless told otherwise."""
+        """Pass an exception to the error handlers of `then`. Without a handler it is raised, unless
+        ``propagate`` is false."""
         self.on_ready.throw(*args, **kwargs)
 
     def _raise(self, exc: Any, traceback: Any = None) -> None:
-        """Raise an exception as this result's."""
+        """Raise the task's exception."""
         error = exc if isinstance(exc, BaseException) else Exception(exc)
         raise error if traceback is None else error.with_traceback(traceback)
 
     def _to_remote_traceback(self, text: str | None) -> Any:
-        """A traceback from its text, with ``task_remote_tracebacks`` and where tblib is there."""
+        """Rebuild a traceback from text, if ``task_remote_tracebacks`` is on and tblib is
+        installed."""
         if not text or not self.app.conf.task_remote_tracebacks:
             return None
         try:
@@ -214,14 +218,14 @@ class AsyncResult(Relatives, Subscriptable):
             return None
         return tblib.Traceback.from_string(text).as_traceback()
 
-    # -- looking -----------------------------------------------------------------------------
+    # -- state -------------------------------------------------------------------------------
 
     def _get_task_meta(self) -> dict[str, Any]:
         if self._cache is not None:
             return self._cache
         meta: dict[str, Any] = self.backend.get_task_meta(self.id)
         is_open = meta.get("status") not in states.READY_STATES
-        if is_open and asks_engine(self.backend) and self._takes_engine_turn():
+        if is_open and asks_engine(self.backend) and self._is_engine_check_due():
             meta = fallback.ended_among(self.app, [self.id]).get(self.id, meta)
         found: dict[str, Any] = self._maybe_set_cache(meta)
         return found
@@ -230,11 +234,11 @@ class AsyncResult(Relatives, Subscriptable):
         return iter([self._get_task_meta()])
 
     def _maybe_set_cache(self, meta: Any) -> Any:
-        """Keep a record if it tells of the end."""
+        """Cache a record if it is final."""
         if not meta or meta.get("status") not in states.READY_STATES:
             return meta
         kept = self._set_cache(self.backend.meta_from_decoded(meta))
-        self.backend.remove_pending_result(self)  # however it came to be known
+        self.backend.remove_pending_result(self)  # whichever way the outcome arrived
         self.on_ready(self)
         return kept
 
@@ -247,7 +251,7 @@ class AsyncResult(Relatives, Subscriptable):
 
     @property
     def state(self) -> str:
-        """``PENDING`` (waits, or is unknown), ``STARTED`` (with ``track_started``), ``RETRY``,
+        """``PENDING`` (waiting or unknown), ``STARTED`` (with ``track_started``), ``RETRY``,
         ``SUCCESS``, ``FAILURE`` or ``REVOKED``."""
         return str(self._get_task_meta()["status"])
 
@@ -255,7 +259,7 @@ class AsyncResult(Relatives, Subscriptable):
 
     @property
     def result(self) -> Any:
-        """What the task returned, or the exception it ended with."""
+        """The task's return value or exception."""
         return self._get_task_meta()["result"]
 
     info = result
@@ -271,38 +275,40 @@ class AsyncResult(Relatives, Subscriptable):
         return self.state in states.READY_STATES
 
     def successful(self) -> bool:
-        """Whether it returned."""
+        """Whether the task succeeded."""
         return self.state == states.SUCCESS
 
     def failed(self) -> bool:
-        """Whether it raised."""
+        """Whether the task failed."""
         return self.state == states.FAILURE
 
     def exists(self) -> bool:
-        """Whether anything is known of the task."""
+        """Whether the backend or the engine knows the task."""
         if self._cache is not None or self.backend.task_result_exists(self.id):
             return True
         return asks_engine(self.backend) and fallback.is_known(self.app, self.id)
 
     @property
     def children(self) -> list[Any] | None:
-        """Results of the tasks that it called; ``None`` while that is not known."""
+        """The results of the tasks that it sent; ``None`` while they are unknown."""
         meta = self._get_task_meta()
         found: list[Any] | None = meta.get("children")
         if found is None and meta.get("status") in states.READY_STATES:
-            # The engine told of the end, and the backend of them: perhaps later.
+            # The outcome came from the engine; the backend may have stored the children since.
             children = None
             if hasattr(type(self.backend), "keep_children"):
                 children = self.backend.get_children(self.id)
             elif asks_engine(self.backend):
                 children = self.backend.get_task_meta(self.id).get("children")
             if children is not None:
-                found = meta["children"] = [result_from_tuple(one, self.app) for one in children]
+                found = meta["children"] = [
+                    result_from_tuple(child, self.app) for child in children
+                ]
         return found
 
     @property
     def task_id(self) -> Any:
-        """Another name of ``id``."""
+        """An alias of ``id``."""
         return self.id
 
     @task_id.setter
@@ -324,7 +330,7 @@ class AsyncResult(Relatives, Subscriptable):
 
     @property
     def worker(self) -> Any:
-        """The worker that had the task last."""
+        """The worker that last ran the task."""
         return self._get_task_meta().get("worker")
 
     @property
@@ -337,17 +343,17 @@ class AsyncResult(Relatives, Subscriptable):
 
     @property
     def date_done(self) -> Any:
-        """When it was finished, as aware datetime."""
+        """When the task finished, as an aware datetime."""
         return maybe_iso8601(self._get_task_meta().get("date_done"))
 
     @property
     def supports_native_join(self) -> bool:
         return bool(self.backend.supports_native_join)
 
-    # -- acting ------------------------------------------------------------------------------
+    # -- actions -----------------------------------------------------------------------------
 
     def forget(self) -> None:
-        """Delete the result, and that of the tasks before."""
+        """Delete this result and its parents' results."""
         self._cache = None
         if self.parent is not None:
             self.parent.forget()
@@ -366,7 +372,7 @@ class AsyncResult(Relatives, Subscriptable):
         wait: bool = False,
         timeout: float | None = None,
     ) -> None:
-        """Take the task out: it will not start. One that runs already is asked to stop, or with
+        """Revoke the task, so that it does not start. A running task is asked to stop; with
         ``terminate`` its process is killed."""
         self.app.control.revoke(
             self.id,
@@ -386,7 +392,7 @@ class AsyncResult(Relatives, Subscriptable):
         wait: bool = False,
         timeout: float | None = None,
     ) -> None:
-        """Take out every task with one of these stamps."""
+        """Revoke every task that carries one of these stamps."""
         self.app.control.revoke_by_stamped_headers(
             headers,
             connection=connection,
@@ -397,19 +403,19 @@ class AsyncResult(Relatives, Subscriptable):
         )
 
     def __del__(self) -> None:
-        """Nobody can wait for it through this object any more."""
+        """Cancel this object's subscription."""
         if self.backend is not None and not sys.is_finalizing():
             self.backend.remove_pending_result(self)
 
-    # -- as a value --------------------------------------------------------------------------
+    # -- comparison and serialization --------------------------------------------------------
 
     def as_tuple(self) -> tuple[Any, Any]:
-        """A form that can be stored: see `result_from_tuple`."""
+        """A serializable form; see `result_from_tuple`."""
         parent = self.parent
         return (self.id, parent and parent.as_tuple()), None
 
     def as_list(self) -> list[str]:
-        """The ids of this result and the ones before."""
+        """The ids of this result and its parents."""
         found, node = [self.id], self.parent
         while node is not None:
             found.append(node.id)
@@ -439,30 +445,32 @@ class AsyncResult(Relatives, Subscriptable):
         return _unpickle_result, (self.id, self._task_name, self.parent)
 
     def __reduce_args__(self) -> tuple[Any, ...]:
-        """What makes it again in this process; the app is the current one there."""
+        """The constructor arguments for a copy, which uses the current app."""
         return self.id, self.backend, self._task_name, None, self.parent
 
 
 def result_from_tuple(r: Any, app: Celery | None = None) -> Any:
-    """A result from what ``as_tuple`` gave; a result as it is."""
+    """Rebuild a result from ``as_tuple``. A result object is returned unchanged."""
     if isinstance(r, ResultBase):
         return r
     app = app_or_default(app)
     head, members = r
     id, parent = head if isinstance(head, (list, tuple)) else (head, None)
-    above = result_from_tuple(parent, app) if parent else None
+    parent_result = result_from_tuple(parent, app) if parent else None
     if members is not None and isinstance(head, (list, tuple)):
         results = [result_from_tuple(each, app) for each in members]
-        return app.GroupResult(id, results, parent=above)
-    return app.AsyncResult(id, parent=above)
+        return app.GroupResult(id, results, parent=parent_result)
+    return app.AsyncResult(id, parent=parent_result)
 
 
-def _shortened(timeout: float | None, left: float | None) -> float | None:
+def _remaining_timeout(timeout: float | None, left: float | None) -> float | None:
     """The caller's timeout, unless an outage has used a noticeable part of it."""
-    return timeout if timeout is None or left is None or timeout - left < 0.1 else left
+    return timeout if timeout is None or left is None or timeout - left < NEGLIGIBLE_DELAY else left
 
 
-def _both(first: Callable[[], Any] | None, second: Callable[[], Any]) -> Callable[[], None]:
+def _chain_callbacks(
+    first: Callable[[], Any] | None, second: Callable[[], Any]
+) -> Callable[[], None]:
     def call() -> None:
         if first is not None:
             first()

@@ -1,8 +1,8 @@
-"""A pool that follows the load (``--autoscale``).
+"""Resize the pool with the load (``--autoscale``).
 
-Once a second an `Autoscaler` compares how many tasks want a slot with how many slots there are. It
-adds slots at once, and takes them away when there was no need of more for a while. Programs name a
-subclass with ``worker_autoscaler``:
+Once a second, `Autoscaler` compares the number of tasks that need a slot with the pool size. It
+grows the pool immediately, and shrinks it after a period of low demand. Set ``worker_autoscaler``
+to use a subclass:
 
 >>> class Careful(Autoscaler):
 ...     def scale_up(self, n):
@@ -30,16 +30,16 @@ logger = get_logger(__name__)
 debug, info, error = logger.debug, logger.info, logger.error
 
 AUTOSCALE_KEEPALIVE = float(os.environ.get("AUTOSCALE_KEEPALIVE", 30))
-"""Seconds for which slots stay after the last need of more."""
+"""Seconds to wait after the last peak in demand before shrinking the pool."""
 
 
 class WorkerComponent(bootsteps.StartStopStep):
-    """Starts and stops the autoscaler of a worker that has one."""
+    """Starts and stops the autoscaler, if autoscaling is on."""
 
     label = "Autoscaler"
     conditional = True
     requires = (Pool,)
-    begun = False
+    is_started = False
 
     def __init__(self, w: Any, **kwargs: Any) -> None:
         super().__init__(w, **kwargs)
@@ -53,27 +53,29 @@ class WorkerComponent(bootsteps.StartStopStep):
         return w.autoscaler
 
     def start(self, parent: Any) -> Any:
-        told = getattr(self.obj, "on_task_received", None)
-        if told is not None:
-            parent.consumer.on_task_message.add(told)
-        later = getattr(type(parent), "when_ready", None)
-        return self._begin() if later is None else later(parent, self._begin)
+        callback = getattr(self.obj, "on_task_received", None)
+        if callback is not None:
+            parent.consumer.on_task_message.add(callback)
+        when_ready = getattr(type(parent), "when_ready", None)
+        return (
+            self._start_thread() if when_ready is None else when_ready(parent, self._start_thread)
+        )
 
-    def _begin(self) -> None:
-        """Not before the worker has its first children: they are forked, and no other thread
-        should run then."""
-        self.begun = True
+    def _start_thread(self) -> None:
+        """Start the thread. Called after the first children are forked, because forking with other
+        threads running is unsafe."""
+        self.is_started = True
         self.obj.start()
 
     def stop(self, parent: Any) -> Any:
-        return super().stop(parent) if self.begun else None
+        return super().stop(parent) if self.is_started else None
 
     def terminate(self, parent: Any) -> Any:
-        return super().terminate(parent) if self.begun else None
+        return super().terminate(parent) if self.is_started else None
 
     def register_with_event_loop(self, w: Any, hub: Any) -> None:
-        """With an event loop, it looks at every task that arrives (`Autoscaler.maybe_scale`), and
-        every `Autoscaler.keepalive` seconds."""
+        """Call `Autoscaler.maybe_scale` for each received task, and every `Autoscaler.keepalive`
+        seconds."""
         w.consumer.on_task_message.add(w.autoscaler.maybe_scale)
         hub.call_repeatedly(w.autoscaler.keepalive, w.autoscaler.maybe_scale)
 
@@ -84,8 +86,8 @@ class WorkerComponent(bootsteps.StartStopStep):
 class Autoscaler(bgThread):
     """Keeps ``pool`` between ``min_concurrency`` and ``max_concurrency`` slots, in a thread.
 
-    ``keepalive`` are the seconds for which slots stay after the last need of more. Subclasses
-    override `scale_up` and `scale_down`, which are given how many slots, `qty`, or `body`.
+    The pool shrinks only ``keepalive`` seconds after the last peak in demand. Subclasses override
+    `scale_up`, `scale_down`, `qty` or `body`.
     """
 
     def __init__(
@@ -105,35 +107,35 @@ class Autoscaler(bgThread):
         self._last_scale_up: float | None = None
 
     def body(self) -> None:
-        """One comparison, and a second's rest."""
+        """Check the pool size, then sleep for a second."""
         with self.mutex:
             self.maybe_scale()
         sleep(1.0)
 
     def on_task_received(self, req: Any) -> None:
-        """A task has arrived. If every slot is wanted by now, none is taken away for a while.
-        Waits for nothing: the thread that takes tasks in calls it."""
+        """Postpone shrinking if all slots are in demand. Runs in the consumer's thread, so it must
+        not block."""
         if self.qty >= self.processes:
             self._last_scale_up = monotonic()
 
     def maybe_scale(self, req: Any = None) -> None:
-        """Have as many slots as are wanted, within the bounds."""
+        """Match the pool size to the demand, within the bounds."""
         self._maybe_scale(req)
 
     def _maybe_scale(self, req: Any = None) -> bool:
         """Returns whether the size should change. Custom autoscalers override this."""
-        slots, wanted = self.processes, self.qty
-        if wanted >= slots and (req is not None or slots >= self.max_concurrency):
+        slots, demand = self.processes, self.qty
+        if demand >= slots and (req is not None or slots >= self.max_concurrency):
             self._last_scale_up = monotonic()
-        most, least = min(wanted, self.max_concurrency), max(wanted, self.min_concurrency)
-        if most > slots:
-            self.scale_up(most - slots)
-        elif least < slots:
-            self.scale_down(slots - least)
-        return bool(most > slots or least < slots)
+        grow_to, shrink_to = min(demand, self.max_concurrency), max(demand, self.min_concurrency)
+        if grow_to > slots:
+            self.scale_up(grow_to - slots)
+        elif shrink_to < slots:
+            self.scale_down(slots - shrink_to)
+        return bool(grow_to > slots or shrink_to < slots)
 
     def update(self, max: int | None = None, min: int | None = None) -> tuple[int, int]:
-        """Set other bounds, which hold at once. What they are then, the upper one first."""
+        """Apply new bounds immediately, and return them as ``(max, min)``."""
         with self.mutex:
             if max is not None:
                 self.max_concurrency = max
@@ -146,26 +148,26 @@ class Autoscaler(bgThread):
             return self.max_concurrency, self.min_concurrency
 
     def scale_up(self, n: int) -> Any:
-        """There is work for so many slots more."""
+        """Add ``n`` slots."""
         self._last_scale_up = monotonic()
         return self._grow(n)
 
     def scale_down(self, n: int) -> Any:
-        """There is no work for so many slots: they go if that has been so for long enough."""
+        """Remove ``n`` slots, if demand has been low for `keepalive` seconds."""
         if self._last_scale_up and monotonic() - self._last_scale_up > self.keepalive:
             return self._shrink(n)
         return None
 
     def _grow(self, n: int) -> None:
         info("Scaling up %s processes.", n)
-        self._tried(self.pool.grow, n)
+        self._try_resize(self.pool.grow, n)
 
     def _shrink(self, n: int) -> None:
         info("Scaling down %s processes.", n)
-        self._tried(self.pool.shrink, n)
+        self._try_resize(self.pool.shrink, n)
 
-    def _tried(self, resize: Callable[[int], Any], n: int) -> None:
-        """A pool that cannot change just now keeps its slots, and the worker goes on."""
+    def _try_resize(self, resize: Callable[[int], Any], n: int) -> None:
+        """Resize the pool. A failure is logged and does not stop the worker."""
         try:
             resize(n)
         except ValueError as exc:
@@ -174,7 +176,7 @@ class Autoscaler(bgThread):
             error("Autoscaler: cannot resize the pool: %r", exc, exc_info=True)
 
     def info(self) -> dict[str, int]:
-        """What the worker's statistics tell of it."""
+        """The autoscaler's section of the worker's statistics."""
         return {
             "max": self.max_concurrency,
             "min": self.min_concurrency,
@@ -184,13 +186,13 @@ class Autoscaler(bgThread):
 
     @property
     def qty(self) -> int:
-        """How many tasks want a slot: those that the worker has taken, and those that wait for
-        one in its queues."""
+        """The number of tasks that need a slot: reserved by the worker, or waiting in its
+        queues."""
         waiting: int = self.pool.backlog()
         return len(state.added_to(state.reserved_requests)) + waiting
 
     @property
     def processes(self) -> int:
-        """How many slots there are."""
+        """The current pool size."""
         slots: int = self.pool.num_processes
         return slots

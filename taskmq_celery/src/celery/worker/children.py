@@ -64,7 +64,7 @@ class Children:
             self._worker.app.loader.import_from_cwd(module)
 
     def factory(self) -> tuple[str, bytes]:
-        """What a new interpreter needs to become a child. Raises `taskmq.ConfigError`."""
+        """The factory path and pickled state for a spawned child. Raises `taskmq.ConfigError`."""
         worker, app = self._worker, self._worker.app
         settings = {}
         for name, value in app.conf.changes.items():
@@ -98,7 +98,7 @@ class Children:
 
 def load_in_child(state: bytes) -> Any:
     """Build the engine app in a new interpreter, from `Children.factory`."""
-    spec, settings, modules, options, folder = pickle.loads(state)  # noqa: S301  # our parent's
+    spec, settings, modules, options, folder = pickle.loads(state)  # noqa: S301  # pickled by the parent process
     app = symbol_by_name(spec)
     app.conf.update({name: pickle.loads(data) for name, data in settings.items()})  # noqa: S301
     app.loader.init_worker()

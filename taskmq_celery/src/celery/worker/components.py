@@ -1,7 +1,7 @@
 """The worker's bootsteps. Custom steps can require them: ``celery.worker.components:Pool``.
 
-They make what the worker has beside the engine, start it and stop it: its timer, its event loop,
-the pool for the program's own calls, its beat, its state file, and its receiving side.
+They create, start and stop the worker's components other than the engine: the timer, event loop,
+pool for direct calls, embedded beat, state file and consumer.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ logger = get_logger("celery.worker.components")
 
 
 class Timer(bootsteps.Step):
-    """``worker.timer`` calls functions later, or again and again, in a thread of its own, which is
-    there once it is first used."""
+    """Creates ``worker.timer``, which runs delayed and repeated calls. Its thread starts on first
+    use."""
 
     def create(self, w: Any) -> None:
         w.timer = self.instantiate(
@@ -32,31 +32,32 @@ class Timer(bootsteps.Step):
         )
 
     def on_timer_error(self, exc: Exception) -> None:
-        """A function that the timer called has raised: it is told of, and the timer goes on."""
+        """Log an exception from a timer callback. The timer keeps running."""
         logger.error("Timer error: %r", exc, exc_info=exc)
 
     def on_timer_tick(self, delay: float) -> None:
-        """Nothing is due for so many seconds."""
+        """Log the time until the next timer entry is due."""
         logger.debug("Timer wake-up! Next ETA %s secs.", delay)
 
 
-class _BegunWhenReady(bootsteps.StartStopStep):
-    """What begins once the worker is about to take its first job, and ends only if it has begun."""
+class _DeferredStep(bootsteps.StartStopStep):
+    """A step that starts just before the worker takes its first job, and is stopped only if it
+    started."""
 
-    begun = False
+    is_started = False
 
     def start(self, w: Any) -> None:
         w.when_ready(lambda: self._start(w))
 
     def _start(self, w: Any) -> None:
-        self.begun = True
+        self.is_started = True
         self.begin(w)
 
     def begin(self, w: Any) -> None:
         self.obj.start()
 
     def stop(self, w: Any) -> None:
-        if self.begun:
+        if self.is_started:
             self.end(w)
 
     def end(self, w: Any) -> None:
@@ -66,13 +67,13 @@ class _BegunWhenReady(bootsteps.StartStopStep):
         self.stop(w)
 
 
-class Hub(_BegunWhenReady):
-    """``worker.hub``, an event loop in a thread of its own, for what the program has to watch: the
-    engine needs none. It is there if the worker was made with ``use_eventloop``, or if a step of
-    the program requires this one and tasks run in child processes, where Celery has it too.
+class Hub(_DeferredStep):
+    """Creates ``worker.hub``, an event loop in a separate thread for the application's use.
 
-    It does not begin before the worker has its first children: they are forked, and no other thread
-    should run then."""
+    The engine needs no event loop. The hub exists if ``use_eventloop`` is set, or if a custom step
+    requires this one under the prefork pool, as in Celery. It starts after the first children are
+    forked, because forking with other threads running is unsafe.
+    """
 
     requires = (Timer,)
 
@@ -96,8 +97,8 @@ class Hub(_BegunWhenReady):
 
 
 class Pool(bootsteps.StartStopStep):
-    """``worker.pool``: what the program gives it to do. Tasks run in the engine's pool of that
-    kind, which has as many slots."""
+    """Creates ``worker.pool`` for the application's direct calls. Tasks run in an engine pool of
+    the same type and size."""
 
     requires = (Hub,)
 
@@ -131,7 +132,7 @@ class Pool(bootsteps.StartStopStep):
             parent.pool.prepare_calls()
 
     def close(self, w: Any) -> None:
-        """It gets no more to do."""
+        """Stop accepting calls."""
         w.close_pool()
 
     def stop(self, parent: Any) -> None:
@@ -144,15 +145,15 @@ class Pool(bootsteps.StartStopStep):
         return {"pool": {**w.pool.info, "processes": list(w.inspection.children())}}
 
     def register_with_event_loop(self, w: Any, hub: Any) -> None:
-        """Tell the pool of the worker's event loop, if it wants to know."""
-        told = getattr(w.pool, "register_with_event_loop", None)
-        if told is not None:
-            told(hub)
+        """Pass the event loop to the pool, if the pool has a hook for it."""
+        register = getattr(w.pool, "register_with_event_loop", None)
+        if register is not None:
+            register(hub)
 
 
-class Beat(_BegunWhenReady):
-    """``worker.beat``: the scheduler of periodic tasks, with the option ``-B``, in a thread, which
-    ends with this process, whatever ends it."""
+class Beat(_DeferredStep):
+    """Creates ``worker.beat``, the embedded scheduler (``-B``). It runs in a thread, so it cannot
+    outlive the worker."""
 
     label = "Beat"
     conditional = True
@@ -168,9 +169,11 @@ class Beat(_BegunWhenReady):
 
 
 class StateDB(bootsteps.Step):
-    """``worker.persistence``: the file (``--statedb``) with what this worker was told to be
-    revoked, stamps left out. The store knows it of all tasks that are in it; the file, also of
-    those that are yet to come."""
+    """Creates ``worker.persistence``, the ``--statedb`` file of revoked task ids (without stamps).
+
+    The store records revocations of existing jobs. The file also covers tasks that have not been
+    sent yet.
+    """
 
     def __init__(self, w: Any, **kwargs: Any) -> None:
         super().__init__(w, **kwargs)
@@ -181,7 +184,7 @@ class StateDB(bootsteps.Step):
 
 
 class Consumer(bootsteps.StartStopStep):
-    """``worker.consumer``: the receiving side, which comes last."""
+    """Creates ``worker.consumer``. This step starts last."""
 
     last = True
 
@@ -203,5 +206,5 @@ class Consumer(bootsteps.StartStopStep):
         return w.consumer
 
     def start(self, parent: Any) -> None:
-        """Once the engine has opened the store, and the rest is there."""
+        """Start the consumer once the engine has opened the store."""
         parent.when_ready(self.obj.start)

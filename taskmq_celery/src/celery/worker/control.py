@@ -1,13 +1,13 @@
-"""Commands that a worker obeys from afar. Programs register their own.
+"""Remote control commands. Applications can register more.
 
 >>> @control_command(args=[("n", int)], signature="[N=1]")
 ... def grow_by(state, n=1):
 ...     state.consumer.controller.resize(n)
 ...     return ok(f"{n} more")
 
-Each is called in the thread that listens (`celery.worker.pidbox`), with ``state.app``,
-``state.hostname`` and ``state.consumer``, whose ``controller`` is the worker. What it returns, or
-raises, is the answer.
+Commands run in the `celery.worker.pidbox` thread. They get ``state.app``, ``state.hostname`` and
+``state.consumer``, whose ``controller`` is the worker. The return value or exception becomes the
+reply.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from taskmq_celery.execution.rate_limits import rate_for
 
 from . import state as worker_state
 from .request import Request
-from .strategy import active_request, request_of
+from .strategy import TIMER_PRIORITY, active_request, request_of
 from .task_reporting import announce_unheld
 
 __all__ = ("Panel",)
@@ -43,8 +43,6 @@ __all__ = ("Panel",)
 logger = get_logger(__name__)
 
 DEFAULT_TIMEOUT = 1.0
-TIMER_PRIORITY = 6
-"""What Celery's workers say of every task that waits for its time."""
 DEFAULT_TASK_INFO_ITEMS: Sequence[str] = ("exchange", "routing_key", "rate_limit")
 
 NO_EVENTS = "events are unavailable: this worker's broker does not support them"
@@ -53,7 +51,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class controller_info_t(NamedTuple):  # noqa: N801  # Celery's name
-    """What is known of a command."""
+    """A command's metadata."""
 
     alias: str | None
     type: str
@@ -66,24 +64,24 @@ class controller_info_t(NamedTuple):  # noqa: N801  # Celery's name
 
 
 def ok(value: Any) -> dict[str, Any]:
-    """The answer of a command that worked."""
+    """A success reply."""
     return {"ok": value}
 
 
 def nok(value: Any) -> dict[str, Any]:
-    """The answer of a command that did not."""
+    """An error reply."""
     return {"error": value}
 
 
 class Panel(dict[str, Any]):
     """Commands by name."""
 
-    data: dict[str, Callable[..., Any]] = {}  # noqa: RUF012  # of the class: every worker has them
+    data: dict[str, Callable[..., Any]] = {}  # noqa: RUF012  # shared by all workers
     meta: dict[str, controller_info_t] = {}  # noqa: RUF012
 
     @classmethod
     def register(cls, *args: Any, **kwargs: Any) -> Any:
-        """Add a command: as decorator, with or without arguments."""
+        """Register a command. Use as a decorator, with or without arguments."""
         if args:
             return cls._register(**kwargs)(*args)
         return cls._register(**kwargs)
@@ -121,18 +119,20 @@ def control_command(**kwargs: Any) -> Callable[[F], F]:
 
 
 def inspect_command(**kwargs: Any) -> Callable[[F], F]:
-    """Register a command that tells something of a worker."""
+    """Register a command that reports a worker's state."""
     return Panel._register(type="inspect", **kwargs)
 
 
-# -- questions about tasks -----------------------------------------------------------------------
+# -- inspecting tasks ----------------------------------------------------------------------------
 
 
 @inspect_command(alias="dump_active")
 def active(state: Any, safe: bool = False, **_: Any) -> list[dict[str, Any]]:
-    """The tasks that run."""
-    own = [each.info(safe=safe) for each in worker_state.added_to(worker_state.active_requests)]
-    return own + [_active_info(state, each, safe) for each in _inspection(state).active()]
+    """The running tasks."""
+    app_requests = [
+        each.info(safe=safe) for each in worker_state.added_to(worker_state.active_requests)
+    ]
+    return app_requests + [_active_info(state, each, safe) for each in _inspection(state).active()]
 
 
 @inspect_command(alias="dump_reserved")
@@ -141,20 +141,22 @@ def reserved(state: Any, safe: bool = False, **_: Any) -> list[dict[str, Any]]:
     waiting = set(worker_state.added_to(worker_state.reserved_requests)) - set(
         worker_state.added_to(worker_state.active_requests)
     )
-    own = [each.info(safe=safe) for each in waiting]
-    return own + [_info(state, job, safe) for job in _inspection(state).reserved()]
+    app_requests = [each.info(safe=safe) for each in waiting]
+    return app_requests + [_info(state, job, safe) for job in _inspection(state).reserved()]
 
 
 @inspect_command(alias="dump_schedule")
 def scheduled(state: Any, safe: bool = False, **_: Any) -> list[dict[str, Any]]:
-    """The tasks in the queues of the worker that wait for their time."""
+    """The tasks in this worker's queues whose ETA is in the future."""
     timed = [(each.eta, each.info(safe=safe)) for each in _in_timer(state.consumer)]
     timed += [(job.eta, _info(state, job, safe)) for job in _inspection(state).scheduled()]
-    return [{"eta": _iso(eta), "priority": TIMER_PRIORITY, "request": told} for eta, told in timed]
+    return [
+        {"eta": _iso(eta), "priority": TIMER_PRIORITY, "request": details} for eta, details in timed
+    ]
 
 
 def _in_timer(consumer: Any) -> list[Any]:
-    """Requests that wait for their time in a timer: a program's own have put them there."""
+    """The requests that the application has scheduled on the consumer's timer."""
     timer = consumer.timer
     if timer is None:
         return []
@@ -164,10 +166,10 @@ def _in_timer(consumer: Any) -> list[Any]:
 
 @inspect_command(variadic="ids", signature="[id1 [id2 [... [idN]]]]")
 def query_task(state: Any, ids: Any, **_: Any) -> dict[str, tuple[str, dict[str, Any]]]:
-    """What the worker knows of these tasks."""
+    """The state and details of the tasks with these ids."""
     wanted = list(maybe_list(ids) or ())
     inspection = _inspection(state)
-    own = [
+    app_requests = [
         *(("scheduled", each) for each in list(worker_state.scheduled_requests)),
         *(("reserved", each) for each in worker_state.added_to(worker_state.reserved_requests)),
         *(("active", each) for each in worker_state.added_to(worker_state.active_requests)),
@@ -177,13 +179,13 @@ def query_task(state: Any, ids: Any, **_: Any) -> dict[str, tuple[str, dict[str,
     found.update(
         {each.job.id: ("active", _active_info(state, each)) for each in inspection.active()}
     )
-    found.update({each.id: (where, each.info()) for where, each in own})
+    found.update({each.id: (where, each.info()) for where, each in app_requests})
     return {task_id: found[task_id] for task_id in wanted if task_id in found}
 
 
 @inspect_command(alias="dump_revoked")
 def revoked(state: Any, **_: Any) -> list[str]:
-    """Ids of tasks that were taken out."""
+    """The ids of revoked tasks."""
     return list(dict.fromkeys([*worker_state.revoked, *revoked_ids(state.app)]))
 
 
@@ -193,10 +195,10 @@ def revoked(state: Any, **_: Any) -> list[str]:
 def registered(
     state: Any, taskinfoitems: Iterable[str] | None = None, builtins: bool = False, **_: Any
 ) -> list[str]:
-    """Names of the tasks that the worker knows, with these attributes of each."""
+    """The names of the registered tasks, each with the requested attributes."""
     tasks = state.app.tasks
     wanted = taskinfoitems or DEFAULT_TASK_INFO_ITEMS
-    shown = [item for item in wanted if not item.startswith("_")]  # what is private stays so
+    shown = [item for item in wanted if not item.startswith("_")]  # never expose private ones
 
     def described(name: str) -> str:
         values = {item: getattr(tasks[name], item, None) for item in shown}
@@ -206,8 +208,8 @@ def registered(
     return [described(name) for name in sorted(tasks) if builtins or not name.startswith("celery.")]
 
 
-class _Nothing:
-    """What is to be seen in a worker that does not run, or is no engine's: nothing."""
+class _EmptyInspection:
+    """The inspection of a worker without a running engine: every list is empty."""
 
     def active(self) -> list[Any]:
         return []
@@ -220,16 +222,16 @@ class _Nothing:
 
 def _inspection(state: Any) -> Any:
     controller = state.consumer.controller
-    return controller.inspection if getattr(controller, "runs", False) else _Nothing()
+    return controller.inspection if getattr(controller, "runs", False) else _EmptyInspection()
 
 
 def _info(state: Any, job: Any, safe: bool | None = False) -> dict[str, Any]:
-    return _request(state, job).info(safe=bool(safe))  # type: ignore[no-any-return]  # users' class
+    return _request(state, job).info(safe=bool(safe))  # type: ignore[no-any-return]  # a custom request class
 
 
 def _active_info(state: Any, running: Any, safe: bool | None = False) -> dict[str, Any]:
     request = active_request(state.app, state.consumer.hostname, running)
-    return request.info(safe=bool(safe))  # type: ignore[no-any-return]  # of users' classes
+    return request.info(safe=bool(safe))  # type: ignore[no-any-return]  # a custom request class
 
 
 def _request(state: Any, job: Any) -> Any:
@@ -237,7 +239,7 @@ def _request(state: Any, job: Any) -> Any:
 
 
 def _iso(at: Any) -> str | None:
-    """Epoch seconds, or an instant, as ISO 8601; seconds in UTC."""
+    """Format a datetime or epoch seconds (as UTC) in ISO 8601."""
     if at is None:
         return None
     if isinstance(at, datetime.datetime):
@@ -245,12 +247,12 @@ def _iso(at: Any) -> str | None:
     return datetime.datetime.fromtimestamp(at, datetime.timezone.utc).isoformat()
 
 
-# -- questions about the worker ------------------------------------------------------------------
+# -- inspecting the worker -----------------------------------------------------------------------
 
 
 @inspect_command(default_timeout=0.2)
 def ping(state: Any, **_: Any) -> dict[str, Any]:
-    """Say that it is there."""
+    """Check that the worker responds."""
     return ok("pong")
 
 
@@ -275,9 +277,9 @@ def conf(state: Any, with_defaults: bool = False, **_: Any) -> dict[str, Any]:
 
 @inspect_command()
 def stats(state: Any, **_: Any) -> dict[str, Any]:
-    """The process, its pool and its broker, in figures."""
-    told: dict[str, Any] = state.consumer.controller.stats()
-    return told
+    """Statistics of the process, its pool and its broker."""
+    details: dict[str, Any] = state.consumer.controller.stats()
+    return details
 
 
 @inspect_command()
@@ -296,7 +298,7 @@ def active_queues(state: Any, **_: Any) -> list[dict[str, Any]]:
 
 @inspect_command(visible=False)
 def hello(state: Any, from_node: str, revoked: Any = None, **_: Any) -> dict[str, Any] | None:
-    """Take over what another worker knows to be revoked, and tell what this one does."""
+    """Merge another worker's revoked ids, and reply with this worker's."""
     if from_node == state.hostname:
         return None
     worker_state.merge_revoked(revoked)
@@ -306,13 +308,13 @@ def hello(state: Any, from_node: str, revoked: Any = None, **_: Any) -> dict[str
 
 @inspect_command()
 def memsample(state: Any, **_: Any) -> Any:
-    """Take note of the memory in use; ``None`` without psutil."""
+    """Record the current memory use; ``None`` without psutil."""
     return debug.sample_mem()
 
 
 @inspect_command(args=[("samples", int)], signature="[n_samples=10]")
 def memdump(state: Any, samples: int = 10, **_: Any) -> str:
-    """What `memsample` has noted."""
+    """The samples that `memsample` has recorded."""
     out = StringIO()
     debug.memdump(samples, file=out)
     return out.getvalue()
@@ -326,8 +328,9 @@ def memdump(state: Any, samples: int = 10, **_: Any) -> str:
 def objgraph(
     state: Any, num: int = 200, max_depth: int = 10, type: str = "Request", **_: Any
 ) -> dict[str, Any]:
-    """Draw what refers to objects of a type, into a temporary file. Needs the objgraph package."""
-    import objgraph as library  # optional
+    """Draw the references to objects of a type into a temporary file. Needs the objgraph
+    package."""
+    import objgraph as library  # optional dependency
 
     sample = library.by_type(type)[:num]
     with tempfile.NamedTemporaryFile(suffix=".png", delete=False) as picture:
@@ -337,28 +340,28 @@ def objgraph(
     return {"filename": picture.name}
 
 
-# -- orders about tasks --------------------------------------------------------------------------
+# -- controlling tasks ---------------------------------------------------------------------------
 
 
 @control_command(variadic="task_id", signature="[id1 [id2 [... [idN]]]]")
 def revoke(
     state: Any, task_id: Any, terminate: bool = False, signal: Any = None, **_: Any
 ) -> dict[str, Any]:
-    """Take tasks out; ``terminate``: even if they run already."""
+    """Revoke tasks. With ``terminate``, also stop running ones."""
     ids = set(map(str, maybe_list(task_id) or ()))
-    how = termination(terminate, signal)
+    options = termination(terminate, signal)
     for each in ids:
         worker_state.revoked.add(each)
     job_ids = ids | _job_ids(state, ids)
     if _is_directed(state):
         records = filter(None, records_of(state.app, list(job_ids)))
-        job_ids = {record.id for record in filter(_is_this_workers(state), records)}
+        job_ids = {record.id for record in filter(_belongs_to_worker(state), records)}
     if job_ids:
-        revocation.revoke(state.app, list(job_ids), **how)
+        revocation.revoke(state.app, list(job_ids), **options)
     report_unknown_revoked(state.app, list(ids))
     announce_unheld(state.app, state.hostname)
     if terminate:
-        return ok(f"terminate: {_ended(state, ids, signal)}")
+        return ok(f"terminate: {_terminate_requests(state, ids, signal)}")
     return ok(f"tasks {ids} flagged as revoked")
 
 
@@ -367,8 +370,8 @@ def _is_directed(state: Any) -> bool:
     return getattr(state, "is_directed", False) is True
 
 
-def _is_this_workers(state: Any) -> Callable[[Any], bool]:
-    """Matches the jobs that this worker holds, and delayed ones, which it lists as scheduled."""
+def _belongs_to_worker(state: Any) -> Callable[[Any], bool]:
+    """A predicate for the jobs that this worker holds or lists as scheduled."""
     held = [*_inspection(state).reserved(), *(each.job for each in _inspection(state).active())]
     job_ids, now = {job.delivery.job_id for job in held}, time.time()
     return lambda record: record.id in job_ids or record.visible_at > now
@@ -383,12 +386,12 @@ def _job_ids(state: Any, task_ids: set[Any]) -> set[str]:
     return {job.delivery.job_id for job in held if job.id in task_ids}
 
 
-def _ended(state: Any, ids: set[Any], signal: Any) -> str:
-    """End the requests that a program runs by itself; which of all these run here, as text."""
-    own = [worker_state.requests[each] for each in ids if each in worker_state.requests]
-    for request in own:
+def _terminate_requests(state: Any, ids: set[Any], signal: Any) -> str:
+    """Terminate the application's own requests, and list the ``ids`` that are running here."""
+    app_requests = [worker_state.requests[each] for each in ids if each in worker_state.requests]
+    for request in app_requests:
         request.terminate(state.consumer.pool, signal=signal)
-    known = {each.id for each in own}
+    known = {each.id for each in app_requests}
     known |= ids & {each.job.id for each in _inspection(state).active()}
     return ", ".join(sorted(known)) or "tasks unknown"
 
@@ -397,26 +400,26 @@ def _ended(state: Any, ids: set[Any], signal: Any) -> str:
 def revoke_by_stamped_headers(
     state: Any, headers: Any, terminate: bool = False, signal: Any = None, **_: Any
 ) -> dict[str, Any]:
-    """Take out the unfinished tasks with one of these stamps."""
+    """Revoke the unfinished tasks that carry one of these stamps."""
     if not isinstance(headers, Mapping):  # from a command line
         headers = dict(each.split("=", 1) for each in maybe_list(headers) or ())
     for name, values in headers.items():
         known = maybe_list(worker_state.revoked_stamps.get(name)) or []
-        added = [one for one in maybe_list(values) or [values] if one not in known]
+        added = [value for value in maybe_list(values) or [values] if value not in known]
         worker_state.revoked_stamps[name] = [*known, *added]
-    only = _is_this_workers(state) if _is_directed(state) else None
+    only = _belongs_to_worker(state) if _is_directed(state) else None
     for each in revoke_stamped(state.app, headers, only=only, **termination(terminate, signal)):
         worker_state.revoked.add(each)
     announce_unheld(state.app, state.hostname)
-    told = "revoked" if terminate else "flagged as revoked, but not terminated"
-    return ok(f"headers {headers} {told}")
+    details = "revoked" if terminate else "flagged as revoked, but not terminated"
+    return ok(f"headers {headers} {details}")
 
 
 @control_command(
     variadic="task_id", args=[("signal", str)], signature="<signal> [id1 [id2 [... [idN]]]]"
 )
 def terminate(state: Any, signal: str, task_id: Any, **_: Any) -> dict[str, Any]:
-    """Take tasks out, even if they run already."""
+    """Revoke tasks, and stop them if they are running."""
     return revoke(state, task_id, terminate=True, signal=signal)
 
 
@@ -425,7 +428,7 @@ def terminate(state: Any, signal: str, task_id: Any, **_: Any) -> dict[str, Any]
     signature="<task_name> <rate_limit (e.g., 5/s | 5/m | 5/h)>",
 )
 def rate_limit(state: Any, task_name: str, rate_limit: Any, **_: Any) -> dict[str, Any]:
-    """Let a task start so often at most, in this worker, from now on."""
+    """Set a task's rate limit in this worker."""
     try:
         rate_for(rate_limit)
     except ValueError as error:
@@ -446,7 +449,7 @@ def rate_limit(state: Any, task_name: str, rate_limit: Any, **_: Any) -> dict[st
 def time_limit(
     state: Any, task_name: str, hard: float | None = None, soft: float | None = None, **_: Any
 ) -> dict[str, Any]:
-    """Let a task take so many seconds at most, where its call has no limits of its own."""
+    """Set a task's time limits, for calls that have none of their own."""
     if task_name not in state.app.tasks:
         return nok("unknown task")
     task = state.app.tasks[task_name]
@@ -457,7 +460,7 @@ def time_limit(
 
 @control_command()
 def election(state: Any, id: str, topic: str, action: Any = None, **_: Any) -> dict[str, Any]:
-    """Let one worker be chosen to do something."""
+    """Elect one worker to perform an action."""
     gossip = getattr(state.consumer, "gossip", None)
     if gossip is None or not gossip.can_elect:
         return nok("this worker cannot hold elections: it runs without gossip")
@@ -465,12 +468,12 @@ def election(state: Any, id: str, topic: str, action: Any = None, **_: Any) -> d
     return ok("the workers choose one")
 
 
-# -- orders about the worker ---------------------------------------------------------------------
+# -- controlling the worker ----------------------------------------------------------------------
 
 
 @control_command()
 def enable_events(state: Any, **_: Any) -> dict[str, Any]:
-    """Tell of tasks from now on."""
+    """Start sending task events."""
     dispatcher = state.consumer.event_dispatcher
     if dispatcher is None:
         return nok(NO_EVENTS)
@@ -483,7 +486,7 @@ def enable_events(state: Any, **_: Any) -> dict[str, Any]:
 
 @control_command()
 def disable_events(state: Any, **_: Any) -> dict[str, Any]:
-    """Tell of tasks no more."""
+    """Stop sending task events."""
     dispatcher = state.consumer.event_dispatcher
     if dispatcher is None:
         return nok(NO_EVENTS)
@@ -496,7 +499,7 @@ def disable_events(state: Any, **_: Any) -> dict[str, Any]:
 
 @control_command()
 def heartbeat(state: Any, **_: Any) -> None:
-    """Say at once that the worker lives: by an event, not by an answer."""
+    """Send a heartbeat event now. There is no reply."""
     logger.debug("Heartbeat requested by remote.")
     dispatcher = state.consumer.event_dispatcher
     if dispatcher is not None:
@@ -505,17 +508,17 @@ def heartbeat(state: Any, **_: Any) -> None:
 
 @control_command(args=[("n", int)], signature="[N=1]")
 def pool_grow(state: Any, n: int = 1, **_: Any) -> dict[str, Any]:
-    """Run so many tasks more at once."""
-    return _resized(state, lambda: state.consumer.pool.grow(n), "pool will grow")
+    """Add ``n`` slots to the pool."""
+    return _resize_pool(state, lambda: state.consumer.pool.grow(n), "pool will grow")
 
 
 @control_command(args=[("n", int)], signature="[N=1]")
 def pool_shrink(state: Any, n: int = 1, **_: Any) -> dict[str, Any]:
-    """Run so many tasks less at once."""
-    return _resized(state, lambda: state.consumer.pool.shrink(n), "pool will shrink")
+    """Remove ``n`` slots from the pool."""
+    return _resize_pool(state, lambda: state.consumer.pool.shrink(n), "pool will shrink")
 
 
-def _resized(state: Any, resize: Callable[[], Any], answer: str) -> dict[str, Any]:
+def _resize_pool(state: Any, resize: Callable[[], Any], answer: str) -> dict[str, Any]:
     if state.consumer.controller.autoscaler:
         return nok("the pool is autoscaled: set its bounds with `autoscale`")
     try:
@@ -538,19 +541,19 @@ def pool_restart(
 
 @control_command(args=[("max", int), ("min", int)], signature="[max [min]]")
 def autoscale(state: Any, max: int | None = None, min: int | None = None) -> dict[str, Any]:
-    """Let the pool have between ``min`` and ``max`` processes."""
+    """Set the autoscaler's bounds."""
     autoscaler = state.consumer.controller.autoscaler
     if not autoscaler:
         return nok("autoscaling is off: start the worker with --autoscale")
-    most, least = autoscaler.update(
+    upper, lower = autoscaler.update(
         None if max is None else int(max), None if min is None else int(min)
     )
-    return ok(f"autoscale now max={most} min={least}")
+    return ok(f"autoscale now max={upper} min={lower}")
 
 
 @control_command()
 def shutdown(state: Any, msg: str = "Got shutdown from remote", **_: Any) -> None:
-    """Finish what runs, and stop."""
+    """Finish the running tasks and stop."""
     logger.warning(msg)
     raise WorkerShutdown(EX_OK)
 
@@ -572,13 +575,13 @@ def add_consumer(
     routing_key: str | None = None,
     **options: Any,
 ) -> dict[str, Any]:
-    """Take jobs from another queue too."""
+    """Start consuming from another queue."""
     state.consumer.add_task_queue(queue, exchange, exchange_type, routing_key, **options)
     return ok(f"add consumer {queue}")
 
 
 @control_command(args=[("queue", str)], signature="<queue>")
 def cancel_consumer(state: Any, queue: str, **_: Any) -> dict[str, Any]:
-    """Take no more jobs from a queue."""
+    """Stop consuming from a queue."""
     state.consumer.cancel_task_queue(queue)
     return ok(f"no longer consuming from {queue}")

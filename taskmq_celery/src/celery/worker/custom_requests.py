@@ -34,7 +34,7 @@ def report_accepted(task: Any, job: ReceivedJob, hostname: str) -> None:
 
 
 def report_outcome(task: Any, job: ReceivedJob, hostname: str, answer: Any) -> None:
-    """Report the tracer's answer. The hooks cannot change how the job ends."""
+    """Report the tracer's result. The hooks cannot change how the job ends."""
     if answer.info is None and answer.runtime is not None:
         end = 0, answer.retstr, answer.runtime
     else:

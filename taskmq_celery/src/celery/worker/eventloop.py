@@ -13,37 +13,33 @@ __all__ = ("EventLoop",)
 
 logger = get_logger("celery.worker.components")
 
-PATIENCE = 2.0
-"""Longest time in seconds that the end of a worker waits for what a callback does: without one,
-the loop wakes every second."""
+STOP_TIMEOUT = 2.0
+"""Seconds that shutdown waits for a running callback. An idle loop wakes every second."""
 
 
 class EventLoop(Hub):
-    """Kombu's, in a thread of its own: readers, writers, and functions that are called later.
-
-    What a callback raises is logged, and the loop goes on.
-    """
+    """Kombu's hub, run in a separate thread. An exception from a callback is logged, and the loop
+    continues."""
 
     def __init__(self) -> None:
-        super().__init__()  # type: ignore[no-untyped-call]  # kombu's
+        super().__init__()  # type: ignore[no-untyped-call]  # kombu is untyped
         self._thread = threading.Thread(target=self._run, name="celery-hub", daemon=True)
         self._ended = False
 
     def start(self) -> None:
-        """Begin."""
         self._thread.start()
 
     def end(self) -> None:
-        """Call nothing more, and wait for the thread, if that takes no longer than usual."""
+        """Stop the loop, and wait up to `STOP_TIMEOUT` for its thread."""
         self._ended = True
-        self.stop()  # type: ignore[no-untyped-call]  # kombu's
-        self._thread.join(PATIENCE)
+        self.stop()  # type: ignore[no-untyped-call]  # kombu is untyped
+        self._thread.join(STOP_TIMEOUT)
 
     def _run(self) -> None:
         while not self._ended:
             try:
                 with shutdown_on_exit():
-                    self.run_forever()  # type: ignore[no-untyped-call]  # kombu's
+                    self.run_forever()  # type: ignore[no-untyped-call]  # kombu is untyped
             except Exception:
                 logger.exception("A callback of the event loop failed")
-        self.close()  # type: ignore[no-untyped-call]  # kombu's
+        self.close()  # type: ignore[no-untyped-call]  # kombu is untyped

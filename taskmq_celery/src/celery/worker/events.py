@@ -1,7 +1,7 @@
 """Send a worker's monitoring events, about itself and its tasks.
 
-Tasks are told of only while that is wanted: by the option ``-E``, or since somebody gave the order
-``enable_events``. Child processes tell of the tasks that they run, over connections of their own.
+Task events are sent only with ``-E`` or after the ``enable_events`` command. Each child process
+sends the events of its own tasks over a separate connection.
 """
 
 from __future__ import annotations
@@ -27,67 +27,67 @@ from taskmq_celery.wire.kombu_sockets import close_idle_sockets, is_py_amqp, soc
 from taskmq_celery.wire.mode import is_redis
 
 from .heartbeat import Heart
-from .outbox import Outbox, Told
+from .outbox import Outbox, PendingEvent
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
 __all__ = ("Groups", "WorkerDispatcher", "WorkerEvents")
 
-PATIENCE = 2.0
-"""Longest time in seconds that the end of a process waits for its last events."""
+FLUSH_TIMEOUT = 2.0
+"""Seconds that an exiting process waits for its last events to be sent."""
 RESULT_WAIT, RESULT_POLL = 0.5, 0.01
-"""Seconds that an event waits for its task's result at most, and between two checks."""
+"""How long an event waits for its task's result, and the polling interval, in seconds."""
 
 
 class Groups(MutableSet[str]):
-    """The groups of events that are wanted. Child processes see what is changed here."""
+    """The enabled event groups, in memory shared with child processes."""
 
     NAMES = ("worker", "task")
 
     def __init__(self, names: Iterable[str], folder: Path | None = None) -> None:
-        """Forks share the flags. So do other processes that name the same ``folder``."""
+        """Forked children share the flags, as do spawned ones that pass the same ``folder``."""
         if folder is None:
-            self._wanted = mmap.mmap(-1, len(self.NAMES))
+            self._flags = mmap.mmap(-1, len(self.NAMES))
         else:
             with (folder / "event-groups").open("a+b") as file:
                 names = () if file.tell() else names
                 file.truncate(len(self.NAMES))
-                self._wanted = mmap.mmap(file.fileno(), 0)
+                self._flags = mmap.mmap(file.fileno(), 0)
         for name in names:
             self.add(name)
 
     def add(self, value: str) -> None:
-        self._wanted[self.NAMES.index(value)] = 1
+        self._flags[self.NAMES.index(value)] = 1
 
     def discard(self, value: str) -> None:
         if value in self.NAMES:
-            self._wanted[self.NAMES.index(value)] = 0
+            self._flags[self.NAMES.index(value)] = 0
 
     def __contains__(self, value: object) -> bool:
-        return value in self.NAMES and bool(self._wanted[self.NAMES.index(str(value))])
+        return value in self.NAMES and bool(self._flags[self.NAMES.index(str(value))])
 
     @property
     def has_task(self) -> bool:
-        """``"task" in groups``, for every task that runs: it must cost next to nothing."""
-        return self._wanted[1] != 0
+        """A fast ``"task" in groups``, because it is checked for every task."""
+        return self._flags[1] != 0
 
     def __iter__(self) -> Iterator[str]:
         return (name for name in self.NAMES if name in self)
 
     def __len__(self) -> int:
-        return sum(self._wanted[:])
+        return sum(self._flags[:])
 
 
 class WorkerDispatcher(EventDispatcher):
-    """Sends from a thread of its own, in batches, in whatever process it is used.
+    """Sends events in batches from a background thread, one for each process.
 
-    `send` never waits and never fails. A broker that is away is waited for; what cannot be kept
-    meanwhile is counted and logged.
+    `send` never blocks or raises. Events are buffered during a broker outage; overflow is counted
+    and logged.
     """
 
     unwritten: tuple[Any, bytes, float] | None = None
-    """The backend and key of the latest result that was left to a batch, and a deadline."""
+    """The backend and key of the latest result whose write was batched, and a deadline."""
 
     def __init__(
         self, app: Celery, hostname: str, groups: Iterable[str], folder: Path | None = None
@@ -96,13 +96,13 @@ class WorkerDispatcher(EventDispatcher):
             app.connection_for_write(),
             hostname,
             enabled=False,
-            buffer_while_offline=False,  # the outbox keeps what could not be sent
+            buffer_while_offline=False,  # the buffer keeps unsent events
             app=app,
         )
         self.groups = Groups(groups, folder)
-        self._box: Outbox | None = None
+        self._outbox: Outbox | None = None
         self._lock = threading.Lock()
-        self._left_behind: list[Any] = []
+        self._inherited: list[Any] = []
 
     def enable(self) -> None:
         self.enabled = True
@@ -111,12 +111,12 @@ class WorkerDispatcher(EventDispatcher):
 
     def close(self) -> None:
         """Send the last events of this process."""
-        if self._box is not None and self.pid == os.getpid():
-            self._box.close(PATIENCE)
-            self._box = None
+        if self._outbox is not None and self.pid == os.getpid():
+            self._outbox.close(FLUSH_TIMEOUT)
+            self._outbox = None
 
     def after_fork(self) -> None:
-        """In a child: other threads of the parent may have held a lock at that moment."""
+        """Replace the locks, which another thread of the parent may have held during the fork."""
         self._lock, self.mutex = threading.Lock(), threading.RLock()
         self.clock.mutex = threading.Lock()
 
@@ -130,40 +130,42 @@ class WorkerDispatcher(EventDispatcher):
         Event: Callable[..., dict[str, Any]] = Event,  # noqa: N803  # Celery's parameter
         **fields: Any,
     ) -> None:
-        """Have an event sent, if its group is wanted."""
+        """Queue an event if its group is enabled."""
         if self.enabled and self._is_wanted(type):
             self.tell(type, fields)
 
     def tell(self, type: str, fields: dict[str, Any]) -> None:
-        """Have an event sent, wanted or not."""
+        """Queue an event without checking its group."""
         fields.setdefault("timestamp", time.time())
         self.outbox.put((type, fields))
 
     def flush(self, errors: bool = True, groups: bool = True) -> None:
-        """Nothing to do: nothing is kept for long."""
+        """Do nothing: the background thread sends events promptly."""
 
     @property
     def outbox(self) -> Outbox:
-        """That of this process."""
+        """This process's event buffer."""
         with self._lock:
-            if self._box is None or self.pid != os.getpid():
-                # What a parent has, its connection above all, must not be closed from here.
-                self._left_behind = [self._box, self.connection, self.producer]
+            if self._outbox is None or self.pid != os.getpid():
+                # Keep the parent's objects alive: collecting them would close the parent's
+                # connection.
+                self._inherited = [self._outbox, self.connection, self.producer]
                 self.pid, self.producer = os.getpid(), None
-                self._box = Outbox(self._send_batch, self._forget, name="celery-events")
-            return self._box
+                self._outbox = Outbox(self._send_batch, self._disconnect, name="celery-events")
+            return self._outbox
 
-    def _forget(self) -> None:
-        """Open a connection anew for the next batch."""
+    def _disconnect(self) -> None:
+        """Drop the connection, so that the next batch opens a new one."""
         if self.producer is not None:
             self.producer = None
-            with contextlib.suppress(Exception):  # it may be what has failed
+            with contextlib.suppress(Exception):  # the connection may be broken
                 self.connection.release()
 
     def _wait_for_results(self) -> None:
-        """A monitor may read a task's result as soon as it hears of the success.
+        """Wait for batched results: a monitor may read a result as soon as it sees the success
+        event.
 
-        A process's results are written in order, so the last one stands for all.
+        A process writes its results in order, so checking the last one is enough.
         """
         unwritten = self.unwritten
         if unwritten is not None:
@@ -172,10 +174,10 @@ class WorkerDispatcher(EventDispatcher):
                 while time.monotonic() < until and not backend.client.exists(key):
                     time.sleep(RESULT_POLL)
 
-    def _send_batch(self, batch: Sequence[Told]) -> None:
+    def _send_batch(self, batch: Sequence[PendingEvent]) -> None:
         self._wait_for_results()
         if self.producer is None:
-            # Nobody is there in time to answer the broker's heartbeats.
+            # This thread may be idle for too long to answer AMQP heartbeats.
             self.connection = self.app.connection_for_write(
                 heartbeat=0, transport_options=socket_options(self.app.conf)
             )
@@ -189,7 +191,7 @@ class WorkerDispatcher(EventDispatcher):
             )
             if is_redis(self.app.conf):
                 close_idle_sockets(self.producer.channel, keep_one=True)
-        tasks = [told for told in batch if group_from(told[0]) == "task"]
+        tasks = [event for event in batch if group_from(event[0]) == "task"]
         if tasks:
             self.publish_together(tasks, self.producer)
         for type, fields in batch:
@@ -200,7 +202,7 @@ class WorkerDispatcher(EventDispatcher):
 
 
 class WorkerEvents:
-    """The events of one worker. Its tasks find it by the worker's name, in ``app._eventers``."""
+    """The events of one worker. Tasks look it up by hostname in ``app._eventers``."""
 
     def __init__(self, controller: Any) -> None:
         self._controller = controller
@@ -208,25 +210,25 @@ class WorkerEvents:
         self.dispatcher: WorkerDispatcher | None = None
         if not carries_control(app.conf.broker_write_url):
             return
-        wanted = ("worker", "task") if controller.task_events else ("worker",)
+        enabled_groups = ("worker", "task") if controller.task_events else ("worker",)
         self.dispatcher = WorkerDispatcher(
-            app, controller.hostname, wanted, controller.children.folder
+            app, controller.hostname, enabled_groups, controller.children.folder
         )
 
     # -- the worker --------------------------------------------------------------------------
 
     def prepare(self) -> None:
-        """Before there are child processes: they tell of their tasks from the first one on."""
+        """Enable events before forking, so that children send them from their first task on."""
         if self.dispatcher is not None:
             self.dispatcher.enabled = True
             self._controller.app._eventers[self._controller.hostname] = self
 
     def heart(self, interval: float | None) -> Heart:
-        """What says that the worker is there, every so many seconds. There is a dispatcher."""
+        """Create the heartbeat sender. Requires a dispatcher."""
         return _WorkerHeart(self._controller, self.dispatcher, interval)
 
     def stop(self) -> None:
-        """Send the last events, and no more."""
+        """Send the remaining events and disable the dispatcher."""
         if self.dispatcher is not None:
             self.dispatcher.enabled = False
             self._controller.app._eventers.pop(self._controller.hostname, None)
@@ -246,16 +248,16 @@ class WorkerEvents:
 
     @property
     def sends_task_events(self) -> bool:
-        """Whether anybody wants to hear of tasks."""
+        """Whether task events are enabled."""
         dispatcher = self.dispatcher
         return dispatcher is not None and dispatcher.groups.has_task and dispatcher.enabled
 
     def sends_events_for(self, task: Any) -> bool:
-        """Whether anybody wants to hear of this one."""
+        """Whether events are enabled for this task."""
         return self.sends_task_events and bool(getattr(task, "send_events", True))
 
     def tell(self, type: str, **fields: Any) -> None:
-        """Have an event sent: `sends_events_for` has been asked."""
+        """Queue an event. The caller has checked `sends_events_for`."""
         if self.dispatcher is not None:
             self.dispatcher.tell(type, fields)
 
@@ -265,17 +267,17 @@ class WorkerEvents:
             self.dispatcher.unwritten = backend, key, time.monotonic() + RESULT_WAIT
 
     def ended(self, uuid: str, answer: Any, *, acked: bool = False) -> None:
-        """Tell how a run ended: ``answer`` is what the tracer gave."""
+        """Send the event for a finished run, given the tracer's result."""
         outcome, returned = answer.info, answer.retval
         if outcome is None:
-            if answer.runtime is None:  # something around the body failed
+            if answer.runtime is None:  # an error outside the task body
                 self.failed(uuid, getattr(returned, "exception", returned), returned)
             else:
                 done = {"result": answer.retstr, "runtime": answer.runtime}
                 self.tell("task-succeeded", uuid=uuid, **done)
         elif outcome.state == RETRY:
-            told = {"exception": _text(outcome.retval.exc), "traceback": returned.traceback}
-            self.tell("task-retried", uuid=uuid, **told)
+            event = {"exception": _safe_repr(outcome.retval.exc), "traceback": returned.traceback}
+            self.tell("task-retried", uuid=uuid, **event)
         elif outcome.state == FAILURE:
             self.failed(uuid, outcome.retval, returned)
         elif outcome.state == REJECTED:
@@ -290,13 +292,13 @@ class WorkerEvents:
                 self.tell("task-cancelled", uuid=job.id)
 
     def failed(self, uuid: str, exception: Any, einfo: Any = None) -> None:
-        """Tell of a failure; ``einfo`` has the traceback as text, if there is one."""
+        """Send ``task-failed``. ``einfo`` supplies the traceback text, if any."""
         traceback = getattr(einfo, "traceback", None)
-        self.tell("task-failed", uuid=uuid, exception=_text(exception), traceback=traceback)
+        self.tell("task-failed", uuid=uuid, exception=_safe_repr(exception), traceback=traceback)
 
 
 class _WorkerHeart(Heart):
-    """Knows how much the engine does."""
+    """A heartbeat that reports the engine's task counts."""
 
     def __init__(self, controller: Any, dispatcher: Any, interval: float | None) -> None:
         super().__init__(dispatcher.outbox, dispatcher, interval)
@@ -307,7 +309,7 @@ class _WorkerHeart(Heart):
         return load
 
 
-def _text(exception: Any) -> str:
+def _safe_repr(exception: Any) -> str:
     try:
         return repr(exception)
     except Exception as error:

@@ -27,11 +27,11 @@ class Heart:
         self.tref: Any = None
         self.eventer.on_enabled.add(self.start)
         self.eventer.on_disabled.add(self.stop)
-        # For as long as somebody wants to know: receivers are looked up once.
+        # The signal's receivers are looked up only once.
         self._send_sent_signal = heartbeat_sent.send if heartbeat_sent.receivers else None
 
     def counts(self) -> tuple[int, int]:
-        """How many tasks run, and how many were started."""
+        """The number of running tasks, and the total number started."""
         return len(active_requests), all_total_count[0]
 
     def _send(self, event: str, retry: bool = True) -> Any:
@@ -50,13 +50,13 @@ class Heart:
         )
 
     def start(self) -> None:
-        """Say that it is there, now and from now on, if events are sent at all."""
+        """Send ``worker-online`` and start the heartbeats, if events are enabled."""
         if self.eventer.enabled:
             self._send("worker-online")
             self.tref = self.timer.call_repeatedly(self.interval, self._send, ("worker-heartbeat",))
 
     def stop(self) -> None:
-        """Say that it is gone."""
+        """Stop the heartbeats and send ``worker-offline``."""
         if self.tref is not None:
             self.timer.cancel(self.tref)
             self.tref = None

@@ -22,7 +22,7 @@ __all__ = ("Observer",)
 
 
 class Observer:
-    """Of one worker; see `celery._bridge.worker.WorkerObserver`."""
+    """Implements `celery._bridge.worker.WorkerObserver` for one worker."""
 
     def __init__(self, controller: WorkController) -> None:
         self._controller = controller
@@ -34,9 +34,11 @@ class Observer:
     @property
     def wants_received(self) -> bool:
         controller = self._controller
-        asked = controller.consumer is not None and bool(controller.consumer.on_task_message)
-        asked = asked or self._signals_eventlet()
-        return asked or strategy.is_heard() or controller.events.sends_task_events
+        has_callbacks = controller.consumer is not None and bool(
+            controller.consumer.on_task_message
+        )
+        has_callbacks = has_callbacks or self._signals_eventlet()
+        return has_callbacks or strategy.has_receivers() or controller.events.sends_task_events
 
     def before_fork(self) -> None:
         signals.worker_before_create_process.send(sender=self._controller.pool)
@@ -59,9 +61,9 @@ class Observer:
         announce_dropped(self._controller.app, self._controller.hostname, task_id, task, reason)
 
     def on_received(self, jobs: Sequence[ReceivedJob]) -> None:
-        theirs = self._controller.strategies.names
-        if theirs:
-            jobs = [job for job in jobs if job.name not in theirs]
+        custom = self._controller.strategies.names
+        if custom:
+            jobs = [job for job in jobs if job.name not in custom]
         with shutdown_on_exit():
             strategy.announce(self._controller.consumer, jobs)
         if self._signals_eventlet():
@@ -70,8 +72,8 @@ class Observer:
                 signals.eventlet_pool_apply.send(sender=self._controller.pool, **call)
 
     def _signals_eventlet(self) -> bool:
-        is_heard = bool(signals.eventlet_pool_apply.receivers)
-        return is_heard and self._controller.pool_cls.engine_pool == "eventlet"
+        has_receivers = bool(signals.eventlet_pool_apply.receivers)
+        return has_receivers and self._controller.pool_cls.engine_pool == "eventlet"
 
     @property
     def takes(self) -> Collection[str]:
@@ -98,4 +100,4 @@ class Observer:
         return strategy.is_revoked(self._controller.consumer, job)
 
     def on_stopped(self) -> None:
-        """`WorkController.start` goes on by itself."""
+        """Do nothing: `WorkController.start` continues when the engine returns."""

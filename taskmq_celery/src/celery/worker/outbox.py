@@ -1,6 +1,6 @@
 """Buffer a process's events, and send them from a background thread.
 
-Whoever tells something never waits for the broker: tasks, signal handlers, the worker itself.
+Callers (tasks, signal handlers and the worker) therefore never block on the broker.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ __all__ = ("Outbox",)
 logger = get_logger(__name__)
 
 LINGER = 0.1
-"""Seconds that the first event of a batch waits for others."""
-MOST_TOGETHER = 500
-IDLE = 3600.0
-MOST_KEPT = 20_000
-"""Events of one process that wait for a broker; what comes then is lost, and counted."""
-FIRST_PAUSE, LONGEST_PAUSE = 0.5, 10.0
+"""Seconds to wait for more events before sending a batch."""
+MAX_BATCH_SIZE = 500
+IDLE_TIMEOUT = 3600.0
+MAX_BUFFERED = 20_000
+"""The buffer size. Further events are dropped and counted."""
+FIRST_BACKOFF, MAX_BACKOFF = 0.5, 10.0
 
-Told = tuple[str, dict[str, Any]]
+PendingEvent = tuple[str, dict[str, Any]]
 
 
-class Beat:
-    """Something that is done again and again."""
+class RepeatedCall:
+    """A function that the sender thread calls at an interval."""
 
     def __init__(self, secs: float, fun: Callable[..., Any], args: Sequence[Any]) -> None:
         self.secs, self.fun, self.args = secs, fun, args
@@ -43,46 +43,48 @@ class Beat:
 class Outbox:
     """Sends batches with ``send``, in the order in which events were put, from its own thread.
 
-    ``send`` may raise anything: the batch is sent again, later and later. ``forget`` is called
-    before that, to open connections anew.
+    If ``send`` raises, ``disconnect`` is called and the batch is retried with exponential backoff.
     """
 
     def __init__(
-        self, send: Callable[[Sequence[Told]], None], forget: Callable[[], None], name: str
+        self,
+        send: Callable[[Sequence[PendingEvent]], None],
+        disconnect: Callable[[], None],
+        name: str,
     ) -> None:
-        self._send, self._forget = send, forget
-        self._queue: queue.SimpleQueue[Told | None] = queue.SimpleQueue()
-        self._beats: list[Beat] = []
+        self._send, self._disconnect = send, disconnect
+        self._queue: queue.SimpleQueue[PendingEvent | None] = queue.SimpleQueue()
+        self._repeated: list[RepeatedCall] = []
         self._lost = 0
         self._closing = threading.Event()
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._thread.start()
 
-    def put(self, told: Told) -> None:
-        """Have an event sent, some time."""
-        if self._queue.qsize() < MOST_KEPT:
-            self._queue.put(told)
+    def put(self, event: PendingEvent) -> None:
+        """Buffer an event without blocking."""
+        if self._queue.qsize() < MAX_BUFFERED:
+            self._queue.put(event)
         else:
             self._lost += 1
 
     def call_repeatedly(
         self, secs: float, fun: Callable[..., Any], args: Sequence[Any] = (), **_: Any
-    ) -> Beat:
-        """Call a function every so many seconds, in the thread that sends."""
-        beat = Beat(secs, fun, args)
-        self._beats.append(beat)
-        self._wake()  # it may wait for longer than that
-        return beat
+    ) -> RepeatedCall:
+        """Call a function every ``secs`` seconds in the sender thread."""
+        call = RepeatedCall(secs, fun, args)
+        self._repeated.append(call)
+        self._wake()  # its current wait may be longer than the interval
+        return call
 
-    def cancel(self, beat: Beat) -> None:
-        """Call that no more."""
-        beat.cancel()
+    def cancel(self, call: RepeatedCall) -> None:
+        """Cancel a repeated call."""
+        call.cancel()
 
-    def close(self, patience: float) -> None:
-        """Send what is there, in ``patience`` seconds at most, and end."""
+    def close(self, timeout: float) -> None:
+        """Send the buffered events and stop, waiting at most ``timeout`` seconds."""
         self._closing.set()
         self._wake()
-        self._thread.join(patience)
+        self._thread.join(timeout)
 
     def _wake(self) -> None:
         self._queue.put(None)
@@ -91,60 +93,60 @@ class Outbox:
 
     def _run(self) -> None:
         while not (self._closing.is_set() and self._queue.empty()):
-            batch = self._gathered()
+            batch = self._next_batch()
             if batch:
                 self._deliver(batch)
-            self._call_beats()
-        self._forget()
+            self._run_due_calls()
+        self._disconnect()
 
-    def _gathered(self) -> list[Told]:
-        """What there is, once there is something; nothing, if it is time for a beat."""
-        batch: list[Told] = []
-        until = self._next_beat()
-        while len(batch) < MOST_TOGETHER:
+    def _next_batch(self) -> list[PendingEvent]:
+        """Wait for the next batch. It is empty if a repeated call is due first."""
+        batch: list[PendingEvent] = []
+        until = self._next_due()
+        while len(batch) < MAX_BATCH_SIZE:
             try:
-                told = self._queue.get(timeout=max(0.0, until - time.monotonic()))
+                event = self._queue.get(timeout=max(0.0, until - time.monotonic()))
             except queue.Empty:
                 break
-            if told is None:
+            if event is None:
                 break
             if not batch:
                 until = min(until, time.monotonic() + LINGER)
-            batch.append(told)
+            batch.append(event)
         return batch
 
-    def _next_beat(self) -> float:
-        self._beats = [beat for beat in self._beats if not beat.cancelled]
-        return min((beat.due for beat in self._beats), default=time.monotonic() + IDLE)
+    def _next_due(self) -> float:
+        self._repeated = [call for call in self._repeated if not call.cancelled]
+        return min((call.due for call in self._repeated), default=time.monotonic() + IDLE_TIMEOUT)
 
-    def _call_beats(self) -> None:
+    def _run_due_calls(self) -> None:
         now = time.monotonic()
-        for beat in self._beats:
-            if beat.due <= now and not beat.cancelled:
-                beat.due = now + beat.secs
+        for call in self._repeated:
+            if call.due <= now and not call.cancelled:
+                call.due = now + call.secs
                 try:
-                    beat.fun(*beat.args)
+                    call.fun(*call.args)
                 except Exception:
-                    logger.exception("Events: %r failed", beat.fun)
+                    logger.exception("Events: %r failed", call.fun)
 
-    def _deliver(self, batch: Sequence[Told]) -> None:
-        pause = FIRST_PAUSE
-        while not self._sent(batch, pause):
+    def _deliver(self, batch: Sequence[PendingEvent]) -> None:
+        backoff = FIRST_BACKOFF
+        while not self._try_send(batch, backoff):
             if self._closing.is_set():
                 logger.warning("Events: the last %d are lost", len(batch))
                 return
-            self._closing.wait(pause)
-            pause = min(2 * pause, LONGEST_PAUSE)
+            self._closing.wait(backoff)
+            backoff = min(2 * backoff, MAX_BACKOFF)
         if self._lost:
             lost, self._lost = self._lost, 0
             logger.warning("Events: %d were lost while the broker was unavailable", lost)
 
-    def _sent(self, batch: Sequence[Told], pause: float) -> bool:
+    def _try_send(self, batch: Sequence[PendingEvent], backoff: float) -> bool:
         try:
             self._send(batch)
-        except Exception as error:  # whatever it is: the next connection may be better
-            self._forget()
-            why = " ".join(str(error).split()) or type(error).__name__
-            logger.warning("Events: %s; buffering them and retrying in %.1f s", why, pause)
+        except Exception as error:  # any error: a new connection may succeed
+            self._disconnect()
+            reason = " ".join(str(error).split()) or type(error).__name__
+            logger.warning("Events: %s; buffering them and retrying in %.1f s", reason, backoff)
             return False
         return True

@@ -1,4 +1,4 @@
-"""The worker's end of remote control: takes commands from the broker and answers them."""
+"""The worker's side of remote control: receive commands from the broker and reply."""
 
 from __future__ import annotations
 
@@ -14,43 +14,43 @@ from taskmq_celery.wire.kombu_sockets import SubscriptionCheck, is_py_amqp, sock
 from taskmq_celery.wire.mode import broker_kind, is_redis
 
 from .control import Panel
-from .reconnecting import Tries, one_line
+from .reconnecting import RetryLogger, one_line
 
 __all__ = ("Pidbox", "gPidbox")
 
 logger = get_logger(__name__)
 connection_logger = get_logger("celery.worker.consumer.connection")
 
-LATER = {"interval_start": 2, "interval_step": 2, "interval_max": 32}
-"""Seconds between two tries to connect: at first, more each time, at most."""
+RETRY_POLICY = {"interval_start": 2, "interval_step": 2, "interval_max": 32}
+"""The reconnection backoff, in seconds."""
 
-PATIENCE = 2.0
-"""Longest time in seconds that a worker's start waits for its mailbox."""
-PAUSE = 0.5
-"""Longest time in seconds until the thread notices that it is to end."""
-LONGEST_PAUSE = 10.0
+START_TIMEOUT = 2.0
+"""Seconds that worker startup waits for the mailbox to listen."""
+POLL_INTERVAL = 0.5
+"""Seconds between checks of the stop flag, and the first backoff after an error."""
+MAX_BACKOFF = 10.0
 AMQP_TIMEOUT = 30.0
 
 
 class Pidbox:
-    """Serves one worker, in a thread of its own: it answers while tasks run, in any pool.
+    """Serves one worker from a separate thread, so it replies while tasks run, in any pool.
 
     It reconnects after an outage, and logs it unless the task consumer does. An exception from a
     command becomes the reply.
     """
 
     _errors: tuple[type[BaseException], ...] = (OSError,)
-    """What a lost connection raises."""
+    """The exception types that signal a lost connection."""
 
     def __init__(self, c: Any) -> None:
         self.consumer = c
         self.node: Any = None
-        """Kombu's, while it listens."""
+        """The kombu mailbox node, while listening."""
         self.connection: Any = None
         self._thread: threading.Thread | None = None
         self._listening = threading.Event()
-        # No event: it is set by signal handlers, which may interrupt one another.
-        self._stopped = self._anew = False
+        # Plain flags, not Events: signal handlers set them and may interrupt one another.
+        self._stopped = self._should_reconnect = False
         self._was_connected = False
 
     @property
@@ -58,54 +58,56 @@ class Pidbox:
         return broker_kind(self.consumer.app.conf) != "kombu"
 
     def start(self, c: Any) -> None:
-        """Returns when commands are heard, or the broker takes longer than `PATIENCE`."""
+        """Start the thread, and wait up to `START_TIMEOUT` for it to listen."""
         self._thread = threading.Thread(
             target=self.loop, args=(c,), name="celery-pidbox", daemon=True
         )
         self._thread.start()
-        self._listening.wait(PATIENCE)
+        self._listening.wait(START_TIMEOUT)
 
     def stop(self, c: Any) -> None:
-        """Obey no more. Returns at once; safe in a signal handler."""
+        """Stop handling commands. Returns immediately; safe in a signal handler."""
         self._stopped = True
 
     def shutdown(self, c: Any) -> None:
-        """Wait until it has left the broker, if that takes no longer than usual."""
+        """Stop, and wait briefly for the thread to disconnect."""
         self._stopped = True
         if self._thread is not None:
-            self._thread.join(2 * PAUSE)
+            self._thread.join(2 * POLL_INTERVAL)
 
     def reset(self) -> None:
-        """Leave the broker, and listen to it anew, over another connection."""
-        self._anew = True
+        """Reconnect to the broker."""
+        self._should_reconnect = True
 
     def on_stop(self) -> None:
-        """When it has left the broker: nothing is heard."""
+        """Called after disconnecting."""
         self.node = self.connection = None
 
     @property
-    def _is_over(self) -> bool:
+    def _should_stop(self) -> bool:
         return self._stopped or self.consumer.closing
 
     def loop(self, c: Any) -> None:
-        """Listen and obey until it is stopped; connect anew as often as it takes."""
-        pause = PAUSE
-        while not self._is_over:
+        """Handle commands until stopped, reconnecting after errors."""
+        backoff = POLL_INTERVAL
+        while not self._should_stop:
             self._listening.clear()
             try:
                 self._serve_once()
             except _StoppedError:
                 return
-            except Exception as error:  # whatever it is: the next connection may be better
+            except Exception as error:  # any error: a new connection may succeed
                 if self._listening.is_set():
-                    pause = PAUSE
+                    backoff = POLL_INTERVAL
                     if isinstance(error, self._errors):
                         if self._logs_outages:
                             c.on_connection_error_after_connected(error)
                         continue
-                logger.warning("Remote control: %s; trying again in %.1f s", one_line(error), pause)
-                self._sleep(pause)
-                pause = min(2 * pause, LONGEST_PAUSE)
+                logger.warning(
+                    "Remote control: %s; trying again in %.1f s", one_line(error), backoff
+                )
+                self._sleep(backoff)
+                backoff = min(2 * backoff, MAX_BACKOFF)
             finally:
                 self.on_stop()
 
@@ -119,36 +121,36 @@ class Pidbox:
                 self._serve(connection)
             except self._errors:
                 connection.collect()  # closing a half-open connection would wait for an answer
-                self.consumer.app._forget_pool()  # or a reply would first try one that is dead too
+                self.consumer.app._forget_pool()  # its pooled connections are dead too
                 raise
 
     def _sleep(self, seconds: float) -> None:
         until = time.monotonic() + seconds
-        while not self._is_over and time.monotonic() < until:
-            time.sleep(min(PAUSE, seconds))
+        while not self._should_stop and time.monotonic() < until:
+            time.sleep(min(POLL_INTERVAL, seconds))
 
     def _connect(self) -> Any:
-        """A connection that is open. Raises `_StoppedError`."""
+        """Open a connection, with retries. Raises `_StoppedError`."""
         app = self.consumer.app
         options = socket_options(app.conf)
         if options:
             options["health_check_interval"] = 0  # `SubscriptionCheck` tests the connection
-        # Without heartbeats a load balancer drops this idle connection, and nobody notices.
+        # Without heartbeats, a load balancer silently drops this idle connection.
         connection = app.connection_for_read(
             heartbeat=self.consumer.amqheartbeat, transport_options=options
         )
         self._errors = (*connection.recoverable_connection_errors, OSError)
-        tries = Tries(connection, app.conf.broker_connection_max_retries)
+        tries = RetryLogger(connection, app.conf.broker_connection_max_retries)
 
-        def go_on() -> None:
-            if self._is_over:
+        def raise_if_stopped() -> None:
+            if self._should_stop:
                 raise _StoppedError
 
         connection.ensure_connection(
             tries if self._logs_outages else None,
-            callback=go_on,
+            callback=raise_if_stopped,
             reraise_as_library_errors=False,
-            **LATER,
+            **RETRY_POLICY,
         )
         if self._logs_outages and (self._was_connected or tries.count):
             connection_logger.info("Connected to %s", connection.as_uri())
@@ -158,7 +160,7 @@ class Pidbox:
     def _serve(self, connection: Any) -> None:
         consumer = self.consumer
         channel = own_channel(connection)
-        self.connection, self._anew = connection, False
+        self.connection, self._should_reconnect = connection, False
         conf, mailbox, source = (
             consumer.app.conf,
             consumer.app.control.mailbox(connection),
@@ -181,23 +183,23 @@ class Pidbox:
         )
         self.node.listen(channel, callback=self.on_message)
         self._listening.set()
-        while not (self._is_over or self._anew):
+        while not (self._should_stop or self._should_reconnect):
             connection.heartbeat_check(consumer.app.conf.broker_heartbeat_checkrate)
             try:
-                source.drain_events(timeout=PAUSE)
+                source.drain_events(timeout=POLL_INTERVAL)
             except TimeoutError:
                 continue
 
     def on_message(self, body: Any, message: Any) -> None:
-        """Obey a command, unless it is stopped."""
-        if self._is_over:
+        """Run a command, unless the pidbox is stopped."""
+        if self._should_stop:
             return
         try:
             self.node.state.is_directed = bool(body.get("destination") or body.get("pattern"))
             with shutdown_on_exit():
                 self.node.handle_message(body, message)
         except Exception as error:
-            # The command was carried out, but its answer did not get away.
+            # The command ran, but its reply could not be sent.
             logger.exception("Remote control: cannot reply to %r", body.get("method"))
             if body.get("reply_to"):
                 self.node.reply(
@@ -208,8 +210,8 @@ class Pidbox:
 
 
 gPidbox = Pidbox  # noqa: N816  # Celery's name
-"""Celery has another one where a pool has green threads: this one has a thread in any pool."""
+"""Celery has a separate class for green pools. `Pidbox` works with every pool."""
 
 
 class _StoppedError(Exception):
-    """It is to end, and does not wait for the broker any more."""
+    """Raised to abandon reconnecting when the pidbox stops."""

@@ -1,4 +1,4 @@
-"""Requests whose task is run by a pool that a program made itself (`celery.concurrency`)."""
+"""Run a request in a `celery.concurrency` pool that the application drives itself."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ TERM = "TERM"
 
 
 class PooledRequest:
-    """What a request of a broker's own message can do with a pool."""
+    """The pool methods of a request built from a raw broker message."""
 
     id: Any
     type: Any
@@ -41,21 +41,22 @@ class PooledRequest:
     _context: Any
 
     _apply_result: Any = None
-    """A weak reference to what the pool has given."""
+    """A weak reference to the result of ``pool.apply_async``."""
     _terminate_on_ack: tuple[Any, int] | None = None
-    """The pool that is to end it, and the signal, once it has begun."""
+    """The pool and signal with which to terminate the task once it starts."""
     _already_cancelled = False
     _ref: Callable[..., Any] = staticmethod(weakref.ref)
 
     def execute_using_pool(self, pool: Any, **kwargs: Any) -> Any:
-        """Have ``pool`` run the task, and tell this request of its start and end.
+        """Run the task in ``pool``, with this request's methods as the callbacks.
 
-        Gives what ``pool.apply_async`` gives. Raises `TaskRevokedError` if it is not to run.
+        Returns the result of ``pool.apply_async``. Raises `TaskRevokedError` if the task is revoked
+        or expired.
         """
         if self.revoked():
             raise TaskRevokedError(self.id)
         hard, soft = self.request_dict.get("timelimit") or (None, None)
-        given = pool.apply_async(
+        result = pool.apply_async(
             fast_trace_task if self.app.use_fast_trace_task else trace_task_ret,
             args=(
                 self.type,
@@ -73,32 +74,32 @@ class PooledRequest:
             timeout=hard or self.task.time_limit,
             correlation_id=self.id,
         )
-        self._apply_result = None if given is None else self._ref(given)
-        return given
+        self._apply_result = None if result is None else self._ref(result)
+        return result
 
     def terminate(self, pool: Any, signal: str | int | None = None) -> None:
-        """End it, as revoked: now, or as soon as it has begun."""
-        number = os_signals.signum(signal or TERM)
+        """Terminate the task as revoked, now or as soon as it starts."""
+        signal_number = os_signals.signum(signal or TERM)
         if self.time_start:
-            pool.terminate_job(self.worker_pid, number)
-            self._announce_revoked("terminated", True, number, False)
+            pool.terminate_job(self.worker_pid, signal_number)
+            self._announce_revoked("terminated", True, signal_number, False)
         else:
-            self._terminate_on_ack = pool, number
-        self._end_call(number)
+            self._terminate_on_ack = pool, signal_number
+        self._terminate_call(signal_number)
 
     def cancel(self, pool: Any, signal: str | int | None = None, emit_retry: bool = True) -> None:
-        """End its run, if it has begun; ``emit_retry``: and tell of it as of a retry."""
-        number = os_signals.signum(signal or TERM)
+        """Stop the task if it has started. With ``emit_retry``, report it as a retry."""
+        signal_number = os_signals.signum(signal or TERM)
         if self.time_start:
-            pool.terminate_job(self.worker_pid, number)
+            pool.terminate_job(self.worker_pid, signal_number)
             self._announce_cancelled(emit_retry)
-        self._end_call(number)
+        self._terminate_call(signal_number)
 
-    def _end_call(self, number: int) -> None:
-        given = self._apply_result and self._apply_result()
-        end = getattr(given, "terminate", None)
-        if end is not None:
-            end(number)
+    def _terminate_call(self, signal_number: int) -> None:
+        result = self._apply_result and self._apply_result()
+        terminate_call = getattr(result, "terminate", None)
+        if terminate_call is not None:
+            terminate_call(signal_number)
 
     def _announce_cancelled(self, emit_retry: bool) -> None:
         state.task_ready(self)

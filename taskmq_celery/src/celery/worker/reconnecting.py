@@ -7,7 +7,7 @@ from typing import Any
 from celery.platforms import EX_FAILURE
 from celery.utils.log import get_logger
 
-__all__ = ("NO_RETRY", "Tries", "stop_if_out_of_retries")
+__all__ = ("NO_RETRY", "RetryLogger", "stop_if_out_of_retries")
 
 logger = get_logger("celery.worker.consumer.consumer")
 
@@ -16,28 +16,27 @@ NO_RETRY = (
     "Cannot connect to %s: %s. Retrying to establish a connection to the message broker after a "
     "connection loss has been disabled (app.conf.%s=False). Shutting down..."
 )
-NEXT = "Will retry using next failover."
-AGAIN = "Trying again in {:.2f} seconds... ({})"
+NEXT_FAILOVER = "Will retry using next failover."
+RETRY_IN = "Trying again in {:.2f} seconds... ({})"
 OUT_OF_RETRIES = "Cannot connect to %s: %s. Shutting down (broker_connection_max_retries=%s)."
 BACKOFF_STEP, BACKOFF_STEPS = 2, 16
 """kombu waits 2 s before its first retry and 2 s longer before each next one, up to 32 s."""
 
 
-class Tries:
-    """Told of each try that fails (kombu's ``errback``), it writes one line; ``most``: how many
-    there will be, if that is limited."""
+class RetryLogger:
+    """A kombu ``errback`` that logs and counts failed connection attempts."""
 
-    def __init__(self, connection: Any, most: int | None) -> None:
-        self.connection, self.most = connection, most
+    def __init__(self, connection: Any, max_retries: int | None) -> None:
+        self.connection, self.max_retries = connection, max_retries
         self.count = 0
 
     def __call__(self, error: BaseException, interval: float) -> None:
-        then = NEXT
+        next_step = NEXT_FAILOVER
         if interval:
             self.count += 1
-            tries = f"{self.count}/{self.most}" if self.most else self.count
-            then = AGAIN.format(interval, tries)
-        logger.error(CANNOT_CONNECT, self.connection.as_uri(), one_line(error), then)
+            tries = f"{self.count}/{self.max_retries}" if self.max_retries else self.count
+            next_step = RETRY_IN.format(interval, tries)
+        logger.error(CANNOT_CONNECT, self.connection.as_uri(), one_line(error), next_step)
 
 
 def stop_if_out_of_retries(consumer: Any, error: Exception, seconds: float) -> None:
@@ -47,13 +46,17 @@ def stop_if_out_of_retries(consumer: Any, error: Exception, seconds: float) -> N
     the time that kombu's retries would take. Without that setting the worker never gives up.
     """
     app, conf = consumer.app, consumer.app.conf
-    most = conf.broker_connection_max_retries
+    max_retries = conf.broker_connection_max_retries
     if consumer.closing:
         return
     if not conf.broker_connection_retry:
         line, detail = NO_RETRY, "broker_connection_retry"
-    elif most and conf.value_set_for("broker_connection_max_retries") and seconds >= _backoff(most):
-        line, detail = OUT_OF_RETRIES, most
+    elif (
+        max_retries
+        and conf.value_set_for("broker_connection_max_retries")
+        and seconds >= _backoff(max_retries)
+    ):
+        line, detail = OUT_OF_RETRIES, max_retries
     else:
         return
     logger.critical(line, app.connection_for_read().as_uri(), one_line(error), detail)
@@ -61,7 +64,7 @@ def stop_if_out_of_retries(consumer: Any, error: Exception, seconds: float) -> N
 
 
 def _backoff(retries: float) -> float:
-    """The seconds that kombu waits in all for so many retries."""
+    """The total seconds that kombu waits over this many retries."""
     growing = min(retries, BACKOFF_STEPS)
     return BACKOFF_STEP * (growing * (growing + 1) / 2 + (retries - growing) * BACKOFF_STEPS)
 

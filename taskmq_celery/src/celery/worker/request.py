@@ -1,11 +1,11 @@
-"""One message for one task, as a worker has received it.
+"""A task message as received by a worker.
 
-The engine settles its jobs by itself: to them a request is what signals, logs and remote control
-are told of, and whose methods tell of an end that the tracer could not see (`Request.on_timeout`).
-Classes of the program's own, named by ``Task.Request``, hear of every end.
+The engine settles its own jobs. For those, a request is only the object that signals, logs and
+remote control see, and it reports outcomes that the tracer cannot see (`Request.on_timeout`). A
+custom class set as ``Task.Request`` is notified of every outcome.
 
-A request that was made of a broker's own message does all of it: `Request.execute` runs the task
-here and now, and acknowledges the message.
+A request built from a raw broker message does all the work: `Request.execute` runs the task in the
+calling thread and acknowledges the message.
 """
 
 from __future__ import annotations
@@ -54,11 +54,11 @@ def noop(*args: Any, **kwargs: Any) -> None:
 
 
 class Request(PooledRequest):
-    """What ``task_received`` hands out. ``message`` has ``headers``, ``properties``,
-    ``delivery_info`` and ``payload`` (args, kwargs, embed), like kombu's.
+    """The request that ``task_received`` passes. Like a kombu message, ``message`` has ``headers``,
+    ``properties``, ``delivery_info`` and ``payload`` (args, kwargs, embed).
 
-    Raises `InvalidTaskError` for instants that are none, `KeyError` where no task of that name is
-    known and none is given.
+    Raises `InvalidTaskError` for an invalid ``eta`` or ``expires``, and `KeyError` if the task is
+    neither given nor registered.
     """
 
     __slots__ = (
@@ -83,9 +83,9 @@ class Request(PooledRequest):
     time_limits: tuple[float | None, float | None] = (None, None)
     _already_revoked = _is_reported = False
     _is_engine_job = False
-    """The engine counts and lists such a job by itself."""
+    """Whether the engine counts and lists this job itself."""
     _eta_timer_entry: Any = None
-    """What has it run once it is due, if a timer does."""
+    """The timer entry that runs the request at its ETA, if any."""
 
     def __init__(
         self,
@@ -110,14 +110,14 @@ class Request(PooledRequest):
         self._request_dict = dict((message.headers if headers is None else headers) or {})
         if request_dict is not None:
             self._request_dict.update(request_dict)
-        given = self._request_dict
+        values = self._request_dict
         self._body = message.body if body is None else body
         self._decoded = decoded
-        self.id: str = given["id"]
-        self.type: str = given["task"]
-        self.name: str = given.get("shadow") or self.type
-        self.root_id: str | None = given.get("root_id")
-        self.parent_id: str | None = given.get("parent_id")
+        self.id: str = values["id"]
+        self.type: str = values["task"]
+        self.name: str = values.get("shadow") or self.type
+        self.root_id: str | None = values.get("root_id")
+        self.parent_id: str | None = values.get("parent_id")
         self.app = app
         self.task = app.tasks[self.type] if task is None else task
         self.hostname = hostname or gethostname()
@@ -127,11 +127,11 @@ class Request(PooledRequest):
         self._on_reject = on_reject
         self.utc = utc
         self._tzlocal: Any = None
-        said = given.get("ignore_result")
-        self._ignore_result = bool(self.task.ignore_result if said is None else said)
+        override = values.get("ignore_result")
+        self._ignore_result = bool(self.task.ignore_result if override is None else override)
 
-        def instant(name: str) -> Any:
-            when = given.get(name)
+        def parse_time(name: str) -> Any:
+            when = values.get(name)
             if when is None:
                 return None
             try:
@@ -140,19 +140,19 @@ class Request(PooledRequest):
                 raise InvalidTaskError(f"invalid {name} value {when!r}: {exc}") from exc
             return maybe_make_aware(when, *(() if utc else (self.tzlocal,)))
 
-        self.eta: Any = instant("eta")
-        self.expires: Any = instant("expires")
+        self.eta: Any = parse_time("eta")
+        self.expires: Any = parse_time("expires")
 
     # -- the message -------------------------------------------------------------------------
 
     @property
     def groups(self) -> list[str]:
-        """The groups around the task, as its message names them."""
+        """The enclosing groups, as listed in the message."""
         return self._request_dict.get("groups") or []
 
     @property
     def request_dict(self) -> dict[str, Any]:
-        """What ``task.request`` is made of."""
+        """The fields from which ``task.request`` is built."""
         return self._request_dict
 
     @property
@@ -174,14 +174,14 @@ class Request(PooledRequest):
     @property
     def argsrepr(self) -> str | None:
         if "argsrepr" in self._request_dict:
-            given: str | None = self._request_dict["argsrepr"]
-            return given
+            values: str | None = self._request_dict["argsrepr"]
+            return values
         return saferepr(as_given(self._request_dict, self.args))
 
     @property
     def kwargsrepr(self) -> str | None:
-        given: str | None = self._request_dict.get("kwargsrepr")
-        return given if "kwargsrepr" in self._request_dict else saferepr(self.kwargs)
+        values: str | None = self._request_dict.get("kwargsrepr")
+        return values if "kwargsrepr" in self._request_dict else saferepr(self.kwargs)
 
     @property
     def content_type(self) -> Any:
@@ -225,7 +225,7 @@ class Request(PooledRequest):
 
     @property
     def tzlocal(self) -> Any:
-        """The time zone of instants that come without one, in messages that are not in UTC."""
+        """The time zone for naive datetimes in messages that do not use UTC."""
         if self._tzlocal is None:
             self._tzlocal = self.app.conf.timezone
         return self._tzlocal
@@ -244,7 +244,7 @@ class Request(PooledRequest):
 
     @property
     def ignore_result(self) -> bool:
-        """The message says it, or else the task."""
+        """The message's value, or else the task's."""
         return self._ignore_result
 
     @property
@@ -262,12 +262,12 @@ class Request(PooledRequest):
 
     @property
     def chord(self) -> Any:
-        """The body of the chord whose header it is in, as the message has it."""
+        """The serialized chord body, if the task is in a chord header."""
         return self._payload[2].get("chord")
 
     @property
     def replaced_task_nesting(self) -> int:
-        """How many tasks have stood in its place before."""
+        """How many times the task has been replaced."""
         return int(self._request_dict.get("replaced_task_nesting") or 0)
 
     @property
@@ -287,35 +287,35 @@ class Request(PooledRequest):
 
     @cached_property
     def _context(self) -> Any:
-        """What the task's hooks and the backend see of it."""
+        """The context passed to the task's hooks and the backend."""
         args, kwargs, embed = self._payload
         return Context({**self._request_dict, **(embed or {})}, args=args, kwargs=kwargs)
 
-    # -- its run -----------------------------------------------------------------------------
+    # -- execution ---------------------------------------------------------------------------
 
     def execute(self, loglevel: int | None = None, logfile: str | None = None) -> Any:
-        """Run the task in this thread, unless it is revoked or too late.
+        """Run the task in this thread, unless it is revoked or expired.
 
-        Gives what it returned, or the ``ExceptionInfo`` of a failure.
+        Returns the task's return value, or the ``ExceptionInfo`` of a failure.
         """
         if self.revoked():
             return None
         if not self.task.acks_late:
             self.acknowledge()
         args, kwargs, embed = self._payload
-        given = {"args": args, "kwargs": kwargs, "loglevel": loglevel, "logfile": logfile}
-        request = {**self._request_dict, **given, "is_eager": False, **(embed or {})}
+        values = {"args": args, "kwargs": kwargs, "loglevel": loglevel, "logfile": logfile}
+        request = {**self._request_dict, **values, "is_eager": False, **(embed or {})}
         try:
             returned, *_ = trace.trace_task(
                 self.task, self.id, args, kwargs, request, hostname=self.hostname, app=self.app
             )
-        except Reject as exc:  # by a hook
+        except Reject as exc:  # raised by a hook
             return self.reject(requeue=exc.requeue)
         self.acknowledge()
         return returned
 
     def maybe_expire(self) -> bool:
-        """Whether it is too late to run it; then it counts as revoked."""
+        """Return whether the request has expired, and mark it as revoked if so."""
         if self.expires is None:
             return False
         if datetime.datetime.now(datetime.timezone.utc) <= maybe_make_aware(self.expires):
@@ -324,8 +324,8 @@ class Request(PooledRequest):
         return True
 
     def revoked(self) -> bool:
-        """Whether it is not to run: it was revoked, itself or by a stamp, or has expired. The
-        first to ask has it told of, and acknowledged."""
+        """Whether the request is revoked (by id or stamp) or expired. The first call that finds so
+        reports and acknowledges it."""
         if self._already_revoked:
             return True
         expired = self.maybe_expire()
@@ -337,25 +337,25 @@ class Request(PooledRequest):
 
     def _announce_revoked(self, reason: str, terminated: bool, signum: Any, expired: bool) -> None:
         state.task_ready(self)
-        told = {"terminated": terminated, "signum": signum, "expired": expired}
-        self.send_event("task-revoked", **told)
-        if _is_written_to(self.task.backend):
+        details = {"terminated": terminated, "signum": signum, "expired": expired}
+        self.send_event("task-revoked", **details)
+        if _is_written_by_worker(self.task.backend):
             self.task.backend.mark_as_revoked(
                 self.id, reason, request=self._context, store_result=self.store_errors
             )
         self.acknowledge()
         self._already_revoked = True
-        signals.task_revoked.send(sender=self.task, request=self._context, **told)
+        signals.task_revoked.send(sender=self.task, request=self._context, **details)
 
     def send_event(self, type: str, **fields: Any) -> None:
-        """Tell those who listen, if anybody does."""
+        """Send a task event, if events are enabled."""
         if self.eventer and self.eventer.enabled and self.task.send_events:
             self.eventer.send(type, uuid=self.id, **fields)
 
-    # -- what became of it: for subclasses, who call these as well ----------------------------
+    # -- outcome hooks, which subclasses extend ----------------------------------------------
 
     def on_accepted(self, pid: int, time_accepted: float) -> None:
-        """The process ``pid`` has begun with it, at ``time_accepted`` of the monotonic clock."""
+        """Called when process ``pid`` starts the task. ``time_accepted`` is monotonic."""
         self.worker_pid = pid
         self.time_start = time() - (monotonic() - time_accepted)
         if not self._is_engine_job:
@@ -368,10 +368,10 @@ class Request(PooledRequest):
             self.terminate(*self._terminate_on_ack)
 
     def on_timeout(self, soft: bool, timeout: float) -> None:
-        """It has run for longer than its limit of ``timeout`` seconds.
+        """Called when the task exceeds its limit of ``timeout`` seconds.
 
-        After the soft one the task goes on; after the hard one it is ended, and nobody has told
-        of that yet: its hooks, the signal, error callbacks and the backend are.
+        The task continues after a soft limit. A hard limit kills it, so this method calls its
+        hooks, the failure signal and the error callbacks, and stores the failure.
         """
         if state.should_terminate:
             return
@@ -384,12 +384,12 @@ class Request(PooledRequest):
         try:
             self._fail(exc)
         finally:
-            exc.__traceback__ = None  # it holds this frame, and so the request
+            exc.__traceback__ = None  # break the reference cycle through this frame
         if self.task.acks_late:
             self.acknowledge()
 
     def on_success(self, failed__retval__runtime: tuple[Any, Any, Any], **kwargs: Any) -> Any:
-        """It was run: whether it has failed, what came back, and the seconds it took."""
+        """Called after the run, with a failure flag, the return value and the runtime."""
         failed, returned, runtime = failed__retval__runtime
         if failed:
             exc = _exception_of(returned)
@@ -403,7 +403,7 @@ class Request(PooledRequest):
         return None
 
     def on_retry(self, exc_info: Any) -> None:
-        """It will be run again."""
+        """Called when the task has requested a retry."""
         if self.task.acks_late:
             self.acknowledge()
         self.send_event(
@@ -415,21 +415,21 @@ class Request(PooledRequest):
     def on_failure(
         self, exc_info: Any, send_failed_event: bool = True, return_ok: bool = False
     ) -> Any:
-        """It did not simply succeed: ``exc_info`` is an ``ExceptionInfo``.
+        """Called for any outcome other than success, with an ``ExceptionInfo``.
 
-        With ``return_ok`` the tracer has seen the end and logged it. Raises `MemoryError` if that
-        is what it failed with.
+        ``return_ok`` means that the tracer has already logged the outcome. Raises `MemoryError` if
+        the task failed with one.
         """
         state.task_ready(self)
         if state.should_terminate or self._is_reported:
             return None
         exc = _exception_of(exc_info)
         if self._already_cancelled and isinstance(exc, (SystemExit, Terminated)):
-            return None  # by `cancel`: it is to run again
+            return None  # caused by `cancel`; the task will run again
         if self._already_revoked and isinstance(exc, SystemExit):
-            return None  # by `terminate`, which has told of it
-        if isinstance(exc, (SystemExit, KeyboardInterrupt)):  # it would have ended its child
-            exc = WorkerLostError(f"Worker exited prematurely: {_manner(exc)}.")
+            return None  # caused and reported by `terminate`
+        if isinstance(exc, (SystemExit, KeyboardInterrupt)):  # this would have killed a child
+            exc = WorkerLostError(f"Worker exited prematurely: {_describe_exit(exc)}.")
         if isinstance(exc, MemoryError):
             raise MemoryError(f"Process got: {exc}")
         if isinstance(exc, Reject):
@@ -447,9 +447,9 @@ class Request(PooledRequest):
             and self.task.reject_on_worker_lost
             and not self.acknowledged
         ):
-            return self.reject(requeue=True)  # not the end: another worker runs it
+            return self.reject(requeue=True)  # another worker will run it
         if lost or isinstance(exc, TimeLimitExceeded):
-            self._report_to_backend(exc)  # the tracer could not
+            self._report_to_backend(exc)  # the tracer never saw this outcome
         if lost:
             send_failure(self.task, self._context, exc, exc_info)
         if self.task.acks_late:
@@ -469,7 +469,7 @@ class Request(PooledRequest):
         return None
 
     def _fail(self, exc: Exception) -> None:
-        """Tell of a failure that happened to the task from outside."""
+        """Report a failure that was caused from outside the task."""
         task, args, kwargs = self.task, self._context.args, self._context.kwargs
         einfo = exception_info(exc)
         self._report_to_backend(exc)
@@ -487,36 +487,36 @@ class Request(PooledRequest):
         self.send_event("task-failed", **fields)
 
     def _report_to_backend(self, exc: BaseException) -> None:
-        """Have the failure stored, and the error callbacks called."""
+        """Store the failure and call the error callbacks."""
         backend, context = self.task.backend, self._context
         try:
-            if _is_written_to(backend):
+            if _is_written_by_worker(backend):
                 stored = {"request": context, "store_result": self.store_errors}
-                backend.mark_as_failure(self.id, exc, **stored)  # calls them as well
+                backend.mark_as_failure(self.id, exc, **stored)  # also calls the errbacks
             else:
                 call_errbacks(self.app, context, exc, "")
         except Exception:
             logger.exception("Cannot store the outcome of task %s in the result backend", self.id)
 
-    # -- its message -------------------------------------------------------------------------
+    # -- acknowledgement ---------------------------------------------------------------------
 
     def acknowledge(self) -> None:
-        """Say that the message is done with. The engine settles its jobs by itself."""
+        """Acknowledge the message. The engine settles its own jobs regardless."""
         if not self.acknowledged:
             self.acknowledged = True
             self._on_ack(logger, self.connection_errors)
 
     def reject(self, requeue: bool = False) -> None:
-        """Refuse the message."""
+        """Reject the message."""
         if not self.acknowledged:
             self.acknowledged = True
             self._on_reject(logger, self.connection_errors, requeue)
             self.send_event("task-rejected", requeue=requeue)
 
-    # -- in words ----------------------------------------------------------------------------
+    # -- formatting --------------------------------------------------------------------------
 
     def info(self, safe: bool = False) -> dict[str, Any]:
-        """What remote control tells of the request; ``safe``: arguments as text."""
+        """The request's details for remote control. With ``safe``, arguments are strings."""
         return {
             "id": self.id,
             "name": self.name,
@@ -542,7 +542,7 @@ class Request(PooledRequest):
         return f"<{type(self).__name__}: {self.humaninfo()} {self.argsrepr} {self.kwargsrepr}>"
 
 
-def _is_written_to(backend: Any) -> bool:
+def _is_written_by_worker(backend: Any) -> bool:
     return bool(getattr(backend, "written_by_worker", False))
 
 
@@ -551,8 +551,8 @@ def _exception_of(exc_info: Any) -> Any:
     return exc.exc if isinstance(exc, ExceptionWithTraceback) else exc
 
 
-def _manner(exc: BaseException) -> str:
-    """How a process ends by it."""
+def _describe_exit(exc: BaseException) -> str:
+    """Describe the process exit that this exception causes."""
     if not isinstance(exc, SystemExit):
         return type(exc).__name__
     code = exc.code
@@ -568,12 +568,14 @@ def create_request_cls(
     app: Any = None,
     **options: Any,
 ) -> type[Request]:
-    """A subclass of ``base`` for the messages of one task of one worker, which it need not be
-    told of any more. ``pool`` is accepted, as are further options: it is given to
-    `Request.execute_using_pool`."""
+    """Subclass ``base`` with the task, hostname, eventer and app as defaults.
+
+    ``pool`` and most other options are accepted only for compatibility: pass the pool to
+    `Request.execute_using_pool`.
+    """
     defaults = {"task": task, "hostname": hostname, "eventer": eventer, "app": app}
 
-    class TaskRequest(base):  # type: ignore[valid-type,misc]  # made here
+    class TaskRequest(base):  # type: ignore[valid-type,misc]  # the base class is dynamic
         def __init__(self, message: Any, **kwargs: Any) -> None:
             super().__init__(message, **{**defaults, **kwargs})
 

@@ -1,4 +1,4 @@
-"""How many tasks a worker runs at once."""
+"""Resolve a worker's concurrency setting."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ from celery.concurrency.base import BasePool
 from celery.utils.sysinfo import available_cpu_count, cpu_budget, is_auto_concurrency
 from taskmq_celery.configuration.engine_config import slots
 
-__all__ = ("sized",)
+__all__ = ("resolve_concurrency",)
 
 AUTO = "worker_concurrency='auto'"
 
 
-def sized(wanted: Any, pool: type[BasePool]) -> tuple[int, str]:
-    """The size for what a user set, and a line for the log, empty where there is nothing to say.
+def resolve_concurrency(setting: Any, pool: type[BasePool]) -> tuple[int, str]:
+    """Return the pool size and a log line, which may be empty.
 
-    Child processes are as many as the processors that this process may use, or fewer where a
-    container's quota is less; in other pools, and without ``"auto"``, only the count matters.
+    With ``"auto"``, the prefork pool gets one process for each usable CPU, capped by the
+    container's quota. Other pools ignore the quota.
     """
-    if not is_auto_concurrency(wanted):
-        return slots(wanted), ""
+    if not is_auto_concurrency(setting):
+        return slots(setting), ""
     name = pool.name or pool.__module__.rpartition(".")[2]
     if pool.engine_pool != "processes":
         count = available_cpu_count()
@@ -31,5 +31,5 @@ def sized(wanted: Any, pool: type[BasePool]) -> tuple[int, str]:
         if budget.quota is None
         else f"cgroup cpu quota={budget.quota:.2f}"
     )
-    told = f"pool={name}, {quota}, available cpus={budget.available}"
-    return budget.count, f"{AUTO} resolved to {budget.count} ({told})"
+    details = f"pool={name}, {quota}, available cpus={budget.available}"
+    return budget.count, f"{AUTO} resolved to {budget.count} ({details})"

@@ -15,7 +15,7 @@ from celery.utils.log import mlevel
 from celery.utils.nodenames import node_format, worker_direct
 from taskmq_celery.wire.mode import is_redis
 
-from .sizing import sized
+from .sizing import resolve_concurrency
 
 __all__ = ("StartupOptions",)
 
@@ -23,10 +23,10 @@ FOREVER = 10 * 365 * 86_400.0
 """Celery's warm shutdown waits for as long as the tasks take."""
 
 UNLIMITED = 100_000
-"""Messages that strategies may have at once if that is not to be limited."""
+"""The limit on messages held by custom strategies when prefetch is unlimited."""
 
-HUB = {"celery.worker.components:Hub", "celery.worker.components.Hub"}
-"""How steps name the one that others require for the sake of `WorkController.hub`."""
+HUB_STEP_NAMES = {"celery.worker.components:Hub", "celery.worker.components.Hub"}
+"""The names under which a step can require `WorkController.hub`."""
 
 UNKNOWN_QUEUE = """Trying to select queue subset of {0!r}, but queue {1} isn't defined in the \
 `task_queues` setting. If you want to automatically declare unknown queues you can enable the \
@@ -34,17 +34,16 @@ UNKNOWN_QUEUE = """Trying to select queue subset of {0!r}, but queue {1} isn't d
 
 
 class StartupOptions:
-    """The part of a worker that knows what was given to it and what the settings say;
-    `celery.worker.worker.WorkController` is the whole."""
+    """The part of `celery.worker.worker.WorkController` that resolves options and settings."""
 
     app: Any = None
     hostname: str
     state_db: str | None = None
     autoscaler: Any = None
-    """What changes the number of its slots, if anything does."""
+    """The autoscaler, if autoscaling is on."""
     use_eventloop: bool | None = None
     consumed: Mapping[str, Any] = {}
-    """The queues that it takes jobs from: kombu's, by name."""
+    """The consumed kombu queues, by name."""
 
     def setup_defaults(
         self,
@@ -78,8 +77,8 @@ class StartupOptions:
         max_memory_per_child: int | None = None,
         **_kw: Any,
     ) -> None:
-        """Fill in what was not given from the app's settings. What has no meaning here is kept all
-        the same: a program finds it under its name."""
+        """Fill in missing options from the app's settings. Options without an effect here are kept
+        as attributes, because applications read them."""
         either = self.app.either
         self.loglevel = mlevel(loglevel)
         self.logfile = logfile
@@ -90,21 +89,21 @@ class StartupOptions:
             self.unpatched_pool, self.pool_cls = self.pool_cls.name, _pool("threads")
         self.interrupts_tasks = self.pool_cls.engine_pool not in ("solo", "threads")
         self.pool_putlocks = bool(either("worker_pool_putlocks", pool_putlocks))
-        how = _kw.get("pool_start_method")
-        self.pool_start_method = _start_method(either("worker_pool_start_method", how))
+        start_method = _kw.get("pool_start_method")
+        self.pool_start_method = _start_method(either("worker_pool_start_method", start_method))
         self.pool_restarts = bool(either("worker_pool_restarts", pool_restarts))
         self.consumer_cls = either("worker_consumer", consumer_cls)
         self.timer_cls = either("worker_timer", timer_cls) or self.pool_cls.Timer
         self.timer_precision: float = either("worker_timer_precision", timer_precision)
         self.optimization = optimization or O
-        wanted = either("worker_concurrency", concurrency)
-        self.concurrency, self.sizing = sized(wanted, self.pool_cls)
+        setting = either("worker_concurrency", concurrency)
+        self.concurrency, self.sizing = resolve_concurrency(setting, self.pool_cls)
         self.max_concurrency, self.min_concurrency = self.concurrency, self.concurrency
         self.autoscaler_cls = either("worker_autoscaler", autoscaler_cls)
         self.autoscale = _kw.get("autoscale") if self.interrupts_tasks else None
         if self.autoscale:
-            most, least = map(int, self.autoscale)
-            self.max_concurrency, self.min_concurrency = most, max(1, least)
+            upper, lower = map(int, self.autoscale)
+            self.max_concurrency, self.min_concurrency = upper, max(1, lower)
             self.concurrency = self.min_concurrency
         state_file = either("worker_state_db", statedb, state_db)
         self.state_db = node_format(str(state_file), self.hostname) if state_file else None
@@ -123,19 +122,23 @@ class StartupOptions:
         self.worker_lost_wait = either("worker_lost_wait", worker_lost_wait)
 
     def should_use_eventloop(self) -> bool:
-        """Whether `hub` is to be there: as ``use_eventloop`` said. If it said nothing, if a step of
-        the program requires it and tasks run in child processes, as they do with Celery."""
+        """Whether to create `hub`. Unless ``use_eventloop`` is set, it is created if a custom step
+        requires it under the prefork pool, as in Celery."""
         if self.use_eventloop is not None:
             return self.use_eventloop
         if self.pool_cls.engine_pool != "processes":
             return False
         steps = map(_required, self.app.steps["worker"])
-        needed = {str(getattr(one, "name", one)) for required in steps for one in required}
-        return bool(needed & HUB)
+        needed = {
+            str(getattr(name_or_step, "name", name_or_step))
+            for required in steps
+            for name_or_step in required
+        }
+        return bool(needed & HUB_STEP_NAMES)
 
     def setup_queues(self, include: Sequence[str], exclude: Sequence[str] | None = None) -> None:
-        """Take jobs from these queues, or from all that are configured; not from ``exclude``.
-        With ``worker_direct`` also from one of its own (`celery.utils.nodenames.worker_direct`).
+        """Select the queues to consume: ``include`` or all configured ones, minus ``exclude``.
+        ``worker_direct`` adds the worker's own queue.
 
         Raises `ImproperlyConfigured` for a queue that is not configured and may not be created.
         """
@@ -150,7 +153,7 @@ class StartupOptions:
             queues.select_add(worker_direct(self.hostname))
 
     def setup_includes(self, includes: Sequence[str]) -> None:
-        """Import further modules with tasks."""
+        """Import additional task modules."""
         if includes:
             self.app.conf.include = (*self.app.conf.include, *includes)
         for module in includes:
@@ -167,9 +170,9 @@ class StartupOptions:
             concurrency=slots,
             pool=self.pool_cls.engine_pool,
             prefetch=multiplier * slots if multiplier else None,
-            most_taken=self._most_taken(slots),
+            most_taken=self._strategy_limit(slots),
             start_retries=self._start_retries(),
-            settings={"shutdown_timeout": FOREVER, **self._children()},
+            settings={"shutdown_timeout": FOREVER, **self._process_pool_settings()},
         )
 
     def _start_retries(self) -> int | None:
@@ -184,19 +187,19 @@ class StartupOptions:
         """The configured prefetch limit for each slot; ``None`` or 0 if prefetch is adaptive."""
         return 1 if self.app.conf.worker_disable_prefetch else self.prefetch_multiplier
 
-    def most_held(self) -> int:
-        """How many tasks it holds at most, running ones included."""
+    def max_held(self) -> int:
+        """The maximum number of tasks that the worker holds, including running ones."""
         return (self.tasks_per_slot() or 0) * self.concurrency or max(MOST_HELD, self.concurrency)
 
-    def _most_taken(self, slots: int) -> int:
-        """How many messages the strategies of tasks may have at once: as many as Celery's workers
-        hold, where somebody has said so."""
+    def _strategy_limit(self, slots: int) -> int:
+        """The maximum number of messages that custom strategies hold. With an explicit prefetch
+        multiplier it equals Celery's prefetch count."""
         if self.prefetch_multiplier is None:
             return MOST_HELD
         return self.prefetch_multiplier * slots or UNLIMITED
 
-    def _children(self) -> dict[str, Any]:
-        """What the engine's processes pool is told."""
+    def _process_pool_settings(self) -> dict[str, Any]:
+        """The settings for the engine's process pool."""
         if self.pool_cls.engine_pool != "processes":
             return {}
         jobs, kibibytes = self.max_tasks_per_child, self.max_memory_per_child
@@ -207,24 +210,24 @@ class StartupOptions:
         }
 
 
-def _pool(wanted: Any) -> type[BasePool]:
-    """The pool class of a name or path, or a class itself. Raises `ImproperlyConfigured`."""
+def _pool(setting: Any) -> type[BasePool]:
+    """Resolve a pool name, import path or class. Raises `ImproperlyConfigured`."""
     try:
-        found = concurrency.get_implementation(wanted)
+        found = concurrency.get_implementation(setting)
     except (ImportError, AttributeError) as error:
-        raise ImproperlyConfigured(f"cannot load the pool {wanted!r}: {error}") from None
+        raise ImproperlyConfigured(f"cannot load the pool {setting!r}: {error}") from None
     if not (isinstance(found, type) and issubclass(found, BasePool)):
-        raise ImproperlyConfigured(f"{wanted!r} is no celery.concurrency.base.BasePool")
+        raise ImproperlyConfigured(f"{setting!r} is no celery.concurrency.base.BasePool")
     return found
 
 
-def _start_method(wanted: Any) -> str:
-    """How the user wants children to begin. Raises `ImproperlyConfigured` for what is no way."""
-    if wanted not in (None, "fork", "spawn"):
+def _start_method(setting: Any) -> str:
+    """Validate the start method of child processes. Raises `ImproperlyConfigured`."""
+    if setting not in (None, "fork", "spawn"):
         raise ImproperlyConfigured(
-            f"worker_pool_start_method must be 'fork' or 'spawn', not {wanted!r}"
+            f"worker_pool_start_method must be 'fork' or 'spawn', not {setting!r}"
         )
-    return wanted or "fork"
+    return setting or "fork"
 
 
 def _required(step: Any) -> Sequence[Any]:

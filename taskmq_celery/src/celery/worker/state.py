@@ -52,9 +52,9 @@ def revoked_stamp(stamps: dict[str, Any]) -> dict[str, Any] | None:
 
 
 def from_environment(name: str, default: N) -> N:
-    """The number in an environment variable, of the kind of its default.
+    """Read a number of the default's type from an environment variable.
 
-    Raises `ImproperlyConfigured` for what is none.
+    Raises `ImproperlyConfigured` for an invalid value.
     """
     text = os.environ.get(name)
     if text is None:
@@ -77,13 +77,13 @@ REVOKE_EXPIRES = from_environment("CELERY_WORKER_REVOKE_EXPIRES", 10_800.0)
 SUCCESSFUL_MAX = from_environment("CELERY_WORKER_SUCCESSFUL_MAX", duplicates.SUCCESSFUL_MAX)
 successful_requests.limit = SUCCESSFUL_MAX
 SUCCESSFUL_EXPIRES = from_environment("CELERY_WORKER_SUCCESSFUL_EXPIRES", 10_800.0)
-"""Read and checked; what has succeeded is forgotten by number alone."""
+"""Validated but unused: successful ids are evicted by count only."""
 
 requests: dict[str, Any] = {}
-"""Every request that arrived and is not finished, by id."""
+"""All received, unfinished requests, by id."""
 
 scheduled_requests: set[Any] = set()
-"""Those that wait here for their time."""
+"""The requests that are waiting for their ETA."""
 
 
 class Requests(MutableSet[Any]):
@@ -109,7 +109,7 @@ class Requests(MutableSet[Any]):
         return set(self)
 
     def __contains__(self, value: Any) -> bool:
-        return value in self.added or any(one.id == value.id for one in self.engine_view())
+        return value in self.added or any(request.id == value.id for request in self.engine_view())
 
     def __iter__(self) -> Iterator[Any]:
         return iter([*self.added, *self.engine_view()])
@@ -129,20 +129,20 @@ total_count: Counter[str] = Counter()
 
 all_total_count = [0]
 revoked = LimitedSet(maxlen=REVOKES_MAX, expires=REVOKE_EXPIRES)
-"""Ids that this process was told of; the store knows of all that are in it."""
+"""The revoked ids that this process has received. The store tracks its own jobs."""
 
 revoked_stamps: dict[str, Any] = {}
-"""Stamps of tasks that are not to run, by name: a value, or several."""
+"""Revoked stamps by header name, each a value or a list of values."""
 
 should_stop: bool | int | None = None
-"""Set to true, or to an exit code, to make the worker finish what runs and stop."""
+"""Set to true or an exit code to request a warm shutdown."""
 
 should_terminate: bool | int | None = None
-"""The same, without waiting for what runs."""
+"""Set to true or an exit code to request a cold shutdown."""
 
 
 def reset_state() -> None:
-    """Forget everything, as between tests."""
+    """Clear all state, for example between tests."""
     requests.clear()
     scheduled_requests.clear()
     reserved_requests.clear()
@@ -186,8 +186,8 @@ def record_shutdown(exitcode: int | None) -> None:
 
 
 def merge_revoked(ids: Any) -> None:
-    """Add ids that another worker has revoked, or this one at an earlier time: as of now, since
-    their times are by another clock."""
+    """Add ids from another worker or an earlier run. They get the current time, because their
+    timestamps come from another clock."""
     for each in ids or ():
         revoked.add(each)
 
@@ -197,7 +197,7 @@ def task_scheduled(
     add_request: Callable[[str, Any], Any] = requests.__setitem__,
     add_scheduled_request: Callable[[Any], Any] = scheduled_requests.add,
 ) -> None:
-    """A request has arrived whose time has not come: unless it has, and it runs by now."""
+    """Record a request with a future ETA, unless it is already reserved or running."""
     if request in reserved_requests or request in active_requests:
         return
     add_request(request.id, request)
@@ -209,7 +209,7 @@ def task_reserved(
     add_request: Callable[[str, Any], Any] = requests.__setitem__,
     add_reserved_request: Callable[[Any], Any] = reserved_requests.add,
 ) -> None:
-    """A request has arrived."""
+    """Record that a request was received."""
     scheduled_requests.discard(request)
     add_request(request.id, request)
     add_reserved_request(request)
@@ -222,7 +222,7 @@ def task_accepted(
     add_active_request: Callable[[Any], Any] = active_requests.add,
     add_to_total_count: Callable[[Any], Any] = total_count.update,
 ) -> None:
-    """A request has been started."""
+    """Record that a request has started."""
     add_request(request.id, request)
     add_active_request(request)
     add_to_total_count({request.name: 1})
@@ -236,7 +236,7 @@ def task_ready(
     discard_active_request: Callable[[Any], Any] = active_requests.discard,
     discard_reserved_request: Callable[[Any], Any] = reserved_requests.discard,
 ) -> None:
-    """A request is finished."""
+    """Record that a request has finished."""
     remove_request(request.id, None)
     scheduled_requests.discard(request)
     discard_active_request(request)
@@ -244,11 +244,10 @@ def task_ready(
 
 
 class Persistent:
-    """A file with what this process knows to be revoked, and its logical clock (``--statedb``).
+    """The ``--statedb`` file, with the revoked ids and the logical clock.
 
-    ``state`` is this module, or what looks like it. What the file has is taken over at once;
-    `save` writes what there is then. The file is a shelf of pickles, like Celery's own: it is read
-    with all rights of this process.
+    ``state`` is this module or an equivalent object. The file is loaded immediately, and `save`
+    writes it. As in Celery it is a shelf of pickles, so it must be trusted.
     """
 
     storage: Any = shelve
@@ -264,7 +263,7 @@ class Persistent:
         self.merge()
 
     def open(self) -> Any:
-        """The shelf. Raises what ``shelve.open`` does."""
+        """Open the shelf. Errors from ``shelve.open`` propagate."""
         return self.storage.open(self.filename, protocol=self.protocol, writeback=True)
 
     @cached_property
@@ -275,16 +274,16 @@ class Persistent:
         return opened
 
     def merge(self) -> None:
-        """Take over what the file has."""
+        """Merge the file's contents into the state."""
         self._merge_with(self.db)
 
     def sync(self) -> None:
-        """Write what there is."""
+        """Write the state to the file."""
         self._sync_with(self.db)
         self.db.sync()
 
     def save(self) -> None:
-        """Write what there is, and close the file."""
+        """Write the state and close the file."""
         self.sync()
         self.close()
 
@@ -303,7 +302,7 @@ class Persistent:
 
     def _sync_with(self, d: Any) -> Any:
         self.state.revoked.purge()
-        d.pop("revoked", None)  # as files of long ago have it
+        d.pop("revoked", None)  # the key used by old Celery versions
         d["zrevoked"] = self.compress(self._dumps(self.state.revoked))
         d["clock"] = self.clock.forward() if self.clock else 0
         return d

@@ -1,9 +1,8 @@
 """Support ``Task.Strategy``, with which an application handles task messages itself.
 
-A strategy is called once with the task, the app and the consumer, and gives a function for the
-messages. Those of such a task keep their lease, and take no slot, until they are acknowledged or
-rejected; then the engine settles the job. What a strategy still has when the worker ends goes back
-into its queue.
+A strategy is called once with the task, the app and the consumer, and returns a message handler.
+Its messages keep their lease, without using a slot, until they are acknowledged or rejected; then
+the engine settles the job. Messages still held at shutdown return to their queues.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ from typing import Any
 from vine import promise
 
 from celery.app.task import Task
-from celery.concurrency.base import put_off
+from celery.concurrency.base import defer_until_call_ends
 from celery.exceptions import InvalidTaskError
 from celery.utils.log import get_logger
 
@@ -30,8 +29,7 @@ JSON = "application/json"
 
 
 class HeldMessage(Message):
-    """A job that nobody runs: whoever has it says what becomes of it, as of one of kombu's
-    messages."""
+    """A job presented as a kombu message. The strategy that holds it decides its outcome."""
 
     channel = None
     content_type, content_encoding = JSON, "utf-8"
@@ -41,12 +39,12 @@ class HeldMessage(Message):
         self.delivery_tag: str = taken.received.id
         self.acknowledged = False
         self._taken = taken
-        self._early = task.acks_late is None
+        self._defers_ack = task.acks_late is None
 
     def ack(self, multiple: bool = False) -> None:
-        """The job is over. Where nobody said when tasks are to be acknowledged, one that is when
-        a pool accepts a call is so only when the call is over: it is not to get lost in between."""
-        if not (self._early and put_off(self._done, self._lost)):
+        """Finish the job. If ``acks_late`` is unset and a pool is accepting the call, defer this
+        until the call ends, so that a crash cannot lose the job."""
+        if not (self._defers_ack and defer_until_call_ends(self._done, self._lost)):
             self._done()
 
     def _done(self) -> None:
@@ -58,7 +56,7 @@ class HeldMessage(Message):
         self._taken.lose(detail)
 
     def reject(self, requeue: bool = False) -> None:
-        """It is not to run; ``requeue``: not here and now."""
+        """Drop the job, or return it to its queue with ``requeue``."""
         self.acknowledged = True
         if requeue:
             self._taken.give_back()
@@ -66,44 +64,44 @@ class HeldMessage(Message):
             self._taken.refuse()
 
     def requeue(self) -> None:
-        """Some worker is to have it again."""
+        """Return the job to its queue."""
         self.reject(requeue=True)
 
     def start(self) -> None:
-        """Have the worker run it."""
+        """Let the worker run the job."""
         self.acknowledged = True
         self._taken.start()
 
     def ack_log_error(self, logger: Any, errors: Any, multiple: bool = False) -> None:
-        """`ack`: it asks no connection, so none can fail."""
+        """Same as `ack`, which uses no connection and so has no error to log."""
         self.ack(multiple)
 
     def reject_log_error(self, logger: Any, errors: Any, requeue: bool = False) -> None:
-        """`reject`, likewise."""
+        """Same as `reject`."""
         self.reject(requeue)
 
 
 class Strategies:
-    """Those of the tasks of one consumer that have one of their own."""
+    """The custom strategies of one consumer's tasks."""
 
     def __init__(self, consumer: Any) -> None:
         self._consumer = consumer
         self._handlers: dict[str, Callable[..., Any]] = {}
 
     def update(self) -> Mapping[str, Callable[..., Any]]:
-        """Call the strategy of every task; gives what they gave. Raises what it raises."""
+        """Call each custom strategy, and return the handlers by task name."""
         consumer = self._consumer
         self._handlers = {
             task.name: task.start_strategy(consumer.app, consumer)
             for task in list(consumer.app.tasks.values())
-            if _has_its_own(task)
+            if _has_custom_strategy(task)
         }
         return self._handlers
 
     @property
     def wanted(self) -> bool:
-        """Whether any task has one."""
-        return any(map(_has_its_own, list(self._consumer.app.tasks.values())))
+        """Whether any task has a custom strategy."""
+        return any(map(_has_custom_strategy, list(self._consumer.app.tasks.values())))
 
     @property
     def names(self) -> Collection[str]:
@@ -111,8 +109,8 @@ class Strategies:
         return self._handlers.keys()
 
     def handle(self, jobs: Sequence[Any]) -> None:
-        """Give each its function. One that raises has its job come again, as often as one that
-        is lost."""
+        """Pass each job to its handler. If the handler raises, the job is redelivered like a job
+        whose worker was lost."""
         consumer = self._consumer
         for each in jobs:
             received = each.received
@@ -128,6 +126,6 @@ class Strategies:
                 each.lose(f"its strategy failed: {error!r}")
 
 
-def _has_its_own(task: Any) -> bool:
+def _has_custom_strategy(task: Any) -> bool:
     strategy = getattr(task, "Strategy", None)
     return strategy not in (None, Task.Strategy, Task.Strategy.replace(":", "."))

@@ -35,7 +35,7 @@ __all__ = ("default",)
 logger = get_logger(__name__)
 consumer_logger = get_logger("celery.worker.consumer.consumer")
 
-refused: Any = LRUCache(1000)
+revoked_requests: Any = LRUCache(1000)
 """The requests of revoked jobs, until the store has dropped them: it may keep no record."""
 
 received_requests: Any = LRUCache(256)
@@ -48,6 +48,8 @@ Did you remember to import the module containing this task?
 Or maybe you are using relative imports?"""
 
 
+TIMER_PRIORITY = 6
+"""The priority that Celery gives the timer entry of every scheduled task."""
 HEADERS = (
     "lang",
     "task",
@@ -64,10 +66,10 @@ REPRESENTATIONS = ("argsrepr", "kwargsrepr", "origin")
 
 
 def hybrid_to_proto2(message: Any, body: dict[str, Any]) -> tuple[Any, dict[str, Any], bool, bool]:
-    """A message of protocol 1 as one of protocol 2.
+    """Convert a protocol 1 message to protocol 2.
 
-    That is its body, its headers, that the body is decoded, and whether its instants are in UTC.
-    Raises `InvalidTaskError` for keyword arguments that are none.
+    Returns the body, the headers, ``True`` (the body is decoded) and whether times are in UTC.
+    Raises `InvalidTaskError` if ``kwargs`` is not a mapping.
     """
     headers = {
         **{name: body.get(name) for name in HEADERS},
@@ -80,8 +82,8 @@ def hybrid_to_proto2(message: Any, body: dict[str, Any]) -> tuple[Any, dict[str,
 
 
 def proto1_to_proto2(message: Any, body: dict[str, Any]) -> tuple[Any, dict[str, Any], bool, bool]:
-    """The same, with all that the body says among the headers; those of the message are one of
-    them. ``body`` is changed: it is what becomes of the headers."""
+    """Like `hybrid_to_proto2`, but ``body`` is modified in place to become the headers. The
+    message's own headers are nested under ``headers``."""
     args, kwargs, embed = _call_of(body)
     body.update(argsrepr=saferepr(args), kwargsrepr=saferepr(kwargs), headers=message.headers)
     if body.get("taskset"):
@@ -97,8 +99,8 @@ def _call_of(body: dict[str, Any]) -> tuple[Any, Any, dict[str, Any]]:
     return args, kwargs, {**embed, "chain": None}
 
 
-def is_heard() -> bool:
-    """Whether anybody would notice that a job arrived: jobs are unpacked only then."""
+def has_receivers() -> bool:
+    """Whether a signal receiver or the log needs received jobs. They are decoded only then."""
     return bool(signals.task_received.receivers) or logger.isEnabledFor(logging.INFO)
 
 
@@ -115,12 +117,12 @@ def announce(consumer: Any, jobs: Sequence[Any]) -> None:
             if type(request) is not Request:
                 received_requests[job.delivery.job_id] = request
             signals.task_received.send(sender=consumer, request=request)
-            for told in list(consumer.on_task_message):
-                told(request)
+            for callback in list(consumer.on_task_message):
+                callback(request)
         if events.sends_events_for(task):
             events.tell("task-received", **_event_fields(job))
         if logger.isEnabledFor(logging.INFO):
-            fields = {"id": job.id, "name": job.name, "eta": job.eta, **_texts(job)}
+            fields = {"id": job.id, "name": job.name, "eta": job.eta, **_argument_reprs(job)}
             logger.info(trace.LOG_RECEIVED, fields, extra={"data": fields})
 
 
@@ -132,7 +134,7 @@ def announce_rejected(consumer: Any, message: BrokerMessage, error: Exception) -
 
 
 def remembers_revoked() -> bool:
-    """Whether this worker was told of tasks that are not to run, here or yet to come."""
+    """Whether this worker knows of any revoked ids or stamps."""
     return bool(state.revoked_stamps) or len(state.revoked) > 0
 
 
@@ -144,19 +146,19 @@ def is_revoked(consumer: Any, job: Any) -> bool:
     state.revoked.add(job.id)
     cause = f" (revoked by header: {stamp})" if stamp else ""
     logger.info("Discarding revoked task: %s[%s]%s", job.name, job.id, cause)
-    with suppress(Exception):  # whatever decoding its arguments raises
-        refused[job.delivery.job_id] = job.full_request
+    with suppress(Exception):  # decoding the arguments can raise anything
+        revoked_requests[job.delivery.job_id] = job.full_request
     return True
 
 
-def _texts(job: Any) -> dict[str, str]:
-    """The arguments as text: what the caller wants to be shown, or what they are."""
+def _argument_reprs(job: Any) -> dict[str, str]:
+    """The arguments as text: the caller's ``argsrepr`` and ``kwargsrepr``, or their reprs."""
     arguments: tuple[Any, Any] = ((), {})
     shown = job.argument_reprs
     if not all(shown):
         try:
             arguments = job.arguments
-        except Exception:  # they cannot be read: whoever runs the job will say so
+        except Exception:  # undecodable: the error is reported when the job runs
             return {"args": "?", "kwargs": "?"}
     return {
         "args": shown[0] or saferepr(as_given(job.request, arguments[0])),
@@ -165,7 +167,7 @@ def _texts(job: Any) -> dict[str, str]:
 
 
 def _event_fields(job: Any) -> dict[str, Any]:
-    return {"uuid": job.id, "name": job.name, **_texts(job), **job.summary}
+    return {"uuid": job.id, "name": job.name, **_argument_reprs(job), **job.summary}
 
 
 def _request(consumer: Any, job: Any, task: Any) -> Any:
@@ -173,10 +175,10 @@ def _request(consumer: Any, job: Any, task: Any) -> Any:
 
 
 def request_of(app: Celery, hostname: str, job: Any, task: Any) -> Any:
-    """The job as the request of a task, which is ``None`` if nobody knows it."""
-    kind = Request if task is None else _request_class(task)
+    """Build the request for a job. ``task`` is ``None`` if it is not registered."""
+    request_cls = Request if task is None else _request_class(task)
     task = app.Task() if task is None else task
-    request = kind(Message(job), app=app, hostname=hostname, task=task)
+    request = request_cls(Message(job), app=app, hostname=hostname, task=task)
     request._is_engine_job = True
     return request
 
@@ -185,30 +187,31 @@ def active_request(app: Celery, hostname: str, running: Any) -> Any:
     """The request of a running job (a `celery._bridge.control.inspection.Active`)."""
     request = request_of(app, hostname, running.job, app.tasks.get(running.job.name))
     request.time_start, request.worker_pid = running.started_at, running.pid
-    # In Celery's terms; the engine settles every job at its end.
+    # Report it as Celery would, although the engine settles every job at its end.
     request.acknowledged = not getattr(request.task, "acks_late", False)
     return request
 
 
 def _request_class(task: Any) -> Any:
-    """``task.Request``: a class, or the name of one."""
-    wanted = getattr(task, "Request", Request)
-    if isinstance(wanted, str):
-        return symbol_by_name(wanted)
-    return wanted
+    """Resolve ``task.Request``, which is a class or an import path."""
+    setting = getattr(task, "Request", Request)
+    if isinstance(setting, str):
+        return symbol_by_name(setting)
+    return setting
 
 
 def _announce_unknown(consumer: Any, job: Any) -> None:
-    """It is offered again and again until somebody knows it, and told of once."""
+    """Report an unregistered task on its first delivery only. It is redelivered until a worker
+    knows it."""
     if not job.first_time:
         return
-    told = {"message": Message(job), "exc": KeyError(job.name), "name": job.name, "id": job.id}
-    signals.task_unknown.send(sender=consumer, **told)
+    details = {"message": Message(job), "exc": KeyError(job.name), "name": job.name, "id": job.id}
+    signals.task_unknown.send(sender=consumer, **details)
     consumer_logger.error(UNKNOWN_TASK, job.name, job.id)
 
 
 class Message:
-    """An engine's job in the shape of kombu's messages. Decoded when looked at."""
+    """An engine job with the interface of a kombu message. It is decoded lazily."""
 
     def __init__(self, job: Any) -> None:
         self.job = job
@@ -216,7 +219,7 @@ class Message:
         self.body = b""
 
     def start(self) -> None:
-        """Have it run: it is, where nobody holds it."""
+        """Do nothing: a job that no strategy holds runs anyway."""
 
     @property
     def payload(self) -> tuple[list[Any], dict[str, Any], dict[str, Any]]:
@@ -246,14 +249,14 @@ def default(
     bytes: type = bytes,
     proto1_to_proto2: Callable[..., Any] = proto1_to_proto2,
 ) -> Callable[..., None]:
-    """What happens to every message of a task: it is told of, and run by the worker.
+    """The default strategy: announce each message and let the worker run it.
 
-    For classes whose ``Strategy`` does more than that, and then this. What it gives takes a
-    message, its ``body``, ``ack``, ``reject`` and ``callbacks``. A message that is none of this
-    worker's jobs, which the program took from the broker itself, runs in the pool of the consumer
-    (``consumer.on_task_request``), once it is due and its rate allows it, unless it is revoked.
+    Custom strategies can delegate to it. The returned handler takes a message, ``body``, ``ack``,
+    ``reject`` and ``callbacks``. A message that the application consumed from the broker itself
+    runs in the consumer's pool (``consumer.on_task_request``), subject to its ETA, rate limit and
+    revocation.
     """
-    kind = create_request_cls(
+    request_cls = create_request_cls(
         _request_class(task), task, consumer.pool, consumer.hostname, consumer.event_dispatcher, app
     )
 
@@ -265,7 +268,7 @@ def default(
         callbacks: Iterable[Callable[[Any], Any]],
         to_timestamp: Callable[[Any], float] = to_timestamp,
     ) -> None:
-        if isinstance(message, Message):  # one of the worker's own, which a strategy was given
+        if isinstance(message, Message):  # an engine job, passed on by a custom strategy
             held: Any = message
             announce(consumer, [held.job])
             held.start()
@@ -274,10 +277,10 @@ def default(
             content, headers, decoded = message.body, message.headers, False
             utc = app.uses_utc_timezone()
         else:
-            whole = message.payload if body is None else body
-            change = hybrid_to_proto2 if "args" in message.payload else proto1_to_proto2
-            content, headers, decoded, utc = change(message, whole)
-        request = kind(
+            legacy_body = message.payload if body is None else body
+            convert = hybrid_to_proto2 if "args" in message.payload else proto1_to_proto2
+            content, headers, decoded, utc = convert(message, legacy_body)
+        request = request_cls(
             message,
             on_ack=ack,
             on_reject=reject,
@@ -291,10 +294,10 @@ def default(
             return
         signals.task_received.send(sender=consumer, request=request)
         if logger.isEnabledFor(logging.INFO):
-            told = {"name": request.name, "id": request.id, "eta": request.eta}
+            details = {"name": request.name, "id": request.id, "eta": request.eta}
             shown = {name: headers.get(f"{name}repr") or "" for name in ("args", "kwargs")}
-            info(trace.LOG_RECEIVED, {**told, **shown}, extra={"data": {**told, **shown}})
-        request.send_event("task-received", **_sent(request, headers))
+            info(trace.LOG_RECEIVED, {**details, **shown}, extra={"data": {**details, **shown}})
+        request.send_event("task-received", **_received_event_fields(request, headers))
         bucket = None if consumer.disable_rate_limits else consumer.task_buckets[task.name]
         if request.eta is not None:
             try:
@@ -304,12 +307,14 @@ def default(
                 request._report_to_backend(exc)
                 request.reject(requeue=False)
                 return
-            begin, what = (
+            callback, call_args = (
                 (consumer.apply_eta_task, (request,))
                 if bucket is None
                 else (consumer._limit_post_eta, (request, bucket, 1))
             )
-            request._eta_timer_entry = consumer.timer.call_at(when, begin, what, priority=6)
+            request._eta_timer_entry = consumer.timer.call_at(
+                when, callback, call_args, priority=TIMER_PRIORITY
+            )
             task_scheduled(request)
         elif bucket is not None:
             consumer._limit_task(request, bucket, 1)
@@ -322,15 +327,15 @@ def default(
     return task_message_handler
 
 
-def _sent(request: Any, headers: dict[str, Any]) -> dict[str, Any]:
-    """What an event tells of a request that has arrived."""
-    said = {name: headers.get(name) for name in ("root_id", "parent_id")}
+def _received_event_fields(request: Any, headers: dict[str, Any]) -> dict[str, Any]:
+    """The fields of a request's ``task-received`` event."""
+    ids = {name: headers.get(name) for name in ("root_id", "parent_id")}
     instants = {name: getattr(request, name) for name in ("eta", "expires")}
     return {
         "name": request.name,
         "args": headers.get("argsrepr"),
         "kwargs": headers.get("kwargsrepr"),
         "retries": headers.get("retries", 0),
-        **said,
+        **ids,
         **{name: value and value.isoformat() for name, value in instants.items()},
     }

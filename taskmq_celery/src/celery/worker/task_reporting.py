@@ -35,7 +35,7 @@ from celery.platforms import EX_FAILURE
 from celery.utils.shutdown_requests import request_shutdown
 
 from .custom_requests import call_hook, running_request, take_request
-from .strategy import refused
+from .strategy import revoked_requests
 
 __all__ = (
     "announce_dropped",
@@ -88,7 +88,7 @@ def report_soft_limit(task: Any, job: Any, hostname: str, seconds: float) -> Non
 
 
 def _call_on_failure(request: Any, error: Exception) -> None:
-    """For a subclass only: the ending has been reported."""
+    """Call ``on_failure`` for a subclass's sake. The outcome has already been reported."""
     request._is_reported = True
     _guarded(request, lambda: request.on_failure(exception_info(error)))
 
@@ -113,11 +113,11 @@ def report_revoked(task: Any, job: Any, hostname: str, signum: int | None) -> No
 
 def announce_dropped(app: Any, hostname: str, job_id: str, name: str, reason: str) -> None:
     """Send the signal and the event for a job that ended without a run."""
-    request = refused.pop(job_id, None)
+    request = revoked_requests.pop(job_id, None)
     if request is None:
         request = {"id": job_id, "task": name}
         job = job_of(app, records_of(app, [job_id])[0])
-        with suppress(Exception):  # whatever decoding its arguments raises
+        with suppress(Exception):  # decoding the arguments can raise anything
             request = job.reported_request if job else request
     task = app._tasks.get(request["task"])
     if reason in ("expired", "revoked"):
@@ -143,9 +143,9 @@ def _announce_revoked(
     app: Any, hostname: str, request: dict[str, Any], *, signum: int | None, expired: bool
 ) -> None:
     task = app._tasks.get(request["task"])
-    how = {"terminated": signum is not None, "signum": signum, "expired": expired}
-    _send_event(app, hostname, task, "task-revoked", uuid=request["id"], **how)
-    signals.task_revoked.send(sender=task, request=Context(request), **how)
+    details = {"terminated": signum is not None, "signum": signum, "expired": expired}
+    _send_event(app, hostname, task, "task-revoked", uuid=request["id"], **details)
+    signals.task_revoked.send(sender=task, request=Context(request), **details)
 
 
 def _send_event(app: Any, hostname: str, task: Any, type: str, **fields: Any) -> None:
@@ -197,8 +197,8 @@ def report_unfinished(app: Any, request: dict[str, Any], state: str, exc: BaseEx
         logger.exception("Cannot report task %s as %s", context.id, state)
 
 
-def _guarded(request: Any, tell: Callable[[], Any]) -> None:
+def _guarded(request: Any, report: Callable[[], Any]) -> None:
     try:
-        tell()
+        report()
     except Exception:
         logger.exception("Cannot report the outcome of %r", request)

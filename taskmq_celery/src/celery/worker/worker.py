@@ -30,7 +30,7 @@ from .children import Children
 from .consumer import Consumer
 from .events import WorkerEvents
 from .observer import Observer
-from .reconnecting import NO_RETRY, Tries
+from .reconnecting import NO_RETRY, RetryLogger
 from .startup_options import StartupOptions
 from .strategies import Strategies
 from .strategy import active_request, announce_rejected, request_of
@@ -43,19 +43,19 @@ __all__ = ("WorkController",)
 
 logger = get_logger("celery.worker")
 
-ASK_EVERY = 0.5
-"""Seconds for which what waits in the store is taken to be what it was."""
+POLL_INTERVAL = 0.5
+"""Seconds to cache the count of waiting jobs, and between checks during a soft shutdown."""
 
 
 class WorkController(StartupOptions):
     """A worker of one app.
 
-    Everything is decided when it is made, in this order: the modules with tasks are imported,
-    `on_before_init`, defaults, `on_after_init`, queues. `start` blocks until it is stopped.
+    The constructor imports the task modules, then runs `on_before_init`, `setup_defaults`,
+    `on_after_init` and `setup_instance`. `start` blocks until the worker stops.
     """
 
     class Blueprint(bootsteps.Blueprint):
-        """What a worker consists of."""
+        """The worker's bootsteps."""
 
         name = "Worker"
         default_steps: ClassVar[set[Any]] = {
@@ -72,11 +72,11 @@ class WorkController(StartupOptions):
     """An event loop, if there is one: see `celery.worker.components.Hub`."""
     consumer: Consumer | None = None
     timer: Any
-    """Calls functions later, in a thread that is there once it is first used."""
+    """Runs delayed calls. Its thread starts on first use."""
     exitcode: int | None = None
     state_name = "INIT"
     persistence: Any = None
-    """The file `state_db`, with what it knows to be revoked."""
+    """The `state_db` file of revoked ids."""
 
     def __init__(
         self, app: Celery | None = None, hostname: str | None = None, **kwargs: Any
@@ -88,7 +88,7 @@ class WorkController(StartupOptions):
         self._engine: EngineWorker | None = None
         self._stopping = self._terminated = False
         self._pool_closed = self._pool_stopped = False
-        self._backlog, self._ask_again_at = 0, 0.0
+        self._backlog, self._backlog_expires_at = 0, 0.0
         self._when_ready: list[Callable[[], Any]] = []
         self.steps: list[Any] = []
         self.app.loader.init_worker()
@@ -100,35 +100,35 @@ class WorkController(StartupOptions):
     # -- for subclasses ----------------------------------------------------------------------
 
     def on_before_init(self, **kwargs: Any) -> None:
-        """Before anything is decided."""
+        """Called before the options are resolved."""
 
     def on_after_init(self, **kwargs: Any) -> None:
-        """After the defaults are set."""
+        """Called after the defaults are set."""
 
     def prepare_args(self, **kwargs: Any) -> dict[str, Any]:
-        """Called with the options, after the defaults are set; what it gives goes to
-        `setup_instance` and to the steps."""
+        """Return the options for `setup_instance` and the steps. Called after the defaults are
+        set."""
         return kwargs
 
     def on_init_blueprint(self) -> None:
-        """After the queues are chosen."""
+        """Called after the queues are selected."""
 
     def on_start(self) -> None:
-        """Before the engine starts."""
+        """Called before the engine starts."""
 
     def on_consumer_ready(self, consumer: Consumer) -> None:
-        """When it is about to take the first job."""
+        """Called just before the worker takes its first job."""
 
     def on_close(self) -> None:
-        """When it has been asked to stop."""
+        """Called when a shutdown is requested."""
 
-    def on_worked(self, report: WorkerReport) -> None:
-        """When it does no more; ``report`` says what it did."""
+    def on_engine_stopped(self, report: WorkerReport) -> None:
+        """Called with the engine's report when the engine has stopped."""
 
     def on_stopped(self) -> None:
-        """When nothing runs any more."""
+        """Called when the shutdown is complete."""
 
-    # -- what is decided ---------------------------------------------------------------------
+    # -- setup and reconfiguration -----------------------------------------------------------
 
     def setup_instance(
         self,
@@ -140,14 +140,14 @@ class WorkController(StartupOptions):
         exclude_queues: Sequence[str] | str | None = None,
         **kwargs: Any,
     ) -> None:
-        """Choose queues, import further modules, make the steps.
+        """Select the queues, import extra modules and create the steps.
 
-        ``ready_callback`` is called with the consumer, instead of `on_consumer_ready`;
-        ``use_eventloop``: whether there is one, `hub`.
+        ``ready_callback`` replaces `on_consumer_ready`. ``use_eventloop`` decides whether `hub` is
+        created.
         """
         self.pidfile = pidfile
         self.use_eventloop = use_eventloop
-        self.ready_callback = self._ready_with(ready_callback or self.on_consumer_ready)
+        self.ready_callback = self._with_ready_signal(ready_callback or self.on_consumer_ready)
         self.setup_queues(str_to_list(queues or ()), str_to_list(exclude_queues or ()))
         self.setup_includes(str_to_list(include or ()))
         self.on_init_blueprint()
@@ -157,15 +157,15 @@ class WorkController(StartupOptions):
         self.blueprint.apply(self, **kwargs)
         self.strategies = Strategies(self.consumer)
 
-    def _ready_with(self, told: Callable[[Any], Any]) -> Callable[[Any], None]:
+    def _with_ready_signal(self, callback: Callable[[Any], Any]) -> Callable[[Any], None]:
         def ready(consumer: Any) -> None:
             signals.worker_ready.send(sender=consumer)
-            told(consumer)
+            callback(consumer)
 
         return ready
 
     def register_with_event_loop(self, hub: Any) -> None:
-        """Tell the steps of the event loop, which is about to begin: their method of this name."""
+        """Call ``register_with_event_loop`` on each step, before the loop starts."""
         self.blueprint.send_all(
             self, "register_with_event_loop", "hub.register", args=(hub,), reverse=False
         )
@@ -173,22 +173,22 @@ class WorkController(StartupOptions):
             self.consumer.register_with_event_loop(hub)
 
     def waiting(self) -> int:
-        """How many tasks need a slot, as of a moment ago: an autoscaler asks at every task
-        that arrives."""
+        """The number of tasks that need a slot. Cached, because the autoscaler asks for every
+        received task."""
         if self._engine is None or self._stopping:
             return 0
         now = time.monotonic()
-        if now >= self._ask_again_at:
-            self._ask_again_at = now + ASK_EVERY
+        if now >= self._backlog_expires_at:
+            self._backlog_expires_at = now + POLL_INTERVAL
             try:
                 self._backlog = self.inspection.waiting()
-            except Exception as error:  # whatever the store has: it is asked again
+            except Exception as error:  # any store error: the next call tries again
                 logger.debug("Cannot count the waiting tasks: %s", error)
                 self._backlog = 0
         return self._backlog
 
     def consume(self, queues: Mapping[str, Any]) -> None:
-        """Take jobs from these queues (kombu's, by name) from now on, and from no others."""
+        """Consume from exactly these kombu queues, given by name."""
         self.consumed = dict(queues)
         if self._engine is not None:
             self._engine.consume(list(queues))
@@ -199,14 +199,14 @@ class WorkController(StartupOptions):
             self._engine.announce(deliveries)
 
     def limit_rates(self) -> None:
-        """Keep the ``rate_limit`` of every task as it is now. Raises `taskmq.ConfigError`."""
+        """Apply every task's current ``rate_limit``. Raises `taskmq.ConfigError`."""
         if self._engine is not None:
             for name in list(self.app._tasks):
                 self._engine.limit(name, rate_of_task(self.app, name))
 
     def limit_times(self) -> None:
-        """Keep the time limits of every task as they are now, for calls that have none: whoever
-        calls by name does not know them."""
+        """Apply every task's current time limits to calls without limits, such as those from
+        ``send_task``."""
         if self._engine is None:
             return
         hard = soft = None
@@ -216,17 +216,17 @@ class WorkController(StartupOptions):
             limits = task.time_limit or hard, task.soft_time_limit or soft
             self._engine.limit_time(name, *limits)
 
-    # -- its life ----------------------------------------------------------------------------
+    # -- lifecycle ---------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Work until stopped; ``exitcode`` says how it ended."""
+        """Run until stopped, then set ``exitcode``."""
         if self.pidfile:
             self.pidlock = create_pidlock(node_format(self.pidfile, self.hostname))
         try:
             with listening(self._stop_for):
                 self._run()
         except SystemExit as error:
-            self.exitcode = _code(error)
+            self.exitcode = _exit_code(error)
         finally:
             state.record_shutdown(None)
             self.state_name = "terminating"
@@ -239,24 +239,26 @@ class WorkController(StartupOptions):
 
     def _stop_for(self, error: SystemExit) -> None:
         if isinstance(error, WorkerTerminate):
-            self.exitcode = _code(error)
+            self.exitcode = _exit_code(error)
             self.terminate()
         else:
-            self.stop(exitcode=_code(error))
+            self.stop(exitcode=_exit_code(error))
 
     def _check_broker(self) -> None:
-        """Raises `WorkerShutdown` if the broker cannot be reached and is not to be tried again
-        (``broker_connection_retry_on_startup``)."""
+        """Raise `WorkerShutdown` if the broker is unreachable and
+        ``broker_connection_retry_on_startup`` forbids retries."""
         conf = self.app.conf
         retry = conf.broker_connection_retry_on_startup
         name = "broker_connection_retry_on_startup"
         if retry is None:
             retry, name = conf.broker_connection_retry, "broker_connection_retry"
         if retry and is_redis(conf):  # other brokers' transports retry by themselves
-            most = conf.broker_connection_max_retries
+            max_retries = conf.broker_connection_max_retries
             with self.app.connection_for_read() as connection:
                 connection.ensure_connection(
-                    Tries(connection, most), most, callback=self._end_if_stopping
+                    RetryLogger(connection, max_retries),
+                    max_retries,
+                    callback=self._raise_if_stopping,
                 )
         if retry or not carries_control(conf.broker_read_url):
             return
@@ -267,7 +269,7 @@ class WorkController(StartupOptions):
                 logger.critical(NO_RETRY, connection.as_uri(), error, name)
                 raise WorkerShutdown(EX_FAILURE) from error
 
-    def _end_if_stopping(self) -> None:
+    def _raise_if_stopping(self) -> None:
         if self._stopping:
             raise WorkerShutdown(EX_OK)
 
@@ -276,7 +278,7 @@ class WorkController(StartupOptions):
         while is_redis(self.app.conf) and detect(self.app, now=True) == "unknown":
             logger.warning("Redis has not said whether it runs Lua scripts; asking again")
             time.sleep(1)
-            self._end_if_stopping()
+            self._raise_if_stopping()
             self._check_broker()
         self._engine = EngineWorker(self.app, self._plan(), Observer(self))
         self._engine.engine.child_factory = self.children.factory
@@ -293,9 +295,9 @@ class WorkController(StartupOptions):
         self.state_name = "running"
         self.events.prepare()
         try:
-            # A signal may have come before the engine was there.
+            # A signal may have arrived before the engine was created.
             if self._start_steps() and not self._stopping:
-                self.on_worked(self._engine.run())
+                self.on_engine_stopped(self._engine.run())
         finally:
             self.blueprint.stop(self, terminate=self._terminated)
             self.timer.stop()
@@ -313,7 +315,7 @@ class WorkController(StartupOptions):
             self.on_end()
 
     def _start_steps(self) -> bool:
-        """A step that cannot start ends the worker, and so does Ctrl-C meanwhile: False."""
+        """Start the steps. On an error or Ctrl-C, stop the worker and return False."""
         try:
             self.blueprint.start(self)
         except KeyboardInterrupt:
@@ -326,14 +328,13 @@ class WorkController(StartupOptions):
         return False
 
     def close_pool(self) -> None:
-        """The program can give nothing more to its pool."""
+        """Stop the pool from accepting direct calls."""
         if not self._pool_closed:
             self._pool_closed = True
             self.pool.close()
 
     def stop_pool(self) -> None:
-        """Finish what the program has given to its pool, or end it: the engine's own slots are
-        empty by now."""
+        """Finish or terminate the pool's direct calls. The engine's slots are already empty."""
         if self._pool_stopped and not self._terminated:
             return
         self._pool_stopped = True
@@ -347,33 +348,34 @@ class WorkController(StartupOptions):
             logger.exception("Cannot shut down pool %s", type(self.pool).__name__)
 
     def end_strategies(self) -> None:
-        """They get no more messages: what their calls to the pool have begun is finished, and the
-        rest goes back."""
-        self.timer.stop()  # by which they have calls begun
+        """Shut down custom strategies: finish their running pool calls, and release their remaining
+        messages."""
+        self.timer.stop()  # strategies use it to start calls
         self.stop_pool()
         if self._engine is not None:
             self._engine.give_back()
 
     def process_task(self, request: Any) -> Any:
-        """Have the pool run the request of a program's own message; the worker's own tasks are run
-        by the engine."""
+        """Run a request built from a raw broker message in the pool. The engine runs all other
+        tasks."""
         try:
             return request.execute_using_pool(self.pool)
         except TaskRevokedError:
-            return None  # it was told of
+            return None  # already reported
 
     def resize(self, slots: int) -> None:
-        """Run so many tasks more (or, below 0, less) at once. Raises ``ValueError``: why not."""
+        """Add ``slots`` slots, or remove them if negative. Raises ``ValueError`` with the reason if
+        it cannot."""
         self.inspection.grow(slots)
         self.concurrency += slots
         self.pool.limit = self.concurrency
 
     def when_ready(self, function: Callable[[], Any]) -> None:
-        """Have a function called once the worker is about to take its first job."""
+        """Register a function to call just before the worker takes its first job."""
         self._when_ready.append(function)
 
     def begin(self) -> None:
-        """The engine is about to take the first job."""
+        """Called by the engine just before it takes the first job."""
         state.active_requests.engine_view = self._active_requests
         state.reserved_requests.engine_view = self._reserved_requests
         self.limit_times()
@@ -382,7 +384,9 @@ class WorkController(StartupOptions):
         announce_unheld(self.app, self.hostname)
 
     def _active_requests(self) -> list[Any]:
-        return [active_request(self.app, self.hostname, one) for one in self.inspection.active()]
+        return [
+            active_request(self.app, self.hostname, active) for active in self.inspection.active()
+        ]
 
     def _reserved_requests(self) -> list[Any]:
         app, jobs = self.app, self.inspection.reserved()
@@ -390,7 +394,7 @@ class WorkController(StartupOptions):
         return [*self._active_requests(), *waiting]
 
     def on_end(self) -> None:
-        """Nothing runs any more: close the store."""
+        """Close the store after the shutdown."""
         if self._engine is not None:
             self._engine.close()
 
@@ -412,42 +416,41 @@ class WorkController(StartupOptions):
             self._engine.restart_pool()
 
     def stop(self, in_sighandler: bool = False, exitcode: int | None = None) -> None:
-        """Finish what runs and stop. Returns at once; safe in a signal handler."""
-        self._end(exitcode)
+        """Start a warm shutdown. Returns immediately; safe in a signal handler."""
+        self._begin_shutdown(exitcode)
         if self._engine is not None:
             self._engine.stop()
 
     def terminate(self, in_sighandler: bool = False) -> None:
-        """Stop without waiting for what runs: it will run again. Safe in a signal handler."""
+        """Start a cold shutdown; running tasks will be redelivered. Safe in a signal handler."""
         self._terminated = True
-        self._end(None)
+        self._begin_shutdown(None)
         if self._engine is not None:
             self._engine.stop_now()
 
-    def wind_down(self, seconds: float, exitcode: int | None = None) -> None:
-        """Finish what runs and stop, as `stop` does, but end and give back what still runs after
-        so many seconds. Returns at once; safe in a signal handler."""
+    def soft_shutdown(self, seconds: float, exitcode: int | None = None) -> None:
+        """Start a soft shutdown: like `stop`, but terminate and release the tasks still running
+        after ``seconds``. Returns immediately; safe in a signal handler."""
         self._terminated = True
-        self._end(exitcode)
+        self._begin_shutdown(exitcode)
         if self._engine is not None:
             self._engine.stop(within=seconds)
 
     def wait_for_soft_shutdown(self) -> None:
-        """Wait until nothing runs any more, ``worker_soft_shutdown_timeout`` seconds at most; not
-        at all if that is 0."""
+        """Wait up to ``worker_soft_shutdown_timeout`` seconds for the running tasks."""
         until = time.monotonic() + (self.app.conf.worker_soft_shutdown_timeout or 0.0)
         while self._engine is not None and self.inspection.is_busy:
             left = until - time.monotonic()
             if left <= 0:
                 return
-            time.sleep(min(ASK_EVERY, left))
+            time.sleep(min(POLL_INTERVAL, left))
 
     def signal_consumer_close(self) -> None:
-        """Have the receiving side begin nothing new. Safe in a signal handler."""
+        """Stop the consumer from starting new work. Safe in a signal handler."""
         if self.consumer is not None:
             self.consumer.closing = True
 
-    def _end(self, exitcode: int | None) -> None:
+    def _begin_shutdown(self, exitcode: int | None) -> None:
         if exitcode is not None:
             self.exitcode = exitcode
         self.state_name = "closing"
@@ -459,10 +462,10 @@ class WorkController(StartupOptions):
 
     @property
     def stopping(self) -> bool:
-        """Whether it has been asked to stop."""
+        """Whether a shutdown was requested."""
         return self._stopping
 
-    # -- what it tells -----------------------------------------------------------------------
+    # -- inspection --------------------------------------------------------------------------
 
     @property
     def state(self) -> Any:
@@ -470,7 +473,7 @@ class WorkController(StartupOptions):
         return state
 
     def info(self) -> dict[str, Any]:
-        """Who it is and for how long it has worked."""
+        """The pid, task totals and uptime."""
         up = datetime.datetime.now(datetime.timezone.utc) - self.startup_time
         return {
             "pid": os.getpid(),
@@ -479,7 +482,7 @@ class WorkController(StartupOptions):
         }
 
     def stats(self) -> dict[str, Any]:
-        """`info`, what the steps tell, and what the process has used."""
+        """`info`, plus the steps' statistics and the resource usage."""
         consumer = self.consumer
         running = Counter(each.job.name for each in self.inspection.active())
         return {
@@ -492,7 +495,7 @@ class WorkController(StartupOptions):
         }
 
     def rusage(self) -> dict[str, Any]:
-        """What the process has used, by the operating system's names; nothing on Windows."""
+        """The process's ``getrusage`` fields; empty on Windows."""
         try:
             import resource
         except ImportError:
@@ -503,12 +506,12 @@ class WorkController(StartupOptions):
 
     @property
     def runs(self) -> bool:
-        """Whether there is anything to see in `inspection`."""
+        """Whether the engine exists, so that `inspection` is available."""
         return self._engine is not None
 
     @property
     def inspection(self) -> Inspection:
-        """What is to be known of it. Raises ``RuntimeError`` before it runs."""
+        """The engine's inspection interface. Raises ``RuntimeError`` before the worker starts."""
         if self._engine is None:
             raise RuntimeError(f"{self.hostname} does not run")
         return self._engine.inspection
@@ -520,6 +523,6 @@ class WorkController(StartupOptions):
         return self.hostname
 
 
-def _code(error: SystemExit) -> int:
+def _exit_code(error: SystemExit) -> int:
     """The exit status that Python would give the process for this exception."""
     return int(error.code if isinstance(error.code, int) else error.code is not None)

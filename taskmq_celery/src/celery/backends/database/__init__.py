@@ -1,7 +1,7 @@
-"""``db+postgresql://…``, ``db+sqlite:///…``: results in a database, by SQLAlchemy.
+"""``db+postgresql://…``, ``db+sqlite:///…``: results in a database, through SQLAlchemy.
 
-Celery up to 5.6 stores pickles in the tables, whatever the result serializer; what is in them is
-read as long as it is plain data, or ``pickle`` is accepted.
+Celery up to 5.6 stores pickles regardless of the result serializer. They are read if they contain
+only plain data, or if ``pickle`` is accepted.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from celery.utils.log import get_logger
 from celery.utils.time import maybe_timedelta
 
 try:
-    import sqlalchemy  # noqa: F401  # an extra
+    import sqlalchemy  # noqa: F401  # optional dependency
 except ImportError:
     raise ImproperlyConfigured(
         "The database result backend requires SQLAlchemy to be installed."
@@ -49,15 +49,15 @@ logger = get_logger(__name__)
 
 RETRYABLE_DB_ERRORS = (DatabaseError, InterfaceError, InvalidRequestError, StaleDataError)
 MAX_RETRIES = 3
-PICKLE = b"\x80"
-"""What every pickle of protocol 2 and later starts with."""
+PICKLE_PREFIX = b"\x80"
+"""The first byte of every pickle of protocol 2 or later."""
 
 EXTENDED = ("name", "worker", "retries", "queue")
 
 
 @contextmanager
 def session_cleanup(session: Any) -> Iterator[None]:
-    """Close a session behind the block, rolled back where that fails."""
+    """Close a session after the block, with a rollback if the block raises."""
     try:
         yield
     except Exception:
@@ -68,10 +68,11 @@ def session_cleanup(session: Any) -> Iterator[None]:
 
 
 def retry(fun: Callable[..., Any]) -> Callable[..., Any]:
-    """A function that is called again where the database fails: ``max_retries=`` times (3)."""
+    """Retry a function on database errors, up to its ``max_retries`` keyword (3 attempts by
+    default)."""
 
     @wraps(fun)
-    def called(*args: Any, **kwargs: Any) -> Any:
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
         left = kwargs.pop("max_retries", MAX_RETRIES)
         while True:
             left -= 1
@@ -82,11 +83,11 @@ def retry(fun: Callable[..., Any]) -> Callable[..., Any]:
                 if left <= 0:
                     raise
 
-    return called
+    return wrapper
 
 
-class _PlainData(pickle.Unpickler):
-    """Reads pickles that consist of plain data: no name in them is ever looked up."""
+class _PlainDataUnpickler(pickle.Unpickler):
+    """Unpickles plain data only, and refuses every class or function name."""
 
     def find_class(self, module: str, name: str) -> NoReturn:
         raise ContentDisallowed(
@@ -137,14 +138,14 @@ class DatabaseBackend(BaseBackend):
             self._create_tables()
 
     def _retry_settings(self) -> None:
-        """A database is asked again unless somebody says no."""
+        """Unlike other backends, this one retries unless the settings say otherwise."""
         conf = self.app.conf
-        always, most = (
+        always, max_retries = (
             conf[name] if conf.value_set_for(name) else None
             for name in ("result_backend_always_retry", "result_backend_max_retries")
         )
         self.always_retry = True if always is None else always
-        self.max_retries = MAX_RETRIES if most is None else most
+        self.max_retries = MAX_RETRIES if max_retries is None else max_retries
 
     def _callback(self, given: Any) -> Any:
         found = self.app.conf.get("database_engine_callback", None) if given is None else given
@@ -156,12 +157,12 @@ class DatabaseBackend(BaseBackend):
 
     @property
     def extended_result(self) -> bool:
-        """Whether records tell of the call as well (``result_extended``)."""
+        """Whether records include the task's name and arguments (``result_extended``)."""
         return bool(self.app.conf.find_value_for_key("extended", "result"))
 
     def _create_tables(self) -> None:
-        """Let a missing table be an error now, not with the first result."""
-        self._again(lambda: self.ResultSession().close())
+        """Create the tables now, so that a failure does not wait for the first result."""
+        self._call_with_retries(lambda: self.ResultSession().close())
 
     def ResultSession(self, session_manager: Any = None) -> Any:  # noqa: N802  # Celery's name
         """A new session."""
@@ -174,7 +175,7 @@ class DatabaseBackend(BaseBackend):
     def close(self) -> None:
         self.session_manager.invalidate(self.url)
 
-    # -- trying again ------------------------------------------------------------------------
+    # -- retries -----------------------------------------------------------------------------
 
     def exception_safe_to_retry(self, exc: BaseException) -> bool:
         return isinstance(exc, RETRYABLE_DB_ERRORS)
@@ -182,49 +183,49 @@ class DatabaseBackend(BaseBackend):
     def on_backend_retryable_error(self, exc: BaseException) -> None:
         self.session_manager.invalidate(self.url)
 
-    def _again(self, call: Callable[[], Any]) -> Any:
-        """``call()``, again where the database fails; its own error where that is in vain."""
+    def _call_with_retries(self, call: Callable[[], Any]) -> Any:
+        """Return ``call()``, retrying on database errors. The last error is raised unwrapped."""
         retries = 0
         while True:
             try:
                 return call()
             except Exception as error:
-                again = self.always_retry and self.exception_safe_to_retry(error)
-                if not again or retries >= self.max_retries:
+                can_retry = self.always_retry and self.exception_safe_to_retry(error)
+                if not can_retry or retries >= self.max_retries:
                     raise
                 retries += 1
                 self._before_retry(error, retries)
 
     def forget(self, task_id: str) -> None:
         self._cache.pop(task_id, None)
-        self._again(partial(self._forget, task_id))
+        self._call_with_retries(partial(self._forget, task_id))
 
     def save_group(self, group_id: str, result: Any) -> Any:
-        return self._again(partial(self._save_group, group_id, result))
+        return self._call_with_retries(partial(self._save_group, group_id, result))
 
     def task_result_exists(self, task_id: str) -> bool:
-        return bool(self._again(partial(self._task_result_exists, task_id)))
+        return bool(self._call_with_retries(partial(self._task_result_exists, task_id)))
 
     def cleanup(self) -> None:
-        """Delete the records that are older than results are kept."""
-        self._again(self._cleanup)
+        """Delete expired records."""
+        self._call_with_retries(self._cleanup)
 
     # -- records -----------------------------------------------------------------------------
 
     def _query_task(self, session: Any, task_id: str, for_update: bool = False) -> Any:
-        """The row of a task; ``None`` for none. A column that its table lacks is left out."""
+        """A task's row, or ``None``. Columns that the table lacks are left out."""
         query = session.query(self.task_cls)
         if for_update:
             query = query.with_for_update().populate_existing()
         try:
             return next(iter(query.filter(self.task_cls.task_id == task_id)), None)
         except DatabaseError as error:
-            lacking = [name for name in ADDED_LATER if name in str(error)]
-            if not lacking:
+            missing = [name for name in ADDED_LATER if name in str(error)]
+            if not missing:
                 raise
             session.rollback()
             query = session.query(self.task_cls)
-            for name in lacking:
+            for name in missing:
                 if hasattr(self.task_cls, name):
                     query = query.options(defer(getattr(self.task_cls, name)))
             return next(iter(query.filter(self.task_cls.task_id == task_id)), None)
@@ -246,7 +247,8 @@ class DatabaseBackend(BaseBackend):
                 task.task_id = task_id
                 session.add(task)
                 session.flush()
-            elif task.status != states.SUCCESS:  # it may be by now: look again, and hold it
+            # It may have succeeded since: re-read it with a lock.
+            elif task.status != states.SUCCESS:
                 task = self._query_task(session, task_id, for_update=True) or task
             if task.status == states.SUCCESS:
                 return
@@ -315,18 +317,18 @@ class DatabaseBackend(BaseBackend):
         return found
 
     def _decode_stored_result(self, payload: Any) -> Any:
-        """The value of a column, whoever wrote it."""
+        """Decode a column written by this backend or by Celery 5.6."""
         if payload is None:
             return None
         payload = bytes(payload)
-        if self.serializer == "pickle" or not payload.startswith(PICKLE):
+        if self.serializer == "pickle" or not payload.startswith(PICKLE_PREFIX):
             return self.decode(payload)
         logger.warning(
             "A stored result is a pickle, not %s: written by Celery 5.6 or before", self.serializer
         )
         if "application/x-python-serialize" in (self.accept or ()):
-            return pickle.loads(payload)  # noqa: S301  # accepted by the program
-        return _PlainData(io.BytesIO(payload)).load()
+            return pickle.loads(payload)  # noqa: S301  # pickle is accepted
+        return _PlainDataUnpickler(io.BytesIO(payload)).load()
 
     def _task_result_exists(self, task_id: str) -> bool:
         session = self.ResultSession()

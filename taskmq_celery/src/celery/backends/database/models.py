@@ -1,4 +1,4 @@
-"""The tables that results are in: ``celery_taskmeta`` and ``celery_tasksetmeta``."""
+"""The result tables: ``celery_taskmeta`` and ``celery_tasksetmeta``."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def _now() -> datetime:
     return datetime.now(timezone.utc)
 
 
-def _key(sequence: str) -> Any:
+def _primary_key(sequence: str) -> Any:
     return sa.Column(
         DialectSpecificInteger,
         sa.Sequence(sequence),
@@ -28,20 +28,20 @@ def _key(sequence: str) -> Any:
     )
 
 
-def _configured(cls: Any, schema: str | None, name: str | None) -> None:
+def _configure_table(cls: Any, schema: str | None, name: str | None) -> None:
     cls.__table__.schema = schema
     cls.__table__.c.id.default.schema = schema
     cls.__table__.name = name or cls.__tablename__
 
 
-class Task(ResultModelBase):  # type: ignore[misc]  # made at run time
+class Task(ResultModelBase):  # type: ignore[misc]  # the base class is dynamic
     """The record of a task. Values are payloads of the result serializer."""
 
     __allow_unmapped__ = True
     __tablename__ = "celery_taskmeta"
-    __table_args__ = {"sqlite_autoincrement": True}  # noqa: RUF012  # SQLAlchemy's
+    __table_args__ = {"sqlite_autoincrement": True}  # noqa: RUF012  # SQLAlchemy's convention
 
-    id = _key("task_id_sequence")
+    id = _primary_key("task_id_sequence")
     task_id: Any = sa.Column(sa.String(155), unique=True)
     status = sa.Column(sa.String(50), default="PENDING")
     result: Any = sa.Column(sa.LargeBinary, nullable=True)
@@ -68,18 +68,18 @@ class Task(ResultModelBase):  # type: ignore[misc]  # made at run time
 
     @classmethod
     def configure(cls, schema: str | None = None, name: str | None = None) -> None:
-        """Use another schema, or another name of the table."""
-        _configured(cls, schema, name)
+        """Change the table's schema or name."""
+        _configure_table(cls, schema, name)
 
 
 class TaskExtended(Task):
-    """A record with what ``result_extended`` adds."""
+    """A record with the columns of ``result_extended``."""
 
     __allow_unmapped__ = True
     __tablename__ = "celery_taskmeta"
-    __table_args__ = {"sqlite_autoincrement": True, "extend_existing": True}  # noqa: RUF012  # SQLAlchemy's
+    __table_args__ = {"sqlite_autoincrement": True, "extend_existing": True}  # noqa: RUF012  # SQLAlchemy's convention
 
-    # What the call was; args, kwargs and stamps are payloads.
+    # The call's details. args, kwargs and stamps are serialized.
     name, worker, queue = (sa.Column(sa.String(155), nullable=True) for _ in range(3))
     args, kwargs, stamps = (sa.Column(sa.LargeBinary, nullable=True) for _ in range(3))
     retries = sa.Column(sa.Integer, nullable=True)
@@ -93,14 +93,14 @@ class TaskExtended(Task):
         }
 
 
-class TaskSet(ResultModelBase):  # type: ignore[misc]  # made at run time
+class TaskSet(ResultModelBase):  # type: ignore[misc]  # the base class is dynamic
     """The record of a group."""
 
     __allow_unmapped__ = True
     __tablename__ = "celery_tasksetmeta"
-    __table_args__ = {"sqlite_autoincrement": True}  # noqa: RUF012  # SQLAlchemy's
+    __table_args__ = {"sqlite_autoincrement": True}  # noqa: RUF012  # SQLAlchemy's convention
 
-    id = _key("taskset_id_sequence")
+    id = _primary_key("taskset_id_sequence")
     taskset_id: Any = sa.Column(sa.String(155), unique=True)
     result: Any = sa.Column(sa.LargeBinary, nullable=True)
     date_done = sa.Column(sa.DateTime, default=_now, nullable=True, index=True)
@@ -118,12 +118,12 @@ class TaskSet(ResultModelBase):  # type: ignore[misc]  # made at run time
 
     @classmethod
     def configure(cls, schema: str | None = None, name: str | None = None) -> None:
-        """Use another schema, or another name of the table."""
-        _configured(cls, schema, name)
+        """Change the table's schema or name."""
+        _configure_table(cls, schema, name)
 
 
 def _column(record: Any, name: str) -> Any:
-    """A column that tables of old versions do not have."""
+    """Read a column that old tables lack, or return ``None``."""
     try:
         return getattr(record, name)
     except Exception:  # it was left out of the query, and the session is closed

@@ -1,4 +1,4 @@
-"""Engines and sessions of SQLAlchemy, and the tables made where they are missing."""
+"""Manage SQLAlchemy engines and sessions, and create missing tables."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from kombu.utils.compat import register_after_fork  # type: ignore[attr-defined]  # it is there
+from kombu.utils.compat import register_after_fork  # type: ignore[attr-defined]  # not exported
 from sqlalchemy import create_engine, inspect, text
 from sqlalchemy.exc import DatabaseError
 from sqlalchemy.orm import declarative_base, sessionmaker
@@ -22,7 +22,7 @@ logger = get_logger(__name__)
 ResultModelBase: Any = declarative_base()
 
 PREPARE_MODELS_MAX_RETRIES = 10
-"""Several workers may make the tables at once: all but one fail, and look again."""
+"""When several workers create the tables at once, all but one fail and retry."""
 
 ADDED_LATER = ("children", "stamps")
 """Columns that tables made by old versions lack."""
@@ -33,7 +33,7 @@ def _after_fork_cleanup_session(session: SessionManager) -> None:
 
 
 class SessionManager:
-    """One engine for each database. ``engine_callback`` is called with every new one."""
+    """Keeps one engine per database. ``engine_callback`` is called with each new engine."""
 
     def __init__(self, engine_callback: Callable[[Any], Any] | None = None) -> None:
         self._engines: dict[str, Any] = {}
@@ -49,13 +49,13 @@ class SessionManager:
         self._engines, self._sessions = {}, {}
 
     def get_engine(self, dburi: str, **kwargs: Any) -> Any:
-        """The engine of a database; with a pool of connections in a child process only."""
+        """The engine for a database. Connections are pooled only in child processes."""
         if dburi in self._engines:
             return self._engines[dburi]
         if self.forked:
             engine = create_engine(dburi, **kwargs)
         else:
-            usable = {name: kwargs[name] for name in kwargs if not _of_a_pool(name)}
+            usable = {name: kwargs[name] for name in kwargs if not _is_pool_option(name)}
             engine = create_engine(dburi, poolclass=NullPool, **usable)
         self._engines[dburi] = engine
         if self.engine_callback is not None:
@@ -65,7 +65,7 @@ class SessionManager:
     def create_session(
         self, dburi: str, short_lived_sessions: bool = False, **kwargs: Any
     ) -> tuple[Any, Any]:
-        """The engine of a database, and what makes its sessions."""
+        """The engine for a database, and its session factory."""
         engine = self.get_engine(dburi, **kwargs)
         if not self.forked:
             return engine, sessionmaker(bind=engine)
@@ -81,7 +81,7 @@ class SessionManager:
             engine.dispose()
 
     def prepare_models(self, engine: Any) -> None:
-        """Make the tables, unless that was done."""
+        """Create the tables, once."""
         if self.prepared:
             return
         for retries in range(PREPARE_MODELS_MAX_RETRIES + 1):
@@ -96,16 +96,18 @@ class SessionManager:
         self.prepared = True
 
     def _migrate_missing_columns(self, engine: Any) -> None:
-        """Add columns that a table of an old version lacks; where that is not allowed, they are
-        done without."""
+        """Add the columns that an old table lacks. If that fails, the backend works without
+        them."""
         try:
             inspector = inspect(engine)
             for table in ResultModelBase.metadata.sorted_tables:
                 if not inspector.has_table(table.name, schema=table.schema):
                     continue
-                there = {each["name"] for each in inspector.get_columns(table.name, table.schema)}
+                existing = {
+                    each["name"] for each in inspector.get_columns(table.name, table.schema)
+                }
                 for column in table.columns:
-                    if column.name in ADDED_LATER and column.name not in there:
+                    if column.name in ADDED_LATER and column.name not in existing:
                         self._add_column(engine, table, column)
         except Exception as error:
             logger.warning("Failed to look for missing columns of the result tables: %r", error)
@@ -124,11 +126,11 @@ class SessionManager:
             )
 
     def session_factory(self, dburi: str, **kwargs: Any) -> Any:
-        """A new session, with the tables there."""
+        """A new session, after creating the tables if necessary."""
         engine, session = self.create_session(dburi, **kwargs)
         self.prepare_models(engine)
         return session()
 
 
-def _of_a_pool(option: str) -> bool:
+def _is_pool_option(option: str) -> bool:
     return "pool" in option or option == "max_overflow"

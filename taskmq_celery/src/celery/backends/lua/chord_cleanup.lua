@@ -1,8 +1,8 @@
--- The body was sent: forget the parts, if the claim is still the caller's.
+-- Delete a chord's parts after its body was sent, if the caller still holds the claim.
 --
--- KEYS  claim, results, size added later, size, parts that were counted
--- ARGV  token, seconds to remember that it was sent ("0": not at all)
--- Gives 1 if it was the caller's.
+-- KEYS  claim, results, number of added parts, size, counted parts
+-- ARGV  token, seconds to remember that the body was sent ("0": do not remember)
+-- Returns 1 if the caller held the claim.
 if redis.call('GET', KEYS[1]) ~= ARGV[1] then
   return 0
 end

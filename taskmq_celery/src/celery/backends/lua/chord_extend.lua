@@ -1,8 +1,8 @@
--- Hold the claim on a body longer; take it again if it ran out and nobody else has it.
+-- Extend the claim on a chord's body, or take it again if it expired and is free.
 --
 -- KEYS  claim, size
 -- ARGV  token, seconds
--- Gives 1 if the claim is the caller's.
+-- Returns 1 if the caller holds the claim.
 local holder = redis.call('GET', KEYS[1])
 if holder == ARGV[1] then
   return redis.call('EXPIRE', KEYS[1], ARGV[2])

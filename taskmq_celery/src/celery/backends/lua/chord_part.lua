@@ -1,14 +1,13 @@
--- One part of a chord has ended. Counts each part once, and lets exactly one caller go on with the
--- body when all are there.
+-- Count a finished chord part, once. After the last part, exactly one caller claims the body.
 --
--- KEYS  results (list or sorted set), size added later, size, parts that were counted, saved group,
+-- KEYS  results (list or sorted set), number of added parts, size, counted parts, saved group,
 --       claim on the body
--- ARGV  part's id, its result, "1" for a sorted set, its score, seconds to keep all, seconds to
---       keep the group ("" for ever), seconds that a claim holds, token of the caller
--- Gives {results that are there, size added later, size, 1 if the body is the caller's};
---       {-1, 0, 0, 0} where the body was sent already.
+-- ARGV  part id, its result, "1" for a sorted set, its score, TTL of the chord's keys, TTL of the
+--       saved group ("" for none), TTL of the claim, the caller's token
+-- Returns {number of results, number of added parts, size, 1 if the caller claimed the body};
+--         {-1, 0, 0, 0} if the body was already sent.
 local results, added, size, counted, group, claim = unpack(KEYS)
-local id, value, ordered, score, keep, keep_group, hold, token = unpack(ARGV)
+local id, value, ordered, score, chord_ttl, group_ttl, claim_ttl, token = unpack(ARGV)
 if redis.call('GET', claim) == 'done' then
   return {-1, 0, 0, 0}
 end
@@ -20,18 +19,18 @@ if redis.call('SADD', counted, id .. ':' .. score) == 1 then
   end
 end
 local ready = redis.call(ordered == '1' and 'ZCARD' or 'LLEN', results)
-if keep ~= '' then
+if chord_ttl ~= '' then
   for _, key in ipairs({results, added, size, counted}) do
-    redis.call('EXPIRE', key, keep)
+    redis.call('EXPIRE', key, chord_ttl)
   end
-  if keep_group ~= '' then
-    redis.call('EXPIRE', group, keep_group)
-  end
-end
-local extra, wanted, mine = redis.call('GET', added), redis.call('GET', size), 0
-if wanted and ready == tonumber(wanted) + tonumber(extra or 0) then
-  if redis.call('SET', claim, token, 'EX', hold, 'NX') then
-    mine = 1
+  if group_ttl ~= '' then
+    redis.call('EXPIRE', group, group_ttl)
   end
 end
-return {ready, extra, wanted, mine}
+local extra, expected, claimed = redis.call('GET', added), redis.call('GET', size), 0
+if expected and ready == tonumber(expected) + tonumber(extra or 0) then
+  if redis.call('SET', claim, token, 'EX', claim_ttl, 'NX') then
+    claimed = 1
+  end
+end
+return {ready, extra, expected, claimed}

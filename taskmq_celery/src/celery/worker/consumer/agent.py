@@ -12,8 +12,8 @@ __all__ = ("Agent",)
 
 
 class Agent(bootsteps.StartStopStep):
-    """``consumer.agent``: what the setting ``worker_agent`` names, a class or its path. It is made
-    with the consumer's connection, started and stopped."""
+    """Creates ``consumer.agent`` from the class in ``worker_agent``, with the consumer's
+    connection, and starts and stops it."""
 
     conditional = True
     requires = (Connection,)

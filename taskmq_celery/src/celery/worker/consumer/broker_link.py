@@ -11,7 +11,7 @@ from typing import Any
 from celery.platforms import EX_FAILURE
 from celery.utils.log import get_logger
 from celery.worker import state
-from celery.worker.reconnecting import NO_RETRY, Tries
+from celery.worker.reconnecting import NO_RETRY, RetryLogger
 from taskmq_celery.message import MESSAGE
 from taskmq_celery.wire.kombu_sockets import is_py_amqp, socket_options
 
@@ -68,10 +68,10 @@ class BrokerLink:
         if self._uri and not is_py_amqp(connection):
             # kombu does not know every error of a cloud service that is down, such as HTTP 500.
             connection.recoverable_connection_errors = (Exception,)
-        most = self._conf.broker_connection_max_retries
-        tries = Tries(connection, most)
+        max_retries = self._conf.broker_connection_max_retries
+        tries = RetryLogger(connection, max_retries)
         try:
-            connection.ensure_connection(tries, most or None, callback=check)
+            connection.ensure_connection(tries, max_retries or None, callback=check)
         except _ClosingError:
             return None
         if self._uri or tries.count:  # the worker has logged its broker at start
@@ -108,4 +108,4 @@ class BrokerLink:
 
 
 class _ClosingError(Exception):
-    """The worker stops before the broker is back."""
+    """Raised to abandon reconnecting when the worker stops."""

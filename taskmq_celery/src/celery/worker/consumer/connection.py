@@ -15,28 +15,27 @@ __all__ = ("Connection",)
 
 
 class Connection(bootsteps.StartStopStep):
-    """``consumer.connection``, for what the program takes from the broker besides: it is opened
-    when it is first used. Tasks come through the engine's own."""
+    """Manages ``consumer.connection``, which is for the application's use and opens lazily. Tasks
+    arrive over the engine's connection."""
 
     def __init__(self, c: Any, **kwargs: Any) -> None:
         super().__init__(c, **kwargs)
         c.connection = None
 
     def shutdown(self, c: Any) -> None:
-        """Close what was opened."""
+        """Close the connection, if it was opened."""
         opened, c.connection = c.opened, None
         if opened is not None:
             ignore_errors(opened, opened.close)
 
     def info(self, c: Any) -> dict[str, Any]:
-        """What kombu tells of the broker, without passwords; nothing where messages are none of
-        kombu's."""
+        """Kombu's connection details without passwords; empty if the broker is not a kombu one."""
         if not carries_control(c.app.conf.broker_read_url):
             return {}
-        told = dict(c.app.connection_for_read().info())
-        told.pop("password", None)
-        others = told.get("alternates")
-        if others:
-            hidden = [maybe_sanitize_url(url) for url in maybe_list(others)]
-            told["alternates"] = hidden[0] if isinstance(others, str) else hidden
-        return {"broker": told}
+        details = dict(c.app.connection_for_read().info())
+        details.pop("password", None)
+        alternates = details.get("alternates")
+        if alternates:
+            hidden = [maybe_sanitize_url(url) for url in maybe_list(alternates)]
+            details["alternates"] = hidden[0] if isinstance(alternates, str) else hidden
+        return {"broker": details}

@@ -22,7 +22,7 @@ from celery.utils.log import get_logger
 from celery.utils.nodenames import gethostname
 from celery.utils.shutdown_requests import shutdown_on_exit
 from celery.utils.time import rate
-from celery.worker.reconnecting import Tries
+from celery.worker.reconnecting import RetryLogger
 from celery.worker.state import (
     active_requests,
     added_to,
@@ -40,12 +40,12 @@ __all__ = ("Consumer", "dump_body")
 
 logger = get_logger(__name__)
 
-DRAIN = 0.2
-"""Longest wait for a message, in seconds, after which to see whether the worker stops."""
+DRAIN_TIMEOUT = 0.2
+"""Seconds to wait for a message before checking whether the worker is stopping."""
 
 CONNECTION_RETRY = "consumer: Connection to broker lost. Trying to re-establish the connection..."
 COLLECT_SOCKET_TIMEOUT = 1
-"""Seconds that each step of the end of a lost connection may take."""
+"""Socket timeout in seconds while closing a lost connection."""
 
 CANCEL_TASKS_BY_DEFAULT = (
     "tasks with acks_late keep running when the broker connection is lost, and run twice because "
@@ -55,16 +55,16 @@ CANCEL_TASKS_BY_DEFAULT = (
 
 
 class Consumer(MessageHandling):
-    """The receiving side of a worker. The engine takes the worker's tasks; this is what signals
-    name, and what the program's consumer steps are given.
+    """The object that signals and custom consumer steps receive. The engine itself consumes the
+    worker's tasks.
 
-    ``on_task_request`` is called with each request that is to run of those that a program has taken
-    from the broker itself (`create_task_handler`), ``init_callback`` with this, once, when it is
-    about to take the first task. Options of the worker are given to the steps.
+    ``on_task_request`` is called with each runnable request that the application consumed itself
+    (`create_task_handler`). ``init_callback`` is called once with the consumer, before the first
+    task. The worker's options are passed to the steps.
     """
 
     class Blueprint(bootsteps.Blueprint):
-        """What the receiving side of a worker consists of."""
+        """The consumer's bootsteps."""
 
         name = "Consumer"
         default_steps: ClassVar[set[Any]] = {
@@ -86,7 +86,7 @@ class Consumer(MessageHandling):
     _timer: Any = None
     _connection_errors: Any = None
     _pending_operations: tuple[()] = ()
-    """What waits for the connection: nothing, it is done at once."""
+    """Always empty: operations run immediately instead of waiting for the connection."""
 
     def __init__(
         self,
@@ -111,7 +111,7 @@ class Consumer(MessageHandling):
         self.pool, self.hub, self._timer = pool, hub, timer
         self.on_task_request = on_task_request
         self.on_task_message: set[Any] = set()
-        """Functions that are given the request of every task that arrives."""
+        """Callbacks that receive the request of every arriving task."""
         self.init_callback: Callable[..., Any] | None = init_callback
         self.amqheartbeat = app.conf.broker_heartbeat if amqheartbeat is None else amqheartbeat
         self.disable_rate_limits = disable_rate_limits
@@ -119,23 +119,23 @@ class Consumer(MessageHandling):
         self.prefetch_multiplier = prefetch_multiplier
         self.event_dispatcher: Any = None
         self.closing = False
-        """Whether the worker was asked to stop: nothing new is begun. Set by signal handlers."""
+        """Whether a shutdown was requested. Set by signal handlers."""
         self.opened: Any = None
         """`connection`, if it is open."""
         self.first_connection_attempt = True
         self._drainer: Thread | None = None
-        self._next_beat = 0.0
+        self._next_heartbeat = 0.0
         self.task_consumer: Any = TaskConsumer(self)
         self.qos: Any = QoS(self)
         self.steps: list[Any] = []
         self.blueprint = self.Blueprint(steps=app.steps["consumer"], on_close=self.on_close)
         self.blueprint.apply(self, **{**(worker_options or {}), **kwargs})
 
-    # -- its life ----------------------------------------------------------------------------
+    # -- lifecycle ---------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Start the steps, and say that the worker is ready, if it was not closed before. A step
-        that cannot start ends the worker."""
+        """Start the steps and signal readiness, unless already closed. A step that fails to start
+        stops the worker."""
         if self.blueprint.state in (CLOSE, TERMINATE):
             return
         try:
@@ -150,51 +150,53 @@ class Consumer(MessageHandling):
             self.on_ready()
 
     def on_ready(self) -> None:
-        """When the worker is about to take its first task: `init_callback` is called, once."""
-        told, self.init_callback = self.init_callback, None
-        if told is not None:
-            told(self)
+        """Call `init_callback` once, just before the first task."""
+        callback, self.init_callback = self.init_callback, None
+        if callback is not None:
+            callback(self)
 
     def on_close(self) -> None:
-        """When it is about to stop: what a program's own messages have begun is let go, since the
-        broker gives them out again; what runs goes on."""
+        """Drop the unstarted requests that the application consumed itself, since the broker
+        redelivers them. Running ones continue."""
         for request in list(scheduled_requests):
             entry = getattr(request, "_eta_timer_entry", None)
             if entry is not None:
                 try:
                     self.timer.cancel(entry)
-                except Exception as error:  # of a timer of the program's own
+                except Exception as error:  # a custom timer can raise anything
                     logger.warning("Could not cancel the timer of %s: %r", request.id, error)
             scheduled_requests.discard(request)
-            _forget_unless_it_runs(request)
+            _forget_unless_active(request)
         for request in added_to(reserved_requests):
-            _forget_unless_it_runs(request)
+            _forget_unless_active(request)
         for bucket in filter(None, self.task_buckets.values()):
             bucket.clear_pending()
 
     def stop(self) -> None:
-        """Stop the steps, the last one first."""
-        self._end_draining()
+        """Stop the steps in reverse order."""
+        self._stop_draining()
         self.blueprint.stop(self)
 
     def terminate(self) -> None:
-        """Stop the steps, without waiting for what they do."""
-        self._end_draining()
+        """Terminate the steps without waiting for them."""
+        self._stop_draining()
         self.blueprint.stop(self, terminate=True)
 
     def shutdown(self) -> None:
-        """At the very end: the steps let go of what they still hold, the connection too."""
-        self._end_draining()
+        """Let the steps release their remaining resources, including the connection."""
+        self._stop_draining()
         self.blueprint.send_all(self, "shutdown", "shutting down", propagate=False)
 
     def register_with_event_loop(self, hub: Any) -> None:
-        """Tell the steps of the worker's event loop: their method of this name."""
+        """Call ``register_with_event_loop`` on each step."""
         self.blueprint.send_all(self, "register_with_event_loop", "hub.register", args=(hub,))
 
     def cancel_active_requests(self) -> None:
-        """End the tasks of a program's own messages that run in its pool: those whose messages the
-        broker gives out again, and the others as for a retry. What has succeeded, or is
-        acknowledged and would not run again, is left alone."""
+        """Cancel the running requests that the application consumed itself.
+
+        Unacknowledged late-ack requests are redelivered by the broker, and early-ack ones are
+        reported as retries. Successful and acknowledged late-ack requests are left alone.
+        """
         for request in added_to(active_requests):
             if request.id in successful_requests:
                 continue
@@ -205,7 +207,7 @@ class Consumer(MessageHandling):
 
     @property
     def timer(self) -> Any:
-        """The worker's: it calls functions later."""
+        """The worker's timer, unless another was given."""
         return self.controller.timer if self._timer is None else self._timer
 
     @timer.setter
@@ -216,8 +218,8 @@ class Consumer(MessageHandling):
 
     @property
     def connection(self) -> Any:
-        """A connection to the broker, for the messages of consumer steps: tasks come through the
-        engine's own. Opened when it is first used."""
+        """The broker connection for consumer steps, opened on first use. Tasks arrive over the
+        engine's connection."""
         if self.opened is None:
             self.opened = self.connect()
         return self.opened
@@ -227,25 +229,23 @@ class Consumer(MessageHandling):
         self.opened = connection
 
     def connect(self) -> Any:
-        """A connection to the broker that is open: the caller's own. Raises what the broker's
-        client raises."""
+        """Open a new broker connection, which the caller owns. Client errors propagate."""
         return self.ensure_connected(self.connection_for_read(heartbeat=self.amqheartbeat))
 
     def connection_for_read(self, heartbeat: float | None = None) -> Any:
-        """A connection to the broker that messages are taken from; not open yet."""
+        """An unopened connection for consuming."""
         return self.app.connection_for_read(heartbeat=heartbeat)
 
     def connection_for_write(self, url: str | None = None, heartbeat: float | None = None) -> Any:
-        """A connection to the broker that messages are sent to; not open yet."""
+        """An unopened connection for publishing."""
         return self.app.connection_for_write(url, heartbeat=heartbeat)
 
     def ensure_connected(self, conn: Any) -> Any:
-        """Open a connection, if it is not; it is given back.
+        """Open ``conn`` if necessary, and return it.
 
-        It is tried as often as the settings say: the first time
-        ``broker_connection_retry_on_startup``, or where that is ``None``, and later,
-        ``broker_connection_retry``; ``broker_connection_max_retries``. Raises what the broker's
-        client raises, and kombu's ``OperationalError`` after the last try of several.
+        The first attempt follows ``broker_connection_retry_on_startup`` if it is set, and all
+        others ``broker_connection_retry``. Without retries the client's error propagates; after
+        ``broker_connection_max_retries``, kombu's ``OperationalError`` is raised.
         """
         conf, first = self.app.conf, self.first_connection_attempt
         self.first_connection_attempt = False
@@ -253,21 +253,21 @@ class Consumer(MessageHandling):
         if not (conf.broker_connection_retry if on_startup is None else on_startup):
             conn.connect()
             return conn
-        most = conf.broker_connection_max_retries
-        conn.ensure_connection(Tries(conn, most), most, callback=self._go_on)
+        maximum = conf.broker_connection_max_retries
+        conn.ensure_connection(RetryLogger(conn, maximum), maximum, callback=self._raise_if_closing)
         return conn
 
-    def _go_on(self) -> None:
+    def _raise_if_closing(self) -> None:
         if self.closing:
             raise _ClosingError
 
     @property
     def connection_errors(self) -> Any:
-        """What the broker's client raises when a connection is lost."""
+        """The exception types that signal a lost connection."""
         if self._connection_errors is not None:
             return self._connection_errors
         if not carries_control(self.app.conf.broker_read_url):
-            return ()  # the store is none of a broker that kombu knows
+            return ()  # a job store, not a kombu broker
         return self.app.connection_for_read().connection_errors
 
     @connection_errors.setter
@@ -275,33 +275,39 @@ class Consumer(MessageHandling):
         self._connection_errors = errors
 
     def on_connection_error_after_connected(self, exc: BaseException) -> None:
-        """When the connection of remote control or of the consumer steps is lost, which is then
-        opened again. The worker's own tasks go on: the engine has a connection of its own. Those
-        of a program's own messages are ended, if they are acknowledged late, where
-        ``worker_cancel_long_running_tasks_on_connection_loss`` says so."""
+        """Called when remote control or the consumer steps lose their connection, before they
+        reconnect.
+
+        The engine's tasks continue, because it has a separate connection. Late-ack requests that
+        the application consumed itself are cancelled if
+        ``worker_cancel_long_running_tasks_on_connection_loss`` is set.
+        """
         logger.warning("%s (%r)", CONNECTION_RETRY, exc)
         logger.debug("Connection error: %r", exc, exc_info=exc)
-        again = [
-            one for one in added_to(active_requests) if one.task.acks_late and not one.acknowledged
+        unacknowledged = [
+            request
+            for request in added_to(active_requests)
+            if request.task.acks_late and not request.acknowledged
         ]
         if not self.app.conf.worker_cancel_long_running_tasks_on_connection_loss:
-            if again:
+            if unacknowledged:
                 warnings.warn(CANCEL_TASKS_BY_DEFAULT, CPendingDeprecationWarning, stacklevel=2)
             return
-        for request in again:
+        for request in unacknowledged:
             try:
                 request.cancel(self.pool)
-            except Exception as error:  # of the connection that is lost, perhaps
+            except Exception as error:  # possibly caused by the lost connection
                 logger.warning("Could not end %s: %r", request, error)
 
     def drain(self) -> None:
-        """From now on, hand the messages of `connection` to their consumers, in a thread."""
+        """Start a thread that dispatches the messages of `connection` to their consumers."""
         if self._drainer is None:
             self._drainer = Thread(target=self._drain, name="consumer-steps", daemon=True)
             self._drainer.start()
 
-    def _end_draining(self) -> None:
-        """Before the steps cancel their consumers: a connection serves one thread at a time."""
+    def _stop_draining(self) -> None:
+        """Join the drain thread before the steps cancel their consumers: a connection is not
+        thread-safe."""
         self.closing = True
         if self._drainer is not None and self._drainer is not current_thread():
             self._drainer.join()
@@ -311,11 +317,11 @@ class Consumer(MessageHandling):
         while not self.closing:
             try:
                 if lost:
-                    self._begin_consumers_anew()
+                    self._restart_consumer_steps()
                     lost = False
-                self._beat_heart()
+                self._send_heartbeat()
                 with shutdown_on_exit():
-                    self.connection.drain_events(timeout=DRAIN)
+                    self.connection.drain_events(timeout=DRAIN_TIMEOUT)
             except TimeoutError:
                 continue
             except Exception as error:
@@ -327,19 +333,19 @@ class Consumer(MessageHandling):
                 self.on_connection_error_after_connected(error)
                 lost = True
 
-    def _beat_heart(self) -> None:
-        """Tell the broker, if it has to be told, that this end of the connection is there."""
+    def _send_heartbeat(self) -> None:
+        """Send a heartbeat to the broker if one is due."""
         interval = self.connection.get_heartbeat_interval()
-        if interval and monotonic() >= self._next_beat:
+        if interval and monotonic() >= self._next_heartbeat:
             rate = self.app.conf.broker_heartbeat_checkrate
-            self._next_beat = monotonic() + interval / rate
+            self._next_heartbeat = monotonic() + interval / rate
             self.connection.heartbeat_check(rate)
 
-    def _begin_consumers_anew(self) -> None:
-        """The steps that consume messages leave a connection that is lost, and get another one."""
+    def _restart_consumer_steps(self) -> None:
+        """Restart the consumer steps on a new connection."""
         steps = [step for step in self.steps if isinstance(step, bootsteps.ConsumerStep)]
         if self.opened is not None:
-            with suppress(Exception):  # it is lost: whatever there is to raise
+            with suppress(Exception):  # the connection is dead, so any error is possible
                 self.opened.collect(socket_timeout=COLLECT_SOCKET_TIMEOUT)
             for step in reversed(steps):
                 with suppress(Exception):
@@ -348,7 +354,7 @@ class Consumer(MessageHandling):
         for step in steps:
             step.start(self)
 
-    # -- what it takes -----------------------------------------------------------------------
+    # -- queues ------------------------------------------------------------------------------
 
     def add_task_queue(
         self,
@@ -358,8 +364,8 @@ class Consumer(MessageHandling):
         routing_key: str | None = None,
         **options: Any,
     ) -> None:
-        """Take jobs from another queue too: one that is declared, or a new one with these
-        properties. Raises ``ValueError`` for an empty name."""
+        """Start consuming from a declared queue, or from a new one with these properties. Raises
+        ``ValueError`` for an empty name."""
         queues, controller = self.app.amqp.queues, self.controller
         name = getattr(queue, "name", queue)
         if not name:
@@ -379,7 +385,7 @@ class Consumer(MessageHandling):
             logger.info("Started consuming from %s", name)
 
     def cancel_task_queue(self, queue: Any) -> None:
-        """Take no more jobs from a queue, given by name or alias; unstarted ones go back."""
+        """Stop consuming from a queue, given by name or alias. Its unstarted jobs are released."""
         queues, controller = self.app.amqp.queues, self.controller
         given = getattr(queue, "name", queue)
         name = queues.aliases[given].name if given in queues.aliases else given
@@ -390,27 +396,27 @@ class Consumer(MessageHandling):
         controller.consume({k: v for k, v in controller.consumed.items() if k != name})
 
     def call_soon(self, p: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        """Call a function; what it gives. Every thread may ask the engine for what it likes, so
-        there is no need to wait."""
+        """Call a function immediately and return its result. The engine is thread-safe, so there is
+        no need to defer it."""
         return p(*args, **kwargs)
 
     @property
     def max_prefetch_count(self) -> int:
-        """How many tasks the worker holds at most, running ones included."""
-        most: int = self.controller.most_held()
-        return most
+        """The maximum number of tasks that the worker holds, including running ones."""
+        maximum: int = self.controller.max_held()
+        return maximum
 
-    # -- rates -------------------------------------------------------------------------------
+    # -- rate limits -------------------------------------------------------------------------
 
     def reset_rate_limits(self) -> None:
-        """Have the worker keep the ``rate_limit`` of every task as it is now."""
+        """Apply every task's current ``rate_limit``."""
         self._task_buckets = None
         self.controller.limit_rates()
 
     @property
     def task_buckets(self) -> Any:
-        """For each task what counts how many messages of a program's own may be taken, or
-        ``None``. The rates of the worker's own tasks are kept by the engine."""
+        """Each task's token bucket or ``None``, for messages that the application consumes itself.
+        The engine limits the rate of its own jobs."""
         if self._task_buckets is None:
             tasks = self.app.tasks.items()
             self._task_buckets = defaultdict(lambda: None)
@@ -422,7 +428,7 @@ class Consumer(MessageHandling):
         self._task_buckets = value
 
     def bucket_for_task(self, type: Any) -> Any:
-        """What keeps the ``rate_limit`` of a task, or ``None`` if it has none."""
+        """A token bucket for the task's ``rate_limit``, or ``None`` if it has none."""
         limit = rate(getattr(type, "rate_limit", None))
         return TokenBucket(limit, capacity=1) if limit else None
 
@@ -430,12 +436,12 @@ class Consumer(MessageHandling):
         return f"<{type(self).__name__}: {self.hostname} ({self.controller.state_name})>"
 
 
-def _forget_unless_it_runs(request: Any) -> None:
-    """Of a request that is let go nothing is told any more."""
+def _forget_unless_active(request: Any) -> None:
+    """Remove a request from the worker's state, unless it is running."""
     if request not in active_requests:
         reserved_requests.discard(request)
         requests.pop(request.id, None)
 
 
 class _ClosingError(Exception):
-    """The worker is to stop, and does not wait for its broker any more."""
+    """Raised to abandon reconnecting when the worker stops."""

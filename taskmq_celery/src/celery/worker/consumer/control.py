@@ -14,8 +14,8 @@ __all__ = ("Control",)
 
 
 class Control(bootsteps.StartStopStep):
-    """Answers what is asked through the broker (``worker_enable_remote_control``), if that can
-    broadcast."""
+    """Serves remote control commands, if ``worker_enable_remote_control`` is on and the broker
+    supports broadcasts."""
 
     requires = (Tasks,)
 
@@ -31,7 +31,7 @@ class Control(bootsteps.StartStopStep):
         self.box.start(parent)
 
     def close(self, c: Any) -> None:
-        """From now on nothing is obeyed. In signal handlers too."""
+        """Stop handling commands. Safe in a signal handler."""
         self.box.stop(c)
 
     def stop(self, parent: Any) -> None:

@@ -1,4 +1,4 @@
-"""The step for the queues that hold tasks back."""
+"""The bootstep for native delayed delivery."""
 
 from __future__ import annotations
 

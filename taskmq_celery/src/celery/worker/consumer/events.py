@@ -12,8 +12,8 @@ __all__ = ("Events",)
 
 
 class Events(bootsteps.StartStopStep):
-    """``consumer.event_dispatcher``, which tells those who listen of the worker, and of its tasks.
-    Child processes tell of their tasks too: it sends from before they are there until after."""
+    """Sets ``consumer.event_dispatcher``. The dispatcher is active from before the child processes
+    start until after they exit, because they send events too."""
 
     requires = (Connection,)
 
@@ -29,5 +29,5 @@ class Events(bootsteps.StartStopStep):
         c.event_dispatcher = c.controller.events.dispatcher
 
     def shutdown(self, c: Any) -> None:
-        """Send the last events, and no more."""
+        """Send the remaining events and disable the dispatcher."""
         c.controller.events.stop()

@@ -27,16 +27,16 @@ __all__ = ("Gossip",)
 
 logger = get_logger(__name__)
 
-MOST_REQUESTS = 1000
-"""Elections that are kept in mind at once."""
+MAX_ELECTIONS = 1000
+"""The maximum number of open elections that are remembered."""
 
 GOSSIP = "celery.worker.consumer.gossip"
-NAMES = {f"{GOSSIP}:Gossip", f"{GOSSIP}.Gossip", "celery.worker.consumer:Gossip"}
-"""How steps name the one that they require."""
+STEP_NAMES = {f"{GOSSIP}:Gossip", f"{GOSSIP}.Gossip", "celery.worker.consumer:Gossip"}
+"""The names under which a step can require `Gossip`."""
 
 
 class Gossip(bootsteps.ConsumerStep):
-    """``consumer.gossip``: which workers there are, and which of them is to do something.
+    """``consumer.gossip``: tracks the other workers and holds elections.
 
     >>> class Resize(bootsteps.StartStopStep):
     ...     requires = ("celery.worker.consumer.gossip:Gossip",)
@@ -49,9 +49,8 @@ class Gossip(bootsteps.ConsumerStep):
     ...     def on_change(self, worker):
     ...         print(len(list(self.c.gossip.state.alive_workers())))
 
-    It listens to the other workers from the start if a step of the program requires it, and
-    otherwise from the first election on. It needs a broker that can broadcast, and ends with
-    ``--without-gossip``.
+    It listens from startup if a custom step requires it, and otherwise from the first election on.
+    It needs a broker with broadcasts. ``--without-gossip`` disables it.
     """
 
     label = "Gossip"
@@ -73,13 +72,13 @@ class Gossip(bootsteps.ConsumerStep):
         self.enabled = not without_gossip and self.compatible_transport(c.app)
         self.can_elect = self.enabled
         self._consumer = c
-        self._knows_cluster_at: float | None = None
+        self._cluster_known_at: float | None = None
         c.gossip = self
         self.on: Any = Bunch(node_join=set(), node_leave=set(), node_lost=set())
-        """Functions that are given the worker (`celery.events.state.Worker`) that has come, has
-        gone, or is not heard of any more."""
+        """Callbacks that receive a `celery.events.state.Worker` when it joins, leaves or misses its
+        heartbeats."""
         self.election_handlers: dict[str, Callable[[Any], Any]] = {"task": self.call_task}
-        """What the worker that is chosen does, by topic, with the action that was asked for."""
+        """The handlers by topic. The elected worker calls one with the requested action."""
         self._tref: Any = None
         self._requests: dict[str, list[tuple[int, str, str, Any]]] = defaultdict(list)
         self._replies: dict[str, set[str]] = defaultdict(set)
@@ -92,7 +91,7 @@ class Gossip(bootsteps.ConsumerStep):
             on_node_leave=self.on_node_leave,
             max_tasks_in_memory=1,
         )
-        """The workers, as their events tell (`celery.events.state.State`)."""
+        """The cluster's workers, built from their events (`celery.events.state.State`)."""
         self.receiver: Any = None
 
     def include_if(self, parent: Any) -> bool:
@@ -101,16 +100,16 @@ class Gossip(bootsteps.ConsumerStep):
         return self.enabled
 
     def compatible_transport(self, app: Celery) -> bool:
-        """Whether the broker carries what workers say of themselves to all of them."""
+        """Whether the broker can broadcast worker events."""
         if not carries_control(app.conf.broker_read_url):
             return False
         driver: str = app.connection_for_read().transport.driver_type
         return driver in self.compatible_transports
 
-    # -- its life ----------------------------------------------------------------------------
+    # -- lifecycle ---------------------------------------------------------------------------
 
     def get_consumers(self, channel: Any) -> list[Any]:
-        """One, of a queue of this worker's own with what workers tell."""
+        """A consumer of worker events, on a queue private to this worker."""
         self.register_timer()
         self.receiver = self.app.events.Receiver(
             channel,
@@ -146,28 +145,28 @@ class Gossip(bootsteps.ConsumerStep):
         super().shutdown(c)
 
     def register_timer(self) -> None:
-        """Look every `interval` seconds who is not heard of any more."""
+        """Check for lost workers every `interval` seconds."""
         if self._tref is not None:
             self._tref.cancel()
         self._tref = self.timer.call_repeatedly(self.interval, self.periodic)
 
     def periodic(self) -> None:
-        """Forget the workers that are not heard of any more, and say so."""
+        """Remove and report the workers whose heartbeats have stopped."""
         for name, worker in list(self.state.workers.items()):
             if not worker.alive:
                 self.state.workers.pop(name, None)
                 self.on_node_lost(worker)
 
-    # -- who is there ------------------------------------------------------------------------
+    # -- membership --------------------------------------------------------------------------
 
     def on_message(self, prepare: Callable[[Any], Any], message: Any) -> None:
-        """An event of a worker has come; ``prepare`` gives its type and itself."""
+        """Handle a worker event. ``prepare`` turns the payload into its type and fields."""
         kind = message.delivery_info["routing_key"]
         if "worker" not in kind:
             return
         _, event = prepare(message.payload)
-        answer = {"worker-elect": self.on_elect, "worker-elect-ack": self.on_elect_ack}
-        answer.get(event["type"], self._on_event)(event)
+        handlers = {"worker-elect": self.on_elect, "worker-elect-ack": self.on_elect_ack}
+        handlers.get(event["type"], self._on_event)(event)
 
     def _on_event(self, event: Any) -> None:
         if event.get("hostname") == self.hostname:
@@ -177,38 +176,38 @@ class Gossip(bootsteps.ConsumerStep):
 
     def on_node_join(self, worker: Any) -> None:
         logger.debug("%s joined the party", worker.hostname)
-        self._tell(self.on.node_join, worker)
+        self._notify(self.on.node_join, worker)
 
     def on_node_leave(self, worker: Any) -> None:
         logger.debug("%s left", worker.hostname)
-        self._tell(self.on.node_leave, worker)
+        self._notify(self.on.node_leave, worker)
 
     def on_node_lost(self, worker: Any) -> None:
         logger.info("missed heartbeat from %s", worker.hostname)
-        self._tell(self.on.node_lost, worker)
+        self._notify(self.on.node_lost, worker)
 
-    def _tell(self, functions: set[Callable[[Any], Any]], worker: Any) -> None:
+    def _notify(self, functions: set[Callable[[Any], Any]], worker: Any) -> None:
         for function in list(functions):
             try:
                 function(worker)
             except Exception as error:
                 logger.exception("Ignored error from handler %r: %r", function, error)
 
-    # -- who is to do it ---------------------------------------------------------------------
+    # -- elections ---------------------------------------------------------------------------
 
     def election(self, id: str, topic: str, action: Any = None) -> None:
-        """Ask all workers which of them does something: the one whose request is the first by the
-        logical clock gives ``action`` to its function for the ``topic``."""
+        """Start an election. The worker whose request is first by the logical clock passes
+        ``action`` to its handler for ``topic``."""
         if self.enabled:
             self._request_election(id, topic, action)
             return
-        if self._knows_cluster_at is None:
+        if self._cluster_known_at is None:
             # By then every worker that got the command listens, and has sent a heartbeat.
-            self._knows_cluster_at = monotonic() + 2 * self.heartbeat_interval
+            self._cluster_known_at = monotonic() + 2 * self.heartbeat_interval
             self.dispatcher = self._consumer.event_dispatcher
             listener = _Listener(self, self._consumer)
             Thread(target=listener.run, name="celery-gossip", daemon=True).start()
-        delay = max(0.0, self._knows_cluster_at - monotonic())
+        delay = max(0.0, self._cluster_known_at - monotonic())
         self.timer.call_after(delay, self._request_election, (id, topic, action))
 
     def _request_election(self, id: str, topic: str, action: Any) -> None:
@@ -216,7 +215,7 @@ class Gossip(bootsteps.ConsumerStep):
         self.dispatcher.send("worker-elect", id=id, topic=topic, action=action, cver=1)
 
     def on_elect(self, event: Any) -> None:
-        """Somebody asks for an election: this worker has heard of it."""
+        """Record and acknowledge an election request."""
         try:
             id_, topic, action = event["id"], event["topic"], event["action"]
             place = event["clock"], f"{event['hostname']}.{event['pid']}"
@@ -224,15 +223,16 @@ class Gossip(bootsteps.ConsumerStep):
             logger.exception("election request missing field %s", error)
             return
         heappush(self._requests[id_], (*place, topic, action))
-        if len(self._requests) > MOST_REQUESTS:  # others decide, and do not tell of it
+        if len(self._requests) > MAX_ELECTIONS:  # other workers' elections are never closed here
             self._requests.pop(next(iter(self._requests)))
         self.dispatcher.send("worker-elect-ack", id=id_)
 
     def on_elect_ack(self, event: Any) -> None:
-        """A worker has heard of an election. When all have, it is decided."""
+        """Record an acknowledgement, and decide the election once all live workers have sent
+        one."""
         id_ = event["id"]
         if id_ not in self._replies:
-            return  # not of this worker's
+            return  # another worker's election
         self._replies[id_].add(event["hostname"])
         alive = {worker.hostname for worker in self.state.alive_workers()} | {self.hostname}
         if not alive <= self._replies[id_]:
@@ -250,7 +250,7 @@ class Gossip(bootsteps.ConsumerStep):
             handler(action)
 
     def call_task(self, task: Any) -> None:
-        """Call a task, given as a signature or what one is in JSON."""
+        """Send a task, given as a signature or its dict form."""
         try:
             self.app.signature(task).apply_async()
         except Exception as error:
@@ -272,10 +272,10 @@ class _Listener(ConsumerMixin):
 
 
 def _is_required(app: Celery) -> bool:
-    """Whether a step of the program is behind this one."""
+    """Whether a custom consumer step requires `Gossip`."""
     for step in app.steps["consumer"]:
         needed = getattr(step, "requires", ())
-        for one in (needed,) if isinstance(needed, str) else needed:
-            if str(getattr(one, "name", one)) in NAMES:
+        for required in (needed,) if isinstance(needed, str) else needed:
+            if str(getattr(required, "name", required)) in STEP_NAMES:
                 return True
     return False

@@ -12,8 +12,8 @@ __all__ = ("Heart",)
 
 
 class Heart(bootsteps.StartStopStep):
-    """``consumer.heart``: says that the worker is there, again and again, and at the end that it is
-    gone; not with ``--without-heartbeat``, nor where nobody can be told."""
+    """Runs ``consumer.heart``, which sends the heartbeat and offline events. Disabled by
+    ``--without-heartbeat``, and on brokers without events."""
 
     requires = (Events,)
 

@@ -20,23 +20,24 @@ from celery.exceptions import InvalidTaskError, NotRegistered
 from celery.utils.log import get_logger
 from celery.utils.text import truncate
 from celery.worker.state import task_reserved
+from celery.worker.strategy import TIMER_PRIORITY
 
 __all__ = ("MessageHandling", "dump_body")
 
 logger = get_logger("celery.worker.consumer.consumer")
 
-SHOWN = 1024
-"""How many characters of a body are shown."""
+MAX_LOGGED_BODY = 1024
+"""The number of characters of a body that are logged."""
 
 
 def dump_body(m: Any, body: Any) -> str:
-    """The body of a message for the log: the beginning of it, and how long it is."""
+    """A message body for the log: truncated, with its length."""
     raw = m.body if body is None else body
-    return f"{truncate(safe_repr(raw), SHOWN)} ({len(m.body)}b)"
+    return f"{truncate(safe_repr(raw), MAX_LOGGED_BODY)} ({len(m.body)}b)"
 
 
 class MessageHandling:
-    """The part of a consumer that tells tasks from other messages, and takes them."""
+    """The part of the consumer that classifies raw messages and dispatches tasks."""
 
     app: Any
     controller: Any
@@ -48,18 +49,18 @@ class MessageHandling:
     timer: Any
 
     def update_strategies(self) -> None:
-        """Ask every task how its messages are taken (`Task.start_strategy`)."""
-        own = self.controller.strategies.update()
+        """Set up each task's message handler (`Task.start_strategy`)."""
+        custom = self.controller.strategies.update()
         for name, task in self.app.tasks.items():
-            self.strategies[name] = own.get(name) or task.start_strategy(self.app, self)
+            self.strategies[name] = custom.get(name) or task.start_strategy(self.app, self)
 
     def create_task_handler(
         self, promise: Callable[..., Any] = new_promise
     ) -> Callable[[Any], Any]:
-        """What takes a message (kombu's): the task that it names runs, once it is due and its rate
-        allows it. A message that names none is told of, and rejected.
+        """Return a kombu message callback that runs the named task, subject to its ETA and rate
+        limit. Other messages are logged and rejected.
 
-        ``promise`` makes of a function and its arguments what acknowledges the message.
+        ``promise`` wraps the functions that acknowledge and reject the message.
         """
 
         def on_task_received(message: Any) -> Any:
@@ -92,12 +93,12 @@ class MessageHandling:
         return on_task_received
 
     def apply_eta_task(self, task: Any) -> None:
-        """A request that was held back, for its ``eta`` or its rate, is to run."""
+        """Run a request that was waiting for its ``eta`` or rate limit."""
         task_reserved(task)
         self.on_task_request(task)
 
     def _limit_task(self, request: Any, bucket: Any, tokens: float) -> None:
-        """Have a request run as soon as its rate allows it, those before it first."""
+        """Run a request as soon as its rate limit allows, in arrival order."""
         if not bucket.contents and bucket.can_consume(tokens):
             self.apply_eta_task(request)
             return
@@ -108,10 +109,12 @@ class MessageHandling:
     _limit_post_eta = _limit_task
 
     def _retry_later(self, bucket: Any, tokens: float) -> None:
-        self.timer.call_after(bucket.expected_time(tokens), self._let_go, (bucket,), priority=6)
+        self.timer.call_after(
+            bucket.expected_time(tokens), self._run_allowed, (bucket,), priority=TIMER_PRIORITY
+        )
 
-    def _let_go(self, bucket: Any) -> None:
-        """Have run what the rate allows by now."""
+    def _run_allowed(self, bucket: Any) -> None:
+        """Run the waiting requests that the rate limit now allows."""
         while bucket.contents:
             request, tokens = bucket.contents[0]
             if not bucket.can_consume(tokens):
@@ -121,7 +124,7 @@ class MessageHandling:
             self.apply_eta_task(request)
 
     def on_decode_error(self, message: Any, exc: Exception) -> None:
-        """A body that cannot be read: nobody could, so it is acknowledged."""
+        """Log and acknowledge an undecodable message, since no worker could read it."""
         logger.critical(
             "Cannot decode a message body: %r [type:%r encoding:%r headers:%s] body: %s",
             exc,
@@ -135,16 +138,15 @@ class MessageHandling:
         message.ack()
 
     def on_unknown_message(self, body: Any, message: Any) -> None:
-        """A message that is no task: it is rejected, with ``task_rejected``."""
+        """Reject a message that is not a task, and send ``task_rejected``."""
         logger.warning("Rejected a message that is not a task: %s", dump_body(message, body))
         message.reject_log_error(logger, self.connection_errors)
         signals.task_rejected.send(sender=self, message=message, exc=None)
 
     def on_unknown_task(self, body: Any, message: Any, exc: Exception) -> None:
-        """A task that nobody here knows: it is rejected, and fails with `NotRegistered` for whoever
-        waits for its result."""
-        name, given = str(exc.args[0]), message.headers or {}
-        source = given if "id" in given else body or {}
+        """Reject an unregistered task, and store `NotRegistered` as its result."""
+        name, headers = str(exc.args[0]), message.headers or {}
+        source = headers if "id" in headers else body or {}
         logger.error("Rejected a task that is not registered: %s[%s]", name, source.get("id"))
         message.reject_log_error(logger, self.connection_errors)
         request = Context(
@@ -152,11 +154,11 @@ class MessageHandling:
         )
         failure = NotRegistered(name)
         self.app.backend.mark_as_failure(source.get("id"), failure, request=request)
-        told = {"message": message, "exc": exc, "name": name, "id": source.get("id")}
-        signals.task_unknown.send(sender=self, **told)
+        details = {"message": message, "exc": exc, "name": name, "id": source.get("id")}
+        signals.task_unknown.send(sender=self, **details)
 
     def on_invalid_task(self, body: Any, message: Any, exc: Exception) -> None:
-        """A task that cannot be what it says that it is: it is rejected, with ``task_rejected``."""
+        """Reject a malformed task message, and send ``task_rejected``."""
         logger.error("Rejected an invalid task: %r: %s", exc, dump_body(message, body))
         message.reject_log_error(logger, self.connection_errors)
         signals.task_rejected.send(sender=self, message=message, exc=exc)

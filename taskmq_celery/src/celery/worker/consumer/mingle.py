@@ -1,4 +1,4 @@
-"""The step for the exchange with other workers at the start."""
+"""The bootstep that synchronizes with other workers at startup."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ __all__ = ("Mingle",)
 
 logger = get_logger(__name__)
 
-PATIENCE = 1.0
-"""Seconds in which other workers are to answer."""
+REPLY_TIMEOUT = 1.0
+"""Seconds to wait for the other workers' replies."""
 
 
 class Mingle(bootsteps.StartStopStep):
-    """Asks the other workers, once, which tasks they were told of that are not to run, and tells
-    them of its own; not with ``--without-mingle``, nor where the broker cannot broadcast.
+    """Exchanges revoked ids with the other workers once. Disabled by ``--without-mingle``, and on
+    brokers without broadcasts.
 
-    The worker does not wait for it: of every task that is in the store by then, the store knows
-    it. What the others know counts for those that are yet to come.
+    Startup does not wait for it, because the store already knows which of its jobs are revoked. The
+    exchanged ids matter only for tasks that have not been sent yet.
     """
 
     label = "Mingle"
@@ -40,24 +40,24 @@ class Mingle(bootsteps.StartStopStep):
         self.enabled = not without_mingle and self.compatible_transport(c.app)
 
     def compatible_transport(self, app: Celery) -> bool:
-        """Whether the broker carries what workers say to each other to all of them."""
+        """Whether the broker supports broadcasts between workers."""
         if not carries_control(app.conf.broker_read_url):
             return False
         driver: str = app.connection_for_read().transport.driver_type
         return driver in self.compatible_transports
 
     def start(self, c: Any) -> None:
-        """Begin to ask, in a thread."""
-        Thread(target=self._try, args=(c,), name="celery-mingle", daemon=True).start()
+        """Start the exchange in a thread."""
+        Thread(target=self._sync_or_log, args=(c,), name="celery-mingle", daemon=True).start()
 
-    def _try(self, c: Any) -> None:
+    def _sync_or_log(self, c: Any) -> None:
         try:
             self.sync(c)
-        except Exception as error:  # whatever the broker has: the worker can do without
+        except Exception as error:  # any broker error: mingle is optional
             logger.warning("mingle: cannot query the other workers: %s", error)
 
     def sync(self, c: Any) -> None:
-        """Ask, and take over what the others answer."""
+        """Query the other workers and merge their replies."""
         logger.info("mingle: searching for neighbors")
         replies = self.send_hello(c)
         if not replies:
@@ -70,14 +70,14 @@ class Mingle(bootsteps.StartStopStep):
         logger.info("mingle: sync complete")
 
     def send_hello(self, c: Any) -> dict[str, Any]:
-        """What other workers answer, by their names, when they are told what this one knows."""
+        """Send this worker's revoked ids, and return the others' replies by hostname."""
         with c.connect() as connection:
-            asked = c.app.control.inspect(timeout=PATIENCE, connection=connection)
-            replies = asked.hello(c.hostname, state.revoked._data) or {}
+            inspector = c.app.control.inspect(timeout=REPLY_TIMEOUT, connection=connection)
+            replies = inspector.hello(c.hostname, state.revoked._data) or {}
         return {name: reply for name, reply in replies.items() if name != c.hostname}
 
     def on_node_reply(self, c: Any, nodename: str, reply: dict[str, Any]) -> None:
-        """An answer."""
+        """Merge one reply, and log any error."""
         logger.debug("mingle: processing reply from %s", nodename)
         try:
             self.sync_with_node(c, **reply)
@@ -87,18 +87,18 @@ class Mingle(bootsteps.StartStopStep):
             logger.exception("mingle: sync with %s failed: %r", nodename, error)
 
     def sync_with_node(self, c: Any, clock: Any = None, revoked: Any = None, **kwargs: Any) -> None:
-        """Take over what one worker has answered."""
+        """Merge one worker's clock and revoked ids."""
         self.on_clock_event(c, clock)
         self.on_revoked_received(c, revoked)
 
     def on_clock_event(self, c: Any, clock: Any) -> None:
-        """The other's logical clock: this one's is later from now on."""
+        """Advance the logical clock past another worker's."""
         if clock:
             c.app.clock.adjust(clock)
         else:
             c.app.clock.forward()
 
     def on_revoked_received(self, c: Any, revoked: Any) -> None:
-        """Ids that are not to run."""
+        """Merge another worker's revoked ids."""
         if revoked:
             state.merge_revoked(revoked)

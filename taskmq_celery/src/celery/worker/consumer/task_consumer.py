@@ -31,7 +31,7 @@ class TaskConsumer:
 
     @property
     def queues(self) -> list[Any]:
-        """Includes those that `cancel` has paused."""
+        """The consumed queues, including the ones that `cancel` has paused."""
         return list({**self._inactive, **self._active}.values())
 
     @property

@@ -1,4 +1,4 @@
-"""The step for the taking in of tasks."""
+"""The bootstep that starts consuming tasks."""
 
 from __future__ import annotations
 
@@ -44,11 +44,11 @@ class Tasks(bootsteps.StartStopStep):
         consumer.started.wait(STORE_START_TIMEOUT if transport.chosen else None)
 
     def stop(self, c: Any) -> None:
-        """No message of a task is taken any more."""
+        """Stop handling task messages."""
         c.strategies.clear()
 
     shutdown = stop
 
     def info(self, c: Any) -> dict[str, Any]:
-        """How many tasks the worker holds at most, running ones included."""
+        """The maximum number of tasks that the worker holds, including running ones."""
         return {"prefetch_count": c.max_prefetch_count}
