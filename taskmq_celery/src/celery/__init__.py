@@ -3,7 +3,7 @@
 >>> from celery import Celery
 >>> app = Celery("proj", broker="sqlite:///jobs.db", backend="rpc://")
 
-Everything is loaded when it is first asked for: importing this package costs next to nothing.
+All names are loaded on first use, so importing this package is cheap.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import importlib
 import os
 import sys
 
-TYPE_CHECKING = False  # typing has it, and is half of what an import of this package would cost
+TYPE_CHECKING = False  # importing typing would double this package's import time
 if TYPE_CHECKING:
     from collections.abc import Iterable
     from typing import Any
@@ -83,11 +83,11 @@ __all__ = (
 )
 
 __author__ = "taskmq contributors"
-__contact__ = ""  # no address is published, and no page
+__contact__ = ""  # the project publishes no address or home page
 __homepage__ = ""
 __docformat__ = "markdown"
 
-_WHERE = {
+_MODULE_BY_NAME = {
     "Celery": "celery.app.base",
     "Signature": "celery.canvas",
     "Task": "celery.app.task",
@@ -137,8 +137,8 @@ _MODULES = frozenset(
 
 
 def __getattr__(name: str) -> Any:
-    if name in _WHERE:
-        value = getattr(importlib.import_module(_WHERE[name]), name)
+    if name in _MODULE_BY_NAME:
+        value = getattr(importlib.import_module(_MODULE_BY_NAME[name]), name)
         globals()[name] = value
         return value
     if name in _MODULES:
@@ -155,15 +155,15 @@ def _find_option_with_arg(
     short_opts: Iterable[str] | None = None,
     long_opts: Iterable[str] | None = None,
 ) -> str:
-    """What a command line says for an option, ``-P value`` or ``--pool=value``. Raises
-    ``KeyError`` if it says nothing."""
+    """The value of an option, given as ``-P value`` or ``--pool=value``. Raises ``KeyError`` if it
+    is absent."""
     short, long = set(short_opts or ()), set(long_opts or ())
-    for place, argument in enumerate(argv):
+    for index, argument in enumerate(argv):
         name, equals, value = argument.partition("=")
         if equals and name in long:
             return value
-        if argument in short | long and place + 1 < len(argv):
-            return argv[place + 1]
+        if argument in short | long and index + 1 < len(argv):
+            return argv[index + 1]
         if argument[:2] in short and argument[2:]:
             return argument[2:]
     raise KeyError("|".join(sorted(short | long)))

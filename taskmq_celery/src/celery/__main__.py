@@ -13,7 +13,7 @@ def main() -> None:
     """Run the command line; exits."""
     if "multi" not in sys.argv:
         maybe_patch_concurrency()
-    from celery.bin.celery import main as _main  # after the patches
+    from celery.bin.celery import main as _main  # imported after monkey-patching
 
     sys.exit(_main())
 

@@ -1,9 +1,9 @@
-"""Which app and which task are the current ones.
+"""Track the current app and the current task.
 
-Each thread has its own current app. A thread that never set one has the default app, or else the
-app that was made current last in any thread: a web server's threads publish where the program
-says and not, as with Celery, to a broker on localhost that nobody runs. Not for direct use: read
-`celery.current_app` and `celery.current_task`.
+Each thread has its own current app. A thread that never set one uses the default app, or else the
+app most recently made current in any thread. A web server's threads therefore publish to the
+application's broker, not to Celery's fallback on localhost. Use `celery.current_app` and
+`celery.current_task` rather than this module.
 """
 
 from __future__ import annotations
@@ -46,12 +46,12 @@ _apps: weakref.WeakSet[Celery] = weakref.WeakSet()
 _on_app_finalizers: set[Callable[[Celery], Any]] = set()
 
 _task_join_will_block = threading.local()
-"""What somebody decided for a thread; otherwise it depends on whether a worker's task runs."""
+"""A per-thread override for `task_join_will_block`."""
 
 
 def set_default_app(app: Celery | None) -> None:
-    """Make ``app`` the one for threads that have no current app of their own."""
-    global default_app  # the process has one
+    """Make ``app`` the default for threads without a current app."""
+    global default_app  # process-wide state
     default_app = app
 
 
@@ -60,24 +60,24 @@ def get_current_app() -> Celery:
     app = _tls.current_app or default_app or (_last_current() if _last_current else None)
     if app is not None:
         return app
-    # Here and not at the top: the app's module needs this one.
+    # Imported here, because the app's module imports this one.
     from .app.base import Celery
 
-    made = Celery(
+    fallback_app = Celery(
         "default",
         fixups=[],
         set_as_current=False,
         loader=os.environ.get("CELERY_LOADER") or "default",
     )
-    set_default_app(made)
-    return made
+    set_default_app(fallback_app)
+    return fallback_app
 
 
 _get_current_app = get_current_app
 
 
 def _set_current_app(app: Celery | None) -> None:
-    global _last_current  # the process has one
+    global _last_current  # process-wide state
     _tls.current_app = app
     _last_current = None if app is None else weakref.ref(app)
 
@@ -89,7 +89,7 @@ def get_current_task() -> Task | None:
 
 
 def get_current_worker_task() -> Task | None:
-    """The task that the worker started in this thread: not one that was called from it."""
+    """The task that the worker started in this thread, ignoring tasks called directly from it."""
     for task in reversed(_task_stack.stack):
         if not task.request.called_directly:
             found: Task = task
@@ -141,21 +141,21 @@ def _get_active_apps() -> weakref.WeakSet[Celery]:
 
 
 def _set_task_join_will_block(blocks: bool | None) -> None:
-    """Decide for this thread whether `task_join_will_block`; ``None`` takes that back."""
+    """Override `task_join_will_block` for this thread; ``None`` removes the override."""
     _task_join_will_block.value = blocks
 
 
 def task_join_will_block() -> bool:
-    """Whether a worker's task runs in this thread: waiting for another could wait for ever."""
-    decided: bool | None = getattr(_task_join_will_block, "value", None)
-    if decided is not None:
-        return decided
+    """Whether this thread runs a worker's task, so that waiting for another could deadlock."""
+    override: bool | None = getattr(_task_join_will_block, "value", None)
+    if override is not None:
+        return override
     task = get_current_worker_task() if _task_stack.stack else None
     return task is not None and not (task.request.is_eager or task.app._is_green_worker)
 
 
 def enable_trace() -> None:
-    """Accepted for Celery's sake: lookups of the current app are not traced here."""
+    """Do nothing: lookups of the current app are not traced. Kept for compatibility."""
 
 
 disable_trace = enable_trace

@@ -1,4 +1,4 @@
-"""Steps that a worker starts and stops with itself.
+"""Bootsteps: components that start and stop with a worker.
 
 >>> from celery import bootsteps
 >>> class Heartbeat(bootsteps.StartStopStep):
@@ -6,8 +6,8 @@
 ...     def stop(self, parent): ...
 >>> app.steps["worker"].add(Heartbeat)
 
-A `Blueprint` orders steps by what each one ``requires``, makes them, starts them in that order and
-stops them the other way round.
+A `Blueprint` sorts steps by their ``requires``, creates and starts them in that order, and stops
+them in reverse.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ debug = logger.debug
 RUN, CLOSE, TERMINATE = 1, 2, 3
 
 IGNORE_ERRORS: tuple[type[BaseException], ...] = ()
-"""What may end the wait of `Blueprint.join` without a word: programs with threads of their own
-kind add what kills one."""
+"""Exceptions that `Blueprint.join` ignores. Applications with green threads add the exception that
+kills one."""
 
 
 class StepType(type):
-    """Gives each step the name and the requirements that blueprints know it by."""
+    """Gives each step class its default ``name``."""
 
     name: Any
     requires: Any
@@ -55,15 +55,15 @@ class StepType(type):
         return str(cls.name)
 
     def __repr__(cls) -> str:
-        needed = ", ".join(str(getattr(one, "name", one)) for one in cls.requires)
+        needed = ", ".join(str(getattr(other, "name", other)) for other in cls.requires)
         return f"step:{cls.name}{{{needed}}}"
 
 
 class Step(metaclass=StepType):
-    """Something that takes part in the making of a worker.
+    """A component of a worker's startup.
 
-    ``requires`` are the steps before it: classes, or their paths (``"module:Class"``). A
-    ``conditional`` step is part of it only if ``enabled``, the ``last`` one comes behind all.
+    ``requires`` lists the steps that come first, as classes or paths (``"module:Class"``). A
+    ``conditional`` step is included only if ``enabled``. The ``last`` step comes after all others.
     """
 
     name: Any = None
@@ -74,10 +74,10 @@ class Step(metaclass=StepType):
     enabled: bool = True
 
     def __init__(self, parent: Any, **kwargs: Any) -> None:
-        """``kwargs`` are the options of the worker, the user's own among them."""
+        """``kwargs`` are the worker's options, including user-defined ones."""
 
     def include_if(self, parent: Any) -> bool:
-        """Whether the step takes part."""
+        """Whether the step is included."""
         return self.enabled
 
     def instantiate(self, name: Any, *args: Any, **kwargs: Any) -> Any:
@@ -87,26 +87,26 @@ class Step(metaclass=StepType):
         return self._should_include(parent)[0]
 
     def _should_include(self, parent: Any) -> tuple[bool, Any]:
-        wanted = self.include_if(parent)
-        return (True, self.create(parent)) if wanted else (False, None)
+        is_included = self.include_if(parent)
+        return (True, self.create(parent)) if is_included else (False, None)
 
     def create(self, parent: Any) -> Any:
-        """Make what the step is there for; gives a service to start and stop, or nothing."""
+        """Create the step's component, and return a service to start and stop, if any."""
 
     @property
     def alias(self) -> str:
         return self.label or str(self.name).rpartition(".")[2]
 
     def info(self, obj: Any) -> Any:
-        """What the step tells in the worker's statistics."""
+        """The step's contribution to the worker's statistics."""
 
     def __repr__(self) -> str:
         return f"<step: {self.alias}>"
 
 
 class StartStopStep(Step):
-    """A step that is started with the worker, and stopped with it: by default, what ``create``
-    has given."""
+    """A step that starts and stops with the worker. By default it delegates to the object that
+    ``create`` returned."""
 
     obj: Any = None
 
@@ -124,22 +124,22 @@ class StartStopStep(Step):
         """Called when the worker is about to stop."""
 
     def terminate(self, parent: Any) -> Any:
-        """Instead of `stop`, if there is no time."""
+        """Called instead of `stop` on a cold shutdown."""
         if self.obj:
             return getattr(self.obj, "terminate", self.obj.stop)()
         return None
 
     def include(self, parent: Any) -> bool:
-        included, made = self._should_include(parent)
+        included, service = self._should_include(parent)
         if included:
-            self.obj = made
+            self.obj = service
             parent.steps.append(self)
         return included
 
 
 class ConsumerStep(StartStopStep):
-    """A step that consumes messages of its own, beside the tasks: ``get_consumers(channel)``
-    gives the consumers (kombu's)."""
+    """A step that consumes its own messages. ``get_consumers(channel)`` returns the kombu
+    consumers."""
 
     requires: Any = ("celery.worker.consumer:Connection",)
     consumers: Any = None
@@ -152,7 +152,7 @@ class ConsumerStep(StartStopStep):
         self.consumers = self.get_consumers(channel)
         for consumer in self.consumers or ():
             consumer.consume()
-        drain = getattr(c, "drain", None)  # a program may drain its connection by itself
+        drain = getattr(c, "drain", None)  # a custom consumer may drain its connection itself
         if drain is not None:
             drain()
 
@@ -175,8 +175,7 @@ class ConsumerStep(StartStopStep):
 
 
 class StepFormatter(GraphFormatter):
-    """How the steps of a blueprint are drawn: marked are the last one, to which all lead, and
-    those that take part only on some condition."""
+    """Draws a blueprint's steps, and marks the last step and the conditional ones."""
 
     blueprint_prefix = "=> "
     conditional_prefix = "? "
@@ -197,14 +196,14 @@ class StepFormatter(GraphFormatter):
         return self.draw_node(obj, self.blueprint_scheme if obj.last else self.node_scheme, attrs)
 
     def edge(self, a: Any, b: Any, **attrs: Any) -> Any:
-        look = self.to_last_scheme if a.last else {}
-        return self.draw_edge(a, b, self.edge_scheme, {**attrs, **look})
+        style = self.to_last_scheme if a.last else {}
+        return self.draw_edge(a, b, self.edge_scheme, {**attrs, **style})
 
 
 class Blueprint:
-    """The steps of one thing, such as a worker, and its life.
+    """A set of steps, such as a worker's, and their lifecycle.
 
-    Raises ``ValueError`` (from `apply`) for steps that require each other.
+    `apply` raises ``ValueError`` if steps require each other.
     """
 
     GraphFormatter = StepFormatter
@@ -239,20 +238,19 @@ class Blueprint:
         self.order: list[Any] = []
         self.graph = DependencyGraph()
 
-    # -- making ------------------------------------------------------------------------------
+    # -- building ----------------------------------------------------------------------------
 
     def load_step(self, step: Any) -> tuple[str, Any]:
-        """A step, given as a class or its path: its name, and the class. Raises
-        ``ImportError``."""
+        """Resolve a step class or path to its name and class. Raises ``ImportError``."""
         cls = symbol_by_name(step)
         return cls.name, cls
 
     def claim_steps(self) -> dict[str, Any]:
-        """The classes of its own steps, by name."""
+        """The blueprint's step classes, by name."""
         return dict(map(self.load_step, self.types))
 
     def apply(self, parent: Any, **kwargs: Any) -> Blueprint:
-        """Make the steps, in order; those that take part are then in ``parent.steps``."""
+        """Create the steps in order, and add the included ones to ``parent.steps``."""
         self.steps = self.claim_steps()
         self.order = [cls(parent, **kwargs) for cls in self._finalize_steps(self.steps)]
         self.steps = {step.name: step for step in self.order}
@@ -261,19 +259,19 @@ class Blueprint:
         return self
 
     def connect_with(self, other: Blueprint) -> None:
-        """Take the steps of another blueprint into `graph`, all before the last one of this: a
-        worker has its receiving side in it. Both have been applied."""
+        """Add another blueprint's steps to `graph`, as dependencies of this one's last step. Both
+        must have been applied."""
         self.graph.connect(other.graph)
         if self.order and other.order:
             self.graph.add_edge(type(self.order[-1]), type(other.order[-1]))
 
     def _find_last(self) -> Any:
-        """The step that comes behind all; ``None`` if there is none."""
+        """The step marked ``last``, or ``None``."""
         return next((step for step in self.steps.values() if step.last), None)
 
     def _finalize_steps(self, steps: dict[str, Any]) -> list[Any]:
-        """The classes, each behind those that it requires, which are added to ``steps``;
-        `graph` is made of them. Raises ``ImportError`` for one that is not there."""
+        """Add the required steps to ``steps``, build `graph`, and return the classes in dependency
+        order. Raises ``ImportError`` for a missing step."""
         waiting = list(steps.values())
         while waiting:
             for name, cls in map(self.load_step, waiting.pop().requires):
@@ -284,18 +282,18 @@ class Blueprint:
         for _, cls in sorted(steps.items()):
             required = dict(map(self.load_step, cls.requires))
             if cls.last:
-                required.update({name: one for name, one in steps.items() if not one.last})
-            pairs.append((cls, [one for _, one in sorted(required.items())]))
+                required.update({name: other for name, other in steps.items() if not other.last})
+            pairs.append((cls, [other for _, other in sorted(required.items())]))
         self.graph = DependencyGraph(pairs, formatter=self.GraphFormatter(root=self._find_last()))
         try:
             return self.graph.topsort()
         except CycleError as error:
             raise ValueError(f"steps of {self.name} require each other: {error}") from None
 
-    # -- its life ----------------------------------------------------------------------------
+    # -- lifecycle ---------------------------------------------------------------------------
 
     def start(self, parent: Any) -> None:
-        """Start the steps; raises what one of them raises."""
+        """Start the steps in order. Their errors propagate."""
         self.state = RUN
         if self.on_start:
             self.on_start()
@@ -308,10 +306,10 @@ class Blueprint:
         return self.state_to_name[self.state or 0]
 
     def info(self, parent: Any) -> dict[str, Any]:
-        told: dict[str, Any] = {}
+        details: dict[str, Any] = {}
         for step in parent.steps:
-            told.update(step.info(parent) or {})
-        return told
+            details.update(step.info(parent) or {})
+        return details
 
     def close(self, parent: Any) -> None:
         if self.on_close:
@@ -325,7 +323,7 @@ class Blueprint:
         description: str = "restarting",
         propagate: bool = False,
     ) -> None:
-        """Stop the steps, the last one first, so that they can be started again."""
+        """Stop the steps in reverse order, so that they can be started again."""
         self.send_all(parent, method, description, propagate=propagate)
 
     def send_all(
@@ -337,8 +335,8 @@ class Blueprint:
         propagate: bool = True,
         args: Any = (),
     ) -> None:
-        """Call a method of every step that has it, the last one first. Where the start was
-        interrupted, steps that were not started are closed, and nothing else."""
+        """Call a method on every step that has it, in reverse order by default. After an
+        interrupted start, unstarted steps get only ``close``."""
         started = list(parent.steps)
         if self.started and method != "close":
             started = started[: self.started]
@@ -355,22 +353,22 @@ class Blueprint:
                 logger.exception("Error on %s %s: %r", description or method, step.alias, error)
 
     def stop(self, parent: Any, close: bool = True, terminate: bool = False) -> None:
-        """Stop the steps, the last one first. One that fails is logged; the others go on."""
+        """Stop the steps in reverse order. An error is logged and does not stop the others."""
         if self.state in (CLOSE, TERMINATE):
             return
-        how = ("terminate", "terminating") if terminate else ("stop", "stopping")
+        action = ("terminate", "terminating") if terminate else ("stop", "stopping")
         if self.state == RUN:
             if close:
                 self.close(parent)
             self.state = TERMINATE if terminate else CLOSE
-            self.restart(parent, *how)
+            self.restart(parent, *action)
         if self.on_stopped:
             self.on_stopped()
         self.state = TERMINATE
         self.shutdown_complete.set()
 
     def join(self, timeout: float | None = None) -> None:
-        """Wait until it has stopped, for so many seconds at most."""
+        """Wait up to ``timeout`` seconds for the blueprint to stop."""
         with suppress(*IGNORE_ERRORS):
             self.shutdown_complete.wait(timeout=timeout)
 

@@ -4,14 +4,14 @@ Exception
 ├── CeleryError
 │   ├── ImproperlyConfigured
 │   ├── SecurityError
-│   ├── TaskPredicate               raised by a task to steer itself
+│   ├── TaskPredicate               control flow, raised by a task
 │   │   ├── Ignore                  keep the state as it is
 │   │   ├── Reject                  refuse the message
 │   │   └── Retry                   run again later
 │   └── TaskError
 │       ├── QueueNotFound, NotRegistered (also KeyError)
 │       ├── IncompleteStream, AlreadyRegistered, InvalidTaskError
-│       ├── TimeoutError            a result was not there in time
+│       ├── TimeoutError            a result did not arrive in time
 │       ├── MaxRetriesExceededError, TaskRevokedError, ChordError
 ├── BackendError
 │   ├── BackendGetMetaError, BackendStoreError
@@ -93,7 +93,7 @@ class CeleryWarning(UserWarning):
 
 
 class AlwaysEagerIgnored(CeleryWarning):
-    """``send_task`` takes no notice of ``task_always_eager``."""
+    """``send_task`` ignores ``task_always_eager``."""
 
 
 class DuplicateNodenameWarning(CeleryWarning):
@@ -105,7 +105,7 @@ class DuplicateTaskNameWarning(CeleryWarning):
 
 
 class FixupWarning(CeleryWarning):
-    """A fixup found something odd in the program."""
+    """A fixup found a problem in the application's setup."""
 
 
 class NotConfigured(CeleryWarning):
@@ -113,15 +113,15 @@ class NotConfigured(CeleryWarning):
 
 
 class SecurityWarning(CeleryWarning):
-    """Something is less safe than it could be."""
+    """A setting or privilege is a security risk."""
 
 
 class CDeprecationWarning(DeprecationWarning):
-    """Will be removed."""
+    """A feature is deprecated."""
 
 
 class CPendingDeprecationWarning(PendingDeprecationWarning):
-    """Will be deprecated."""
+    """A feature will be deprecated."""
 
 
 # -- errors --------------------------------------------------------------------------------------
@@ -132,7 +132,7 @@ class CeleryError(Exception):
 
 
 class ImproperlyConfigured(CeleryError):
-    """A setting is wrong, or needs something that is not there."""
+    """A setting is invalid, or needs something that is missing."""
 
 
 class SecurityError(CeleryError):
@@ -167,9 +167,9 @@ class TimeoutError(TaskError):
 
 
 class MaxRetriesExceededError(TaskError):
-    """The task asked for one more retry than it may have.
+    """The task requested a retry beyond its limit.
 
-    ``task_args`` and ``task_kwargs`` are those of the call.
+    ``task_args`` and ``task_kwargs`` are the arguments of the call.
     """
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
@@ -183,26 +183,25 @@ class TaskRevokedError(TaskError):
 
 
 class InvalidTaskError(TaskError):
-    """The message is no task message."""
+    """The message is not a valid task message."""
 
 
 class ChordError(TaskError):
     """A part of a chord failed."""
 
 
-# -- raised by tasks to steer themselves ---------------------------------------------------------
+# -- control flow, raised by tasks ---------------------------------------------------------------
 
 
 class TaskPredicate(CeleryError):
-    """Base of the signals that a task raises about itself."""
+    """Base of the exceptions with which a task controls its own outcome."""
 
 
 class Retry(TaskPredicate):
-    """The task is to be run again.
+    """The task will be retried.
 
-    ``exc`` is the exception behind it, ``excs`` its text, ``when`` seconds from now or a
-    datetime, ``sig`` the signature that will run, ``is_eager`` whether it was called by
-    ``apply()``.
+    ``exc`` is the cause and ``excs`` its text. ``when`` is a delay in seconds or a datetime,
+    ``sig`` is the signature that will run, and ``is_eager`` is true under ``apply()``.
     """
 
     def __init__(
@@ -227,7 +226,7 @@ class Retry(TaskPredicate):
         super().__init__(self, exc, when, **kwargs)
 
     def humanize(self) -> str:
-        """When: ``in 30s`` or ``at 2030-01-01 00:00:00``."""
+        """The time of the retry: ``in 30s`` or ``at 2030-01-01 00:00:00``."""
         if isinstance(self.when, (int, float)):
             return f"in {self.when}s"
         return f"at {self.when}"
@@ -250,7 +249,7 @@ class Ignore(TaskPredicate):
 
 
 class Reject(TaskPredicate):
-    """Refuse the message; with ``requeue`` it is offered again."""
+    """Reject the message. With ``requeue`` it is redelivered."""
 
     def __init__(self, reason: Any = None, requeue: bool = False) -> None:
         self.reason = reason
@@ -289,18 +288,18 @@ class BackendStoreError(BackendError):
         return f"{super().__repr__()} state:{self.state} task_id:{self.task_id}"
 
 
-# -- the end of a worker -------------------------------------------------------------------------
+# -- worker shutdown -----------------------------------------------------------------------------
 
 
 class WorkerTerminate(SystemExit):
-    """The worker stops at once."""
+    """Stop the worker immediately."""
 
 
 SystemTerminate = WorkerTerminate  # its former name
 
 
 class WorkerShutdown(SystemExit):
-    """The worker finishes what runs, then stops."""
+    """Stop the worker after its running tasks finish."""
 
 
 class CeleryCommandException(ClickException):
@@ -308,4 +307,4 @@ class CeleryCommandException(ClickException):
 
     def __init__(self, message: str, exit_code: int) -> None:
         super().__init__(message=message)
-        self.exit_code = exit_code  # type: ignore[misc]  # a ClassVar there, per error here
+        self.exit_code = exit_code  # type: ignore[misc]  # a ClassVar in click

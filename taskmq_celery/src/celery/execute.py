@@ -1,4 +1,4 @@
-"""Sending tasks by name with the current app, under the name that it had before Celery 3.1."""
+"""The current app's ``send_task``, at its import path from before Celery 3.1."""
 
 from __future__ import annotations
 

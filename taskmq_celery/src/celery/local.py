@@ -1,4 +1,4 @@
-"""Stand-ins: an object that acts as another one, which is looked up, or made, when it is needed.
+"""Proxies: objects that forward to a target, which is looked up or created on demand.
 
 >>> current_app = Proxy(get_current_app)         # looked up at every use
 >>> add = PromiseProxy(make_task, (function,))   # made at the first use
@@ -16,27 +16,27 @@ from typing import Any
 __all__ = ("PromiseProxy", "Proxy", "maybe_evaluate", "try_import")
 
 _LOCAL, _ARGS, _KWARGS, _NAME = "_Proxy__local", "_Proxy__args", "_Proxy__kwargs", "__custom_name__"
-_DOC, _THING, _PENDING = "__custom_doc__", "__thing", "__pending__"
+_DOC, _TARGET, _PENDING = "__custom_doc__", "__thing", "__pending__"
 
 
 def try_import(module: str, default: Any = None) -> Any:
-    """A module, or ``default`` if there is none of that name."""
+    """Import a module, or return ``default`` if that fails."""
     try:
         return importlib.import_module(module)
     except ImportError:
         return default
 
 
-class _OfTheObject(str):
-    """A class attribute (a string, as the class needs one) that on a proxy is the object's."""
+class _TargetAttribute(str):
+    """A string class attribute that, on a proxy instance, returns the target's value."""
 
     __slots__ = ("name",)
     name: str
 
-    def __new__(cls, value: str, name: str) -> _OfTheObject:
-        made = super().__new__(cls, value)
-        made.name = name
-        return made
+    def __new__(cls, value: str, name: str) -> _TargetAttribute:
+        descriptor = super().__new__(cls, value)
+        descriptor.name = name
+        return descriptor
 
     def __get__(self, proxy: Any, owner: type) -> Any:
         if proxy is None:
@@ -48,7 +48,7 @@ class _OfTheObject(str):
 
 
 class Subscriptable:
-    """May be written with the types of its parameters, as in annotations: ``Task[[int], str]``."""
+    """Allows type parameters in annotations: ``Task[[int], str]``."""
 
     __slots__ = ()
 
@@ -58,14 +58,14 @@ class Subscriptable:
 
 
 class Proxy:
-    """Acts as what ``local(*args, **kwargs)`` returns, which is asked anew at every use.
+    """Forwards to the result of ``local(*args, **kwargs)``, which is called on every use.
 
-    ``local`` may also be an object with an attribute called ``name``, as of a thread local.
+    ``local`` may also be a thread-local object, whose attribute ``name`` is then the target.
     """
 
     __slots__ = (_ARGS, _DOC, _KWARGS, _LOCAL, _NAME, "__dict__", "__weakref__")
-    __module__ = _OfTheObject(__name__, "__module__")
-    __doc__ = _OfTheObject(__doc__, "__doc__")
+    __module__ = _TargetAttribute(__name__, "__module__")
+    __doc__ = _TargetAttribute(__doc__, "__doc__")
 
     def __init__(
         self,
@@ -73,27 +73,27 @@ class Proxy:
         args: Iterable[Any] | None = None,
         kwargs: dict[str, Any] | None = None,
         name: str | None = None,
-        __doc__: str | None = None,  # the object's own is shown without one
+        __doc__: str | None = None,  # defaults to the target's docstring
     ) -> None:
-        keep = object.__setattr__
-        keep(self, _LOCAL, local)
-        keep(self, _ARGS, args or ())
-        keep(self, _KWARGS, kwargs or {})
+        set_slot = object.__setattr__
+        set_slot(self, _LOCAL, local)
+        set_slot(self, _ARGS, args or ())
+        set_slot(self, _KWARGS, kwargs or {})
         if name is not None:
-            keep(self, _NAME, name)
+            set_slot(self, _NAME, name)
         if __doc__ is not None:
-            keep(self, _DOC, __doc__)
+            set_slot(self, _DOC, __doc__)
 
     def _get_current_object(self) -> Any:
-        """What this stands for now."""
-        own = object.__getattribute__
-        local = own(self, _LOCAL)
+        """The current target."""
+        get_slot = object.__getattribute__
+        local = get_slot(self, _LOCAL)
         if hasattr(local, "__release_local__"):
             try:
-                return getattr(local, own(self, _NAME))
+                return getattr(local, get_slot(self, _NAME))
             except AttributeError:
-                raise RuntimeError(f"no object bound to {own(self, _NAME)}") from None
-        return local(*own(self, _ARGS), **own(self, _KWARGS))
+                raise RuntimeError(f"no object bound to {get_slot(self, _NAME)}") from None
+        return local(*get_slot(self, _ARGS), **get_slot(self, _KWARGS))
 
     @property
     def __name__(self) -> str:
@@ -102,12 +102,12 @@ class Proxy:
         except AttributeError:
             return str(self._get_current_object().__name__)
 
-    @property  # type: ignore[misc]  # typeshed has it writable; a proxy's kind cannot be set
+    @property  # type: ignore[misc]  # writable in typeshed, read-only here
     def __class__(self) -> Any:
         return self._get_current_object().__class__
 
     @property
-    def __dict__(self) -> dict[str, Any]:  # type: ignore[override]  # that of the object
+    def __dict__(self) -> dict[str, Any]:  # type: ignore[override]  # the target's
         try:
             found: dict[str, Any] = self._get_current_object().__dict__
         except RuntimeError:
@@ -158,7 +158,7 @@ def _forward(function: Callable[..., Any]) -> Callable[..., Any]:
     return method
 
 
-def _forward_alone(function: Callable[[Any], Any]) -> Callable[[Proxy], Any]:
+def _forward_unary(function: Callable[[Any], Any]) -> Callable[[Proxy], Any]:
     def method(self: Proxy) -> Any:
         return function(self._get_current_object())
 
@@ -177,7 +177,7 @@ def _exit_context(self: Proxy, *exc_info: Any, **kwargs: Any) -> Any:
     return type(current).__exit__(current, *exc_info, **kwargs)
 
 
-# Operators look methods up on the type: each has to be there by name.
+# Python looks special methods up on the type, so each must be defined on Proxy.
 _BINARY = (
     "add",
     "sub",
@@ -231,7 +231,7 @@ _FORWARDED: dict[str, Callable[..., Any]] = {
 for _name in (*_BINARY, *_IN_PLACE, *_OTHERS):
     _FORWARDED[f"__{_name}__"] = getattr(operator, f"__{_name}__")
 
-_ALONE = (
+_UNARY = (
     "abs",
     "complex",
     "enter",
@@ -249,28 +249,28 @@ _ALONE = (
 )
 for _name, _function in _FORWARDED.items():
     setattr(Proxy, _name, _forward(_function))
-Proxy.__exit__ = _exit_context  # type: ignore[attr-defined]  # as the others, from outside
-for _name in _ALONE:
-    setattr(Proxy, f"__{_name}__", _forward_alone(_FORWARDED[f"__{_name}__"]))
+Proxy.__exit__ = _exit_context  # type: ignore[attr-defined]  # patched in, like the others
+for _name in _UNARY:
+    setattr(Proxy, f"__{_name}__", _forward_unary(_FORWARDED[f"__{_name}__"]))
 for _name in _BINARY:
     setattr(Proxy, f"__r{_name}__", _reflect(getattr(operator, f"__{_name}__")))
 
 
 class PromiseProxy(Proxy):
-    """Acts as what ``local(*args, **kwargs)`` returned the first time it was needed."""
+    """A proxy that calls ``local(*args, **kwargs)`` once, on first use, and keeps the result."""
 
-    __slots__ = (_PENDING, _THING)
-    __module__ = _OfTheObject(__name__, "__module__")
-    __doc__ = _OfTheObject(__doc__, "__doc__")
+    __slots__ = (_PENDING, _TARGET)
+    __module__ = _TargetAttribute(__name__, "__module__")
+    __doc__ = _TargetAttribute(__doc__, "__doc__")
 
     def _get_current_object(self) -> Any:
         try:
-            return object.__getattribute__(self, _THING)
+            return object.__getattribute__(self, _TARGET)
         except AttributeError:
             return self.__evaluate__()
 
     def __then__(self, function: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        """Call ``function`` once the object exists: now, if it does."""
+        """Call ``function`` as soon as the target exists."""
         if self.__evaluated__():
             return function(*args, **kwargs)
         try:
@@ -282,9 +282,9 @@ class PromiseProxy(Proxy):
         return None
 
     def __evaluated__(self) -> bool:
-        """Whether the object was made already."""
+        """Whether the target has been created."""
         try:
-            object.__getattribute__(self, _THING)
+            object.__getattribute__(self, _TARGET)
         except AttributeError:
             return False
         return True
@@ -293,24 +293,24 @@ class PromiseProxy(Proxy):
         return self._get_current_object()
 
     def __evaluate__(self, _clean: Iterable[str] = (_LOCAL, _ARGS, _KWARGS)) -> Any:
-        """Make the object; what it was made from, the attributes ``_clean``, is let go."""
-        thing = Proxy._get_current_object(self)
-        object.__setattr__(self, _THING, thing)
+        """Create the target, and delete the attributes in ``_clean`` that were needed for it."""
+        target = Proxy._get_current_object(self)
+        object.__setattr__(self, _TARGET, target)
         for name in _clean:
             with suppress(AttributeError):
                 object.__delattr__(self, name)
         try:
             pending = object.__getattribute__(self, _PENDING)
         except AttributeError:
-            return thing
+            return target
         object.__delattr__(self, _PENDING)
         for function, args, kwargs in pending:
             function(*args, **kwargs)
-        return thing
+        return target
 
 
 def maybe_evaluate(obj: Any) -> Any:
-    """What a `PromiseProxy` stands for; anything else as it is."""
+    """Evaluate a `PromiseProxy`. Other objects are returned unchanged."""
     try:
         evaluate = obj.__maybe_evaluate__
     except AttributeError:
@@ -318,7 +318,7 @@ def maybe_evaluate(obj: Any) -> Any:
     return evaluate()
 
 
-class class_property(Subscriptable):  # noqa: N801  # used like a decorator, and Celery's name
+class class_property(Subscriptable):  # noqa: N801  # Celery's name
     """A property of the class and of its instances, with an optional setter."""
 
     def __init__(

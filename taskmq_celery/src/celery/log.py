@@ -1,4 +1,4 @@
-"""Loggers of the current app, under the name that they had before Celery 3.1."""
+"""The current app's logging functions, at their import path from before Celery 3.1."""
 
 from __future__ import annotations
 

@@ -1,4 +1,5 @@
-"""Connections and consumers of the current app, under the name that they had before Celery 3.1."""
+"""The current app's connection and consumer factories, at their import path from before Celery
+3.1."""
 
 from __future__ import annotations
 

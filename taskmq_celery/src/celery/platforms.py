@@ -58,7 +58,7 @@ __all__ = (
 
 
 def _module(name: str) -> Any:
-    """A module that not every system has, or ``None``."""
+    """Import a platform-specific module, or return ``None``."""
     try:
         return importlib.import_module(name)
     except ImportError:
@@ -82,9 +82,10 @@ IS_WINDOWS = SYSTEM == "Windows"
 
 SIGMAP = {int(number): number.name for number in _signal.Signals}
 
-PR_SET_PDEATHSIG = 1  # of Linux's prctl()
+PR_SET_PDEATHSIG = 1  # a prctl() option on Linux
 
 PIDFILE_FLAGS = os.O_CREAT | os.O_EXCL | os.O_WRONLY
+DEFAULT_FDMAX = 2048
 PIDFILE_MODE = 0o644
 PIDLOCKED = """ERROR: Pidfile ({0}) already exists.
 Seems we're already running? (pid: {1})"""
@@ -100,7 +101,7 @@ def pyimplementation() -> str:
 
 
 def isatty(fh: Any) -> bool | None:
-    """Whether a stream is a terminal; ``None`` for something that cannot say."""
+    """Whether a stream is a terminal; ``None`` if it has no ``isatty``."""
     try:
         tty: bool = fh.isatty()
     except AttributeError:
@@ -108,13 +109,13 @@ def isatty(fh: Any) -> bool | None:
     return tty
 
 
-def _say(message: str) -> None:
+def _print_error(message: str) -> None:
     stream = sys.__stderr__ or sys.stderr
     stream.write(f"{message}\n")
 
 
 class Pidfile:
-    """A file that holds the id of the one process that may have it. Usable in a ``with``."""
+    """A pid file, used as a lock. Works as a context manager."""
 
     path: str | None = None
     _held = False
@@ -123,7 +124,7 @@ class Pidfile:
         self.path = os.path.abspath(path)  # noqa: PTH100  # resolve() would follow links
 
     def acquire(self) -> Pidfile:
-        """Create the file. Raises `LockFailed` where it exists or cannot be written."""
+        """Create the file. Raises `LockFailed` if it exists or cannot be written."""
         try:
             self.write_pid()
         except OSError as error:
@@ -135,7 +136,7 @@ class Pidfile:
         return self if self._held else self.acquire()
 
     def is_locked(self) -> bool:
-        return os.path.exists(self.path or "")  # noqa: PTH110  # programs patch it
+        return os.path.exists(self.path or "")  # noqa: PTH110  # applications patch it
 
     def release(self, *args: Any) -> None:
         self.remove()
@@ -143,10 +144,10 @@ class Pidfile:
     __exit__ = release
 
     def read_pid(self) -> int | None:
-        """The id in the file, ``None`` without a file. Raises ``ValueError`` for something else,
-        a line that has not been written to its end too."""
+        """The pid in the file; ``None`` if there is no file. Raises ``ValueError`` for invalid
+        contents, including an incomplete line."""
         try:
-            with open(self.path or "") as file:  # noqa: PTH123  # programs patch it
+            with open(self.path or "") as file:  # noqa: PTH123  # applications patch it
                 line = file.readline()
         except OSError as error:
             if error.errno != errno.ENOENT:
@@ -161,38 +162,38 @@ class Pidfile:
 
     def remove(self) -> None:
         with ignore_errno(errno.ENOENT, errno.EACCES):
-            os.unlink(self.path or "")  # noqa: PTH108  # programs patch it
+            os.unlink(self.path or "")  # noqa: PTH108  # applications patch it
 
     def remove_if_stale(self) -> bool:
-        """Remove the file of a process that is gone; whether it is free now."""
+        """Remove the file if its process is gone, and return whether the lock is now free."""
         try:
             pid = self.read_pid()
         except ValueError:
-            _say("Broken pidfile found - Removing it.")
+            _print_error("Broken pidfile found - Removing it.")
             self.remove()
             return True
-        if not pid or pid == os.getpid():  # left by a process that had our id
+        if not pid or pid == os.getpid():  # left by an earlier process with our pid
             self.remove()
             return True
         try:
             os.kill(pid, 0)
         except OSError as error:
-            # A process that is another user's has got the number since.
+            # EPERM: another user's process has reused the pid.
             if error.errno in (errno.ESRCH, errno.EPERM):
-                _say("Stale pidfile exists - Removing it.")
+                _print_error("Stale pidfile exists - Removing it.")
                 self.remove()
                 return True
         return False
 
     def write_pid(self) -> None:
-        """Write this process's id, durably, and see that it is there. Raises
-        ``FileExistsError`` if the file is there, `LockFailed` if it holds something else."""
+        """Write this process's pid durably, and verify it. Raises ``FileExistsError`` if the file
+        exists, and `LockFailed` if verification fails."""
         descriptor = os.open(self.path or "", PIDFILE_FLAGS, PIDFILE_MODE)
         with os.fdopen(descriptor, "w") as file:
             file.write(f"{os.getpid()}\n")
             file.flush()
             os.fsync(descriptor)
-        with open(self.path or "") as written:  # noqa: PTH123  # programs patch it
+        with open(self.path or "") as written:  # noqa: PTH123  # applications patch it
             if written.read() != f"{os.getpid()}\n":
                 raise LockFailed(f"pid file {self.path} does not hold what was written to it")
 
@@ -201,14 +202,14 @@ PIDFile = Pidfile
 
 
 def _create_pidlock(pidfile: str | os.PathLike[str]) -> Pidfile:
-    """Take a pid file, over a dead process's if need be.
+    """Acquire a pid file, replacing a stale one.
 
-    Exits with `EX_CANTCREAT` if the process in it lives. Raises `LockFailed` if the file cannot
-    be created. The file is not removed by itself.
+    Exits with `EX_CANTCREAT` if its process is alive. Raises `LockFailed` if the file cannot be
+    created. The caller must release the lock.
     """
     lock = Pidfile(pidfile)
     if lock.is_locked() and not lock.remove_if_stale():
-        _say(PIDLOCKED.format(pidfile, lock.read_pid()))
+        _print_error(PIDLOCKED.format(pidfile, lock.read_pid()))
         raise SystemExit(EX_CANTCREAT)
     lock.acquire()
     return lock
@@ -227,23 +228,23 @@ class Signals:
     default = _signal.SIG_DFL
 
     def supported(self, name: str) -> bool:
-        return hasattr(_signal, self._full(name))
+        return hasattr(_signal, self._full_name(name))
 
     def signum(self, name: str | int) -> int:
-        """The number of a signal. Raises ``AttributeError`` for one that is not known, and
-        ``TypeError`` for what is no name in upper case."""
+        """The number of a signal. Raises ``AttributeError`` for an unknown name, and ``TypeError``
+        for one that is not in upper case."""
         if isinstance(name, int):
             return name
         if not name.isupper():
             raise TypeError(f"a signal name must be in upper case, such as INT, got {name!r}")
-        return int(getattr(_signal, self._full(name)))
+        return int(getattr(_signal, self._full_name(name)))
 
     def arm_alarm(self, seconds: float) -> None:
-        """Send SIGALRM to this process in so many seconds."""
+        """Send SIGALRM to this process after ``seconds``."""
         _signal.setitimer(_signal.ITIMER_REAL, seconds)
 
     def reset_alarm(self) -> None:
-        """Take `arm_alarm` back."""
+        """Cancel `arm_alarm`."""
         _signal.alarm(0)
 
     def reset(self, *signal_names: str) -> None:
@@ -256,7 +257,7 @@ class Signals:
         return _signal.getsignal(self.signum(name))
 
     def __setitem__(self, name: str, handler: Any) -> None:
-        # Only the main thread may, and not every system has every signal.
+        # Only the main thread may install handlers, and not every system has every signal.
         with contextlib.suppress(AttributeError, ValueError):
             _signal.signal(self.signum(name), handler)
 
@@ -266,7 +267,7 @@ class Signals:
             self[name] = handler
 
     @staticmethod
-    def _full(name: str) -> str:
+    def _full_name(name: str) -> str:
         return name if name.startswith("SIG") else f"SIG{name}"
 
 
@@ -305,17 +306,17 @@ def parse_gid(gid: str | int) -> int:
 
 
 def setuid(uid: str | int) -> None:
-    """Become a user, given by number or name."""
+    """Switch to a user, given by id or name."""
     os.setuid(parse_uid(uid))
 
 
 def setgid(gid: str | int) -> None:
-    """Become a member of a group, given by number or name."""
+    """Switch to a group, given by id or name."""
     os.setgid(parse_gid(gid))
 
 
 def initgroups(uid: int, gid: int) -> None:
-    """Take the groups of a user, and ``gid``."""
+    """Set the supplementary groups to the user's, plus ``gid``."""
     name = pwd.getpwuid(uid)[0]
     if hasattr(os, "initgroups"):
         os.initgroups(name, gid)
@@ -324,20 +325,20 @@ def initgroups(uid: int, gid: int) -> None:
 
 
 def setgroups(groups: list[int]) -> None:
-    """Take these groups, as many as the system allows. Raises ``OSError`` where that is
-    forbidden, unless this process has them all."""
-    most: int | None = None
+    """Set the supplementary groups, up to the system's limit. A permission error is ignored if the
+    process has no groups beyond these."""
+    limit: int | None = None
     with contextlib.suppress(ValueError, OSError):
-        most = os.sysconf("SC_NGROUPS_MAX")
+        limit = os.sysconf("SC_NGROUPS_MAX")
     try:
-        _setgroups_hack(groups[:most])
+        _setgroups_hack(groups[:limit])
     except OSError as error:
         if error.errno != errno.EPERM or set(os.getgroups()) - set(groups):
             raise
 
 
 def _setgroups_hack(groups: list[int]) -> None:
-    """Take these groups; where they are too many, as many as can be."""
+    """Set the supplementary groups, dropping the last ones until the system accepts the list."""
     for count in range(len(groups), -1, -1):
         try:
             os.setgroups(groups[:count])
@@ -350,10 +351,10 @@ def _setgroups_hack(groups: list[int]) -> None:
 
 
 def maybe_drop_privileges(uid: str | int | None = None, gid: str | int | None = None) -> None:
-    """Become another user for good, with that user's groups. The group goes first: afterwards
-    the right to change it is gone.
+    """Permanently switch to another user and its groups. The group changes first, because that
+    needs the old privileges.
 
-    Raises `SecurityError` where the process could become root again, or still is root.
+    Raises `SecurityError` if the process is still root, or could become root again.
     """
     if sys.platform == "win32":
         return
@@ -369,14 +370,14 @@ def maybe_drop_privileges(uid: str | int | None = None, gid: str | int | None = 
         if group is not None:
             setgid(group)
     else:
-        _become(user, group)
+        _switch_user(user, group)
     if user and not os.getuid() and not os.geteuid():
         raise SecurityError("Still root after the user was changed.")
     if group and not os.getgid() and not os.getegid():
         raise SecurityError("Still in root's group after the group was changed.")
 
 
-def _become(user: int, group: int | None) -> None:
+def _switch_user(user: int, group: int | None) -> None:
     if group is None:
         group = int(pwd.getpwuid(user).pw_gid)
     setgid(group)
@@ -397,8 +398,8 @@ PICKLE = frozenset(
 )
 ADMINISTRATORS = frozenset({"sudo", "wheel"})
 ROOT_DISALLOWED = """\
-A worker that accepts pickled messages hands whoever can write to its queue the rights of its \
-user, and this one is root or an administrator. Start it as another user (--uid), or set \
+This worker accepts pickle and runs as root or an administrator, so anyone who can write to its \
+queue gets those rights. Start it as another user (--uid), or set \
 C_FORCE_ROOT if you must. (uid={uid} euid={euid} gid={gid} egid={egid})"""
 ROOT_DISCOURAGED = """\
 The worker runs as root or as an administrator, and so does every task: better start it as \
@@ -407,17 +408,17 @@ ASSUMING_ROOT = "The group of this process has no name, so it is assumed to be p
 
 
 def check_privileges(accept_content: Iterable[str] | None) -> None:
-    """Look at what rights a worker has that runs messages of these content types.
+    """Check the privileges of a worker that accepts these content types.
 
-    Warns (`SecurityWarning`) about those of root and of administrators. Raises `SecurityError` if
-    messages may be pickled too, unless ``C_FORCE_ROOT`` is set.
+    Warns (`SecurityWarning`) if it runs as root or an administrator. Raises `SecurityError` instead
+    if it also accepts pickle, unless ``C_FORCE_ROOT`` is set.
     """
     if grp is None or pwd is None or not hasattr(os, "fchown"):
-        return  # a system without users of this kind
-    asked = ("getuid", "geteuid", "getgid", "getegid")
-    if not all(hasattr(os, name) for name in asked):
+        return  # not a POSIX system
+    id_functions = ("getuid", "geteuid", "getgid", "getegid")
+    if not all(hasattr(os, name) for name in id_functions):
         raise SecurityError("suspicious platform, contact support")
-    uid, euid, gid, egid = (getattr(os, name)() for name in asked)
+    uid, euid, gid, egid = (getattr(os, name)() for name in id_functions)
     if uid and euid:
         try:
             names = {grp.getgrgid(gid)[0], grp.getgrgid(egid)[0]}
@@ -426,48 +427,48 @@ def check_privileges(accept_content: Iterable[str] | None) -> None:
         else:
             if not names & ADMINISTRATORS and gid and egid:
                 return
-    who = {"uid": uid, "euid": euid, "gid": gid, "egid": egid}
+    ids = {"uid": uid, "euid": euid, "gid": gid, "egid": egid}
     if PICKLE & set(accept_content or ()) and not os.environ.get("C_FORCE_ROOT"):
-        raise SecurityError(ROOT_DISALLOWED.format(**who))
-    warnings.warn(SecurityWarning(ROOT_DISCOURAGED.format(**who)), stacklevel=2)
+        raise SecurityError(ROOT_DISALLOWED.format(**ids))
+    warnings.warn(SecurityWarning(ROOT_DISCOURAGED.format(**ids)), stacklevel=2)
 
 
-# -- in the background ---------------------------------------------------------------------------
+# -- daemonizing ---------------------------------------------------------------------------------
 
 _FD_DIR = "/proc/self/fd" if SYSTEM == "Linux" else "/dev/fd"
 
 
 def _dev_fd_is_fdescfs() -> bool:
-    """Whether ``/dev/fd`` is a file system of its own, which has every descriptor."""
+    """Whether ``/dev/fd`` is a separate file system, which lists every descriptor."""
     try:
-        return os.stat("/dev/fd").st_dev != os.stat("/dev").st_dev  # noqa: PTH116  # programs patch it
+        return os.stat("/dev/fd").st_dev != os.stat("/dev").st_dev  # noqa: PTH116  # applications patch it
     except OSError:
         return False
 
 
 def _open_fds() -> list[int] | None:
-    """The descriptors that are open, where the system tells. They may be up to a billion
-    numbers apart, too many to try each."""
+    """The open descriptors, if the system lists them. The limit may be a billion, too many to try
+    one by one."""
     if SYSTEM == "FreeBSD" and not _dev_fd_is_fdescfs():
         return None
     try:
-        names = os.listdir(_FD_DIR)  # noqa: PTH208  # programs patch it
+        names = os.listdir(_FD_DIR)  # noqa: PTH208  # applications patch it
     except OSError:
         return None
     return sorted(int(name) for name in names if name.isdigit())
 
 
 def close_open_fds(keep: Iterable[Any] | None = None) -> None:
-    """Close every descriptor, save those of the files and numbers in ``keep``."""
+    """Close every descriptor except the files and numbers in ``keep``."""
     kept = list(keep or ())
     opened = _open_fds()
     if opened is None:
         _billiard_close_open_fds(kept)
         return
-    spared = {maybe_fileno(each) for each in kept}
+    kept_fds = {maybe_fileno(each) for each in kept}
     for descriptor in opened:
-        if descriptor not in spared:
-            with ignore_errno(errno.EBADF):  # that of the listing itself
+        if descriptor not in kept_fds:
+            with ignore_errno(errno.EBADF):  # the listing's own descriptor
                 os.close(descriptor)
 
 
@@ -487,7 +488,7 @@ def fd_by_path(paths: Iterable[str]) -> list[int]:
         return []
     opened = _open_fds()
     found = []
-    for number in range(get_fdmax(2048)) if opened is None else opened:
+    for number in range(get_fdmax(DEFAULT_FDMAX)) if opened is None else opened:
         with contextlib.suppress(OSError):
             if os.fstat(number)[1:3] in wanted:
                 found.append(number)
@@ -495,14 +496,14 @@ def fd_by_path(paths: Iterable[str]) -> list[int]:
 
 
 DAEMON_WORKDIR = "/"
-"""Where a process in the background is, unless it is told."""
+"""The default working directory of a daemon."""
 
 
 class DaemonContext:
-    """Goes on in the background, in a session of its own: what is inside the ``with``.
+    """Runs the ``with`` block as a daemon, in a new session.
 
-    ``fake`` stays where it is, for trying out. ``umask`` may be text, octal with a leading zero.
-    ``after_chdir`` is called before the standard streams are closed.
+    ``fake`` skips the detaching, for testing. ``umask`` may be a string, which is octal if it has a
+    leading zero. ``after_chdir`` is called before the standard streams are closed.
     """
 
     _is_open = False
@@ -527,7 +528,7 @@ class DaemonContext:
         self.stdfds: tuple[Any, ...] = (sys.stdin, sys.stdout, sys.stderr)
 
     def open(self) -> None:
-        """Go into the background. The process that called it ends."""
+        """Detach. The calling process exits."""
         if self._is_open:
             return
         if not self.fake:
@@ -542,7 +543,7 @@ class DaemonContext:
             for descriptor in self.stdfds:
                 self.redirect_to_null(maybe_fileno(descriptor))
             if self.after_forkers:
-                mputil._run_after_forkers()  # type: ignore[attr-defined]  # there is no other name
+                mputil._run_after_forkers()  # type: ignore[attr-defined]  # it has no public name
         self._is_open = True
 
     def close(self, *args: Any) -> None:
@@ -556,16 +557,17 @@ class DaemonContext:
         self.close()
 
     def _detach(self) -> None:
-        """A child of the leader of a new session: it can get no terminal any more."""
+        """Fork twice with a new session in between, so that the process cannot acquire a
+        terminal."""
         if os.fork() != 0:
             os._exit(0)
-            return  # for those who replaced it
+            return  # reached only if _exit is patched
         os.setsid()
         if os.fork() != 0:
             os._exit(0)
 
     def redirect_to_null(self, fd: int | None) -> None:
-        """Make a descriptor read nothing, and write nowhere."""
+        """Redirect a descriptor to the null device."""
         if fd is not None:
             os.dup2(os.open(os.devnull, os.O_RDWR), fd)
 
@@ -580,36 +582,37 @@ def detached(
     fake: bool = False,
     **opts: Any,
 ) -> DaemonContext:
-    """A `DaemonContext` as another user. That log and pid file can be written is seen before the
-    terminal is gone. Raises ``RuntimeError`` on a system that has no such thing."""
+    """Drop privileges and return a `DaemonContext`. It checks that the log and pid files are
+    writable before closing the terminal's streams. Raises ``RuntimeError`` on systems without
+    daemons."""
     if resource is None:
         raise RuntimeError("this platform cannot run a process as a daemon")
     signals.reset("SIGCLD")
     maybe_drop_privileges(uid=uid, gid=gid)
 
-    def try_files() -> None:
+    def check_files() -> None:
         if logfile:
-            open(logfile, "a").close()  # noqa: PTH123  # programs patch it
+            open(logfile, "a").close()  # noqa: PTH123  # applications patch it
         if pidfile:
             _create_pidlock(pidfile).release()
 
     return DaemonContext(
         umask=umask,
-        workdir=workdir or os.getcwd(),  # noqa: PTH109  # as text
+        workdir=workdir or os.getcwd(),  # noqa: PTH109  # a str is needed
         fake=fake,
-        after_chdir=try_files,
+        after_chdir=check_files,
     )
 
 
-# -- small things --------------------------------------------------------------------------------
+# -- helpers -------------------------------------------------------------------------------------
 
 
 @contextlib.contextmanager
 def ignore_errno(*errnos: int | str, **kwargs: Any) -> Iterator[None]:
-    """Suppress errors with one of these numbers, given as such or by name (``"ENOENT"``); with
-    ``types``, of these types alone."""
+    """Suppress errors with these errno numbers or names (``"ENOENT"``). ``types`` selects the
+    exception types."""
     types: type[OSError] = kwargs.get("types", OSError)
-    numbers = {getattr(errno, one) if isinstance(one, str) else one for one in errnos}
+    numbers = {getattr(errno, code) if isinstance(code, str) else code for code in errnos}
     try:
         yield
     except types as error:
@@ -618,13 +621,12 @@ def ignore_errno(*errnos: int | str, **kwargs: Any) -> Iterator[None]:
 
 
 def get_errno_name(n: int | str) -> str:
-    """``ENOENT`` for 2; a name stays as it is."""
+    """``ENOENT`` for 2. A name is returned unchanged."""
     return n if isinstance(n, str) else errno.errorcode[n]
 
 
 def set_process_title(progname: str, info: str | None = None) -> str:
-    """Give the process a title, as process listings show it; gives the title. Without the package
-    setproctitle the title is only made."""
+    """Set and return the process title. Without the setproctitle package it is only returned."""
     title = f"[{progname}] {info or ''}".strip()
     if _setproctitle is not None:
         _setproctitle(title)
@@ -634,8 +636,8 @@ def set_process_title(progname: str, info: str | None = None) -> str:
 def set_mp_process_title(
     progname: str, info: str | None = None, hostname: str | None = None
 ) -> str:
-    """`set_process_title` with the worker's host and the name of this process among its own:
-    ``[celeryd: host:MainProcess]``. The variable ``NOSETPS`` turns it off."""
+    """`set_process_title` with the hostname and process name: ``[celeryd: host:MainProcess]``. The
+    variable ``NOSETPS`` turns it off."""
     if os.environ.get("NOSETPS"):
         return ""
     name = current_process().name
@@ -644,7 +646,7 @@ def set_mp_process_title(
 
 
 def set_pdeathsig(name: str | int) -> None:
-    """Have this process sent a signal when its parent ends. Only Linux can do that."""
+    """Send this process a signal when its parent exits. Linux only."""
     _set_pdeathsig(signals.signum(name))
 
 

@@ -1,5 +1,5 @@
-"""The tasks of the current app, under the name that they had before Celery 3.1; instrumentation
-libraries still look here."""
+"""The current app's tasks, at their import path from before Celery 3.1. Instrumentation libraries
+still use it."""
 
 from __future__ import annotations
 

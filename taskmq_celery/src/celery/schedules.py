@@ -38,25 +38,26 @@ MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", 
 DAYS_IN_MONTH = dict(
     zip(range(1, 13), (31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31), strict=True)
 )
+MAX_CLOCK_CHANGE_MINUTES = 120
 MAX_YEARS = 12
-"""How far a crontab looks ahead: over a leap day that a turn of the century leaves out."""
+"""The years that a crontab searches ahead. Leap days can be eight years apart around a century."""
 
 Cronspec = int | str | Iterable[int]
 
 
 class schedstate(NamedTuple):  # noqa: N801  # Celery's name
-    """Whether something is due, and in how many seconds to look again."""
+    """Whether an entry is due, and the seconds until the next check."""
 
     is_due: bool
     next: float
 
 
 class ParseException(Exception):
-    """A crontab field that is no crontab field."""
+    """A crontab field is malformed."""
 
 
 class BaseSchedule:
-    """Base of schedules. ``nowfun`` gives the current time (the app's clock if not given)."""
+    """Base of schedules. ``nowfun`` returns the current time; it defaults to the app's clock."""
 
     def __init__(
         self, nowfun: Callable[[], datetime.datetime] | None = None, app: Celery | None = None
@@ -78,7 +79,7 @@ class BaseSchedule:
 
     @cached_property
     def tz(self) -> datetime.tzinfo:
-        """The time zone that the schedule is meant in: the app's."""
+        """The schedule's time zone, which is the app's."""
         return self.app.timezone
 
     @cached_property
@@ -86,13 +87,13 @@ class BaseSchedule:
         return bool(self.app.conf.enable_utc)
 
     def to_local(self, dt: datetime.datetime) -> datetime.datetime:
-        """As it is; without ``enable_utc`` an aware time, a naive one being the machine's."""
+        """Convert to the machine's time zone, unless ``enable_utc`` is set."""
         return dt if self.utc_enabled else timezone.to_local_fallback(dt)
 
     def maybe_make_aware(
         self, dt: datetime.datetime, naive_as_utc: bool = True
     ) -> datetime.datetime:
-        """An aware datetime: a naive one is put into the schedule's zone."""
+        """Make a naive datetime aware, in the schedule's zone."""
         return maybe_make_aware(dt, self.tz, naive_as_utc=naive_as_utc)
 
     def _local(self, dt: datetime.datetime) -> datetime.datetime:
@@ -100,11 +101,11 @@ class BaseSchedule:
         return localize(self.maybe_make_aware(dt), self.tz)
 
     def remaining_estimate(self, last_run_at: datetime.datetime) -> datetime.timedelta:
-        """How long until it is due, if it ran last at ``last_run_at``; negative once it is."""
+        """The time until the next run after ``last_run_at``; negative if it is overdue."""
         raise NotImplementedError(f"{type(self).__name__} must define remaining_estimate()")
 
     def is_due(self, last_run_at: datetime.datetime) -> Any:
-        """Whether it is due, if it ran last at ``last_run_at``, and when to look again."""
+        """Whether a run is due after ``last_run_at``, and the seconds until the next check."""
         raise NotImplementedError(f"{type(self).__name__} must define is_due()")
 
     def __eq__(self, other: object) -> bool:
@@ -112,18 +113,18 @@ class BaseSchedule:
             return other.nowfun == self.nowfun
         return NotImplemented
 
-    __hash__ = None  # type: ignore[assignment]  # schedules can be changed
+    __hash__ = None  # type: ignore[assignment]  # mutable
 
 
 def cronfield(s: str | None) -> str:
-    """A field of a crontab as it is written."""
+    """A crontab field, with ``None`` replaced by ``*``."""
     return "*" if s is None else s
 
 
 class schedule(BaseSchedule):  # noqa: N801  # Celery's name
     """Due every ``run_every`` (seconds or ``timedelta``).
 
-    ``relative`` counts in whole units: every two minutes means at full minutes.
+    ``relative`` aligns runs to whole units: every two minutes then means on the full minute.
     """
 
     relative: bool = False
@@ -172,7 +173,7 @@ class schedule(BaseSchedule):  # noqa: N801  # Celery's name
             return self.run_every == other.run_every
         return self.run_every == other
 
-    __hash__ = None  # schedules can be changed
+    __hash__ = None  # mutable
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self.run_every, self.relative, self.nowfun)
@@ -184,7 +185,7 @@ class crontab_parser:  # noqa: N801  # Celery's name
     >>> sorted(crontab_parser(60).parse("*/15"))
     [0, 15, 30, 45]
 
-    ``max_`` values from ``min_`` on are allowed. A range may go over the end: ``fri-mon``.
+    The field has ``max_`` values, starting at ``min_``. A range may wrap around: ``fri-mon``.
     """
 
     ParseException = ParseException
@@ -252,12 +253,11 @@ class crontab_parser:  # noqa: N801  # Celery's name
 class crontab(BaseSchedule):  # noqa: N801  # Celery's name
     """Due at the minutes that a crontab line allows, in the app's time zone.
 
-    Each field is a number, a set of numbers, or text as in `crontab_parser`; the attributes of
-    the same names are the sets that they mean. All fields must allow a minute (in cron, one of
-    the two day fields is enough).
+    Each field is a number, a set of numbers, or text as in `crontab_parser`. The attributes of the
+    same names hold the expanded sets. All fields must match, whereas cron accepts either of the two
+    day fields.
 
-    A time that a change to summer time leaves out comes one hour later; one that the change back
-    brings twice comes once.
+    A time skipped by a daylight-saving change runs one hour later. A repeated time runs once.
     """
 
     def __init__(
@@ -269,11 +269,11 @@ class crontab(BaseSchedule):  # noqa: N801  # Celery's name
         month_of_year: Cronspec = "*",
         **kwargs: Any,
     ) -> None:
-        self._orig_minute = _kept(minute)
-        self._orig_hour = _kept(hour)
-        self._orig_day_of_week = _kept(day_of_week)
-        self._orig_day_of_month = _kept(day_of_month)
-        self._orig_month_of_year = _kept(month_of_year)
+        self._orig_minute = _materialize(minute)
+        self._orig_hour = _materialize(hour)
+        self._orig_day_of_week = _materialize(day_of_week)
+        self._orig_day_of_month = _materialize(day_of_month)
+        self._orig_month_of_year = _materialize(month_of_year)
         self.minute = self._expand_cronspec(self._orig_minute, 60)
         self.hour = self._expand_cronspec(self._orig_hour, 24)
         self.day_of_week = self._expand_cronspec(self._orig_day_of_week, 7)
@@ -314,7 +314,7 @@ class crontab(BaseSchedule):  # noqa: N801  # Celery's name
                 )
         return values
 
-    # -- when --------------------------------------------------------------------------------
+    # -- next run ----------------------------------------------------------------------------
 
     def remaining_estimate(
         self, last_run_at: datetime.datetime, ffwd: type = ffwd
@@ -331,7 +331,7 @@ class crontab(BaseSchedule):  # noqa: N801  # Celery's name
         if len(self.hour) < 24 or last.replace(fold=1).utcoffset() == last.utcoffset():
             return due
         start = to_utc(last).replace(second=0, microsecond=0)
-        for minutes in range(1, 121):
+        for minutes in range(1, MAX_CLOCK_CHANGE_MINUTES + 1):
             moment = start + datetime.timedelta(minutes=minutes)
             local = moment.astimezone(last.tzinfo).replace(tzinfo=None)
             if self._next_after(local - datetime.timedelta(minutes=1)) == local:
@@ -344,15 +344,15 @@ class crontab(BaseSchedule):  # noqa: N801  # Celery's name
         tz: datetime.tzinfo | None = None,
         ffwd: type = ffwd,
     ) -> tuple[datetime.datetime, datetime.timedelta, datetime.datetime]:
-        """When it ran last, how long after that it is due (on the clock on the wall), and now.
-        ``ffwd`` is accepted: the time is a ``timedelta`` here."""
+        """Return the last run, the wall-clock time from it to the next run, and now. ``ffwd`` is
+        ignored: the delta is a ``timedelta``."""
         zone = tz or self.tz
         last = localize(self.maybe_make_aware(last_run_at), zone)
         now = localize(self.maybe_make_aware(self.now()), zone)
         return last, self._next_after(last) - last.replace(tzinfo=None), now
 
     def _next_after(self, last: datetime.datetime) -> datetime.datetime:
-        """The next minute that is allowed, on the clock on the wall."""
+        """The next matching minute, as a naive wall-clock time."""
         start = last.replace(second=0, microsecond=0, tzinfo=None) + datetime.timedelta(minutes=1)
         times = [(hour, minute) for hour in sorted(self.hour) for minute in sorted(self.minute)]
         day = start.date()
@@ -372,8 +372,8 @@ class crontab(BaseSchedule):  # noqa: N801  # Celery's name
         left = self.remaining_estimate(last_run_at).total_seconds()
         if left > 0:
             return schedstate(False, left)
-        later = max(self.remaining_estimate(self.now()).total_seconds(), 0)
-        return schedstate(self._in_time(last_run_at), later)
+        next_check = max(self.remaining_estimate(self.now()).total_seconds(), 0)
+        return schedstate(self._in_time(last_run_at), next_check)
 
     def _in_time(self, last_run_at: datetime.datetime) -> bool:
         """Whether the latest run that was missed is within ``beat_cron_starting_deadline``."""
@@ -382,13 +382,13 @@ class crontab(BaseSchedule):  # noqa: N801  # Celery's name
             return True
         last, _, now = self.remaining_delta(last_run_at)
         oldest = add_seconds_to_datetime(now, -deadline)
-        # The first minute after another one: what is exactly on the deadline is in time.
+        # Start just before the deadline, so that a run exactly on it counts as in time.
         before = add_seconds_to_datetime(oldest, -1e-6)
         since = max(to_utc(last), to_utc(before)).astimezone(now.tzinfo)
         due = self._due_at(since, self._next_after(since).replace(tzinfo=now.tzinfo))
         return to_utc(oldest) <= to_utc(due) <= to_utc(now)
 
-    # -- as a value --------------------------------------------------------------------------
+    # -- comparison and pickling -------------------------------------------------------------
 
     def _original(self) -> tuple[Any, ...]:
         return (
@@ -400,7 +400,7 @@ class crontab(BaseSchedule):  # noqa: N801  # Celery's name
         )
 
     def __repr__(self) -> str:
-        minute, hour, day_of_week, day_of_month, month = map(_written, self._original())
+        minute, hour, day_of_week, day_of_month, month = map(_format_field, self._original())
         return f"<crontab: {minute} {hour} {day_of_month} {month} {day_of_week} (m/h/dM/MY/d)>"
 
     def __eq__(self, other: object) -> bool:
@@ -411,7 +411,7 @@ class crontab(BaseSchedule):  # noqa: N801  # Celery's name
             getattr(self, name) == getattr(other, name) for name in names
         )
 
-    __hash__ = None  # schedules can be changed
+    __hash__ = None  # mutable
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), self._original(), {"nowfun": self.nowfun} if self.nowfun else {}
@@ -428,20 +428,22 @@ SOLAR_EVENTS: dict[str, tuple[str, str, bool]] = {
     "dusk_nautical": ("next_setting", "-12", True),
     "dusk_astronomical": ("next_setting", "-18", True),
 }
-"""For each event what ephem is asked, the height of the sun, and whether its centre counts."""
+"""For each event: the ephem method, the horizon, and whether to use the sun's centre."""
 
 
 class solar(BaseSchedule):  # noqa: N801  # Celery's name
     """Due at an event of the sun, at a place: ``solar("sunset", -37.81, 144.96)``.
 
-    Latitude and longitude are degrees, north and east positive. Needs the package ephem. Where the
-    sun does not rise for weeks, it is due when it does.
+    Latitude and longitude are in degrees, with north and east positive. Needs the ephem package.
+    During polar day or night, it is due at the next actual event.
     """
 
     _all_events = frozenset(SOLAR_EVENTS)
-    _methods: ClassVar[dict[str, str]] = {name: how[0] for name, how in SOLAR_EVENTS.items()}
-    _horizons: ClassVar[dict[str, str]] = {name: how[1] for name, how in SOLAR_EVENTS.items()}
-    _use_center_l: ClassVar[dict[str, bool]] = {name: how[2] for name, how in SOLAR_EVENTS.items()}
+    _methods: ClassVar[dict[str, str]] = {name: spec[0] for name, spec in SOLAR_EVENTS.items()}
+    _horizons: ClassVar[dict[str, str]] = {name: spec[1] for name, spec in SOLAR_EVENTS.items()}
+    _use_center_l: ClassVar[dict[str, bool]] = {
+        name: spec[2] for name, spec in SOLAR_EVENTS.items()
+    }
 
     max_search_days = 366
 
@@ -483,19 +485,19 @@ class solar(BaseSchedule):  # noqa: N801  # Celery's name
     __hash__ = None
 
     def remaining_estimate(self, last_run_at: datetime.datetime) -> datetime.timedelta:
-        """How long until the first event after the last run; negative once it is over."""
+        """The time until the first event after the last run; negative if it is overdue."""
         last = to_utc(self.maybe_make_aware(last_run_at))
         when = self._next_event(last).replace(tzinfo=datetime.timezone.utc)
         return when - to_utc(self.maybe_make_aware(self.now()))
 
     def _next_event(self, start: datetime.datetime) -> datetime.datetime:
-        """The first event after ``start``, in UTC. Days on which there is none are passed over;
-        where none is found, the day on which to look again."""
+        """The first event after ``start``, in UTC, skipping days without one. If there is none
+        within `max_search_days`, the end of that range."""
         options = {"use_center": True} if self.use_center else {}
-        ask = getattr(self.cal, self.method)
+        find_event = getattr(self.cal, self.method)
         for days in range(self.max_search_days):
             try:
-                found = ask(
+                found = find_event(
                     self.ephem.Sun(), start=start + datetime.timedelta(days=days), **options
                 )
             except self.ephem.CircumpolarError:
@@ -508,14 +510,15 @@ class solar(BaseSchedule):  # noqa: N801  # Celery's name
         left = self.remaining_estimate(last_run_at).total_seconds()
         if left > 0:
             return schedstate(False, left)
-        again = self.remaining_estimate(self.now()).total_seconds()
-        return schedstate(True, max(again, 0))
+        next_run = self.remaining_estimate(self.now()).total_seconds()
+        return schedstate(True, max(next_run, 0))
 
 
 def maybe_schedule(
     s: Any, relative: bool = False, app: Celery | None = None
 ) -> float | datetime.timedelta | BaseSchedule:
-    """A schedule from seconds or a ``timedelta``; a schedule as it is, bound to ``app``."""
+    """Convert seconds or a ``timedelta`` to a schedule. A schedule is bound to ``app`` and
+    returned."""
     if isinstance(s, (int, float)):
         s = datetime.timedelta(seconds=s)
     if isinstance(s, datetime.timedelta):
@@ -526,12 +529,12 @@ def maybe_schedule(
     return found
 
 
-def _kept(cronspec: Any) -> Any:
-    """A field as it was given; an iterator can be read only once."""
+def _materialize(cronspec: Any) -> Any:
+    """Turn an iterator into a list, so that the field can be read again."""
     return list(cronspec) if isinstance(cronspec, Iterator) else cronspec
 
 
-def _written(cronspec: Any) -> str:
+def _format_field(cronspec: Any) -> str:
     if isinstance(cronspec, (int, str)):
         return str(cronspec)
     return ",".join(str(value) for value in cronspec)

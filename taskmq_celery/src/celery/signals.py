@@ -56,7 +56,7 @@ after_task_publish = _signal("after_task_publish", "body exchange routing_key")
 task_sent = _signal("task_sent", "task_id task args kwargs eta taskset")  # its name before 3.1
 
 # Running. The sender is the task, except where noted.
-task_received = _signal("task_received", "request")  # the consumer
+task_received = _signal("task_received", "request")  # sent by the consumer
 task_prerun = _signal("task_prerun", "task_id task args kwargs")
 task_postrun = _signal("task_postrun", "task_id task args kwargs retval")
 task_success = _signal("task_success", "result runtime")
@@ -66,11 +66,11 @@ task_internal_error = _signal(
     "task_internal_error", "task_id args kwargs request exception traceback einfo"
 )
 task_revoked = _signal("task_revoked", "request terminated signum expired")
-task_rejected = _signal("task_rejected", "message exc")  # the consumer
-task_unknown = _signal("task_unknown", "message exc name id")  # the consumer
+task_rejected = _signal("task_rejected", "message exc")  # sent by the consumer
+task_unknown = _signal("task_unknown", "message exc name id")  # sent by the consumer
 
-# The program.
-import_modules = _signal("import_modules")  # the app
+# Application setup.
+import_modules = _signal("import_modules")  # sent by the app
 user_preload_options = _signal("user_preload_options", "app options")
 setup_logging = _signal("setup_logging", "loglevel logfile format colorize")
 after_setup_logger = _signal("after_setup_logger", "logger loglevel logfile format colorize")

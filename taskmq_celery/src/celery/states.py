@@ -26,7 +26,7 @@ __all__ = (
     "state",
 )
 
-PENDING = "PENDING"  # waits, or is unknown: the two look the same
+PENDING = "PENDING"  # waiting or unknown
 RECEIVED = "RECEIVED"
 STARTED = "STARTED"
 SUCCESS = "SUCCESS"
@@ -36,7 +36,7 @@ REJECTED = "REJECTED"
 RETRY = "RETRY"
 IGNORED = "IGNORED"
 
-# Highest first. ``None`` stands for every state that an application made up.
+# Highest first. ``None`` stands for every custom state.
 PRECEDENCE: list[str | None] = [
     SUCCESS,
     FAILURE,
@@ -48,7 +48,7 @@ PRECEDENCE: list[str | None] = [
     RETRY,
     PENDING,
 ]
-PRECEDENCE_LOOKUP = {name: place for place, name in enumerate(PRECEDENCE)}
+PRECEDENCE_LOOKUP = {name: index for index, name in enumerate(PRECEDENCE)}
 NONE_PRECEDENCE = PRECEDENCE_LOOKUP[None]
 
 READY_STATES = frozenset({SUCCESS, FAILURE, REVOKED})
@@ -59,7 +59,7 @@ ALL_STATES = frozenset({PENDING, RECEIVED, STARTED, SUCCESS, FAILURE, RETRY, REV
 
 
 def precedence(state: str | None) -> int:
-    """The place of a state in `PRECEDENCE`: 0 is the highest."""
+    """The index of a state in `PRECEDENCE`; 0 is the highest."""
     return PRECEDENCE_LOOKUP.get(state, NONE_PRECEDENCE)
 
 

@@ -1,8 +1,7 @@
-"""The version of Celery that this stands for.
+"""The Celery version that this package is compatible with.
 
-It is that of the installed distribution ``celery``, which is what other packages' requirements were
-compared with. A module of its own: it is read when it is asked for, since that takes longer than
-everything else in `celery`.
+It is the version of the installed ``celery`` distribution, which other packages' requirements were
+checked against. It has its own module because reading it is slower than importing `celery`.
 """
 
 from __future__ import annotations

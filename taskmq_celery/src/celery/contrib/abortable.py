@@ -29,12 +29,12 @@ class AbortableAsyncResult(AsyncResult):
         return self.state == ABORTED
 
     def abort(self) -> Any:
-        """Tell the task that it is not wanted any more. It is up to the task to look."""
+        """Mark the task as aborted. The task itself must check `is_aborted`."""
         return self.backend.store_result(self.id, result=None, state=ABORTED, traceback=None)
 
 
 class AbortableTask(Task):
-    """A task that can ask `is_aborted`."""
+    """A task that can check `is_aborted`."""
 
     abstract = True
 
@@ -45,7 +45,7 @@ class AbortableTask(Task):
         return AbortableAsyncResult(task_id, **kwargs)
 
     def is_aborted(self, **kwargs: Any) -> bool:
-        """Whether the caller does not want this run, or the one of ``task_id``, any more."""
+        """Whether the current run, or the one with ``task_id``, was aborted."""
         task_id = kwargs.get("task_id", self.request.id)
         result = self.AsyncResult(task_id)
         return isinstance(result, AbortableAsyncResult) and result.is_aborted()

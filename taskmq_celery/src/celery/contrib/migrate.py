@@ -1,10 +1,9 @@
-"""Moves task messages of a real Celery between brokers, or between queues of one.
+"""Move Celery task messages between brokers, or between the queues of one broker.
 
 >>> migrate_tasks(Connection("amqp://old"), Connection("redis://new"))
 >>> move_by_taskmap({"proj.tasks.import": Queue("imports")})
 
-These are messages on queues of the broker, which kombu reads and writes; jobs of the engine are in
-its store.
+This module handles only messages in kombu's queues, not the jobs in an engine store.
 """
 
 from __future__ import annotations
@@ -43,7 +42,7 @@ __all__ = (
 )
 
 PROGRESS = "Moving task {state.filtered}/{state.strtotal}: {body[task]}[{body[id]}]\n"
-NOT_SENT_AGAIN = (
+DROPPED_PROPERTIES = (
     "application_headers",
     "content_type",
     "content_encoding",
@@ -53,15 +52,15 @@ NOT_SENT_AGAIN = (
     "body_encoding",
     "cluster_id",
 )
-"""Properties that are given to the producer apart, or that the broker makes."""
+"""Properties that are passed to the producer separately, or that the broker sets."""
 
 
 class StopFiltering(Exception):
-    """Raised by a callback that has seen enough."""
+    """Raised by a callback to stop the filtering."""
 
 
 class State:
-    """How far it has come."""
+    """The progress of a migration."""
 
     count = 0
     filtered = 0
@@ -82,16 +81,16 @@ def republish(
     routing_key: str | None = None,
     remove_props: Iterable[str] | None = None,
 ) -> None:
-    """Publish a message once more, as it is, to where it came from or to another place."""
+    """Publish a message again, unchanged, to its original or another destination."""
     headers, properties = dict(message.headers or {}), dict(message.properties or {})
-    for name in remove_props or NOT_SENT_AGAIN:
+    for name in remove_props or DROPPED_PROPERTIES:
         properties.pop(name, None)
     info = message.delivery_info
     producer.publish(
         ensure_bytes(message.body),
         exchange=info["exchange"] if exchange is None else exchange,
         routing_key=info["routing_key"] if routing_key is None else routing_key,
-        # Compressed anew: the body has been unpacked.
+        # The body was decompressed on receipt.
         compression=headers.pop("compression", None),
         headers=headers,
         content_type=message.content_type,
@@ -133,9 +132,9 @@ def migrate_tasks(
     queues: Any = None,
     **kwargs: Any,
 ) -> State:
-    """Copy the messages of ``source`` to ``dest``, both connections of kombu's.
+    """Copy the messages from the kombu connection ``source`` to ``dest``.
 
-    ``queues`` are the names of the queues, as text with commas or a list; ``old:new`` renames one.
+    ``queues`` is a list or comma-separated string of queue names; ``old:new`` renames a queue.
     """
     app = app_or_default(app)
     names = prepare_queues(queues)
@@ -161,7 +160,7 @@ def migrate_tasks(
 
 
 def prepare_queues(queues: Any) -> dict[str, str]:
-    """New names of queues by their old ones."""
+    """Parse ``queues`` into a mapping from old names to new ones."""
     if isinstance(queues, Mapping):
         return dict(queues)
     given = str_to_list(queues) if isinstance(queues, str) else list(queues or ())
@@ -183,16 +182,16 @@ def move(
 ) -> State:
     """Move the messages for which ``predicate(body, message)`` is true to another queue.
 
-    The queue is what the predicate gives (a kombu queue, a name, or a pair of exchange and routing
-    key), after ``transform``; or else the given exchange and routing key. ``source`` are the
-    queues that are looked through: all of the app if not given. At most ``limit`` are moved.
+    The destination is the predicate's result (a kombu queue, a name, or an exchange and routing key
+    pair) after ``transform``, or else the given exchange and routing key. ``source`` lists the
+    queues to search, by default all of the app's. At most ``limit`` messages are moved.
     """
     app = app_or_default(app)
     sources = [_maybe_queue(app, queue) for queue in source or []] or None
     with app.connection_or_acquire(connection, pool=False) as opened:
         producer, state = app.amqp.Producer(opened), State()
 
-        def look(body: Any, message: Any) -> None:
+        def move_if_matched(body: Any, message: Any) -> None:
             found = predicate(body, message)
             if not found:
                 return
@@ -200,10 +199,10 @@ def move(
                 found = transform(found)
             if isinstance(found, Queue):
                 maybe_declare(found, opened.default_channel)
-                place = found.exchange.name, found.routing_key or found.name
+                destination = found.exchange.name, found.routing_key or found.name
             else:
-                place = expand_dest(found, exchange, routing_key)
-            republish(producer, message, exchange=place[0], routing_key=place[1])
+                destination = expand_dest(found, exchange, routing_key)
+            republish(producer, message, exchange=destination[0], routing_key=destination[1])
             message.ack()
             state.filtered += 1
             if callback is not None:
@@ -211,12 +210,12 @@ def move(
             if limit and state.filtered >= limit:
                 raise StopFiltering
 
-        start_filter(app, opened, look, consume_from=sources, **kwargs)
+        start_filter(app, opened, move_if_matched, consume_from=sources, **kwargs)
         return state
 
 
 def expand_dest(ret: Any, exchange: Any, routing_key: Any) -> tuple[Any, Any]:
-    """Exchange and routing key: those of the pair ``ret``, or the given ones."""
+    """The exchange and routing key from the pair ``ret``, or else the given defaults."""
     try:
         found_exchange, found_key = ret
     except (TypeError, ValueError):
@@ -225,12 +224,12 @@ def expand_dest(ret: Any, exchange: Any, routing_key: Any) -> tuple[Any, Any]:
 
 
 def task_id_eq(task_id: str, body: Any, message: Any) -> bool:
-    """Whether it is the message of this task."""
+    """Whether the message has this task id."""
     return bool(body["id"] == task_id)
 
 
 def task_id_in(ids: Iterable[str], body: Any, message: Any) -> bool:
-    """Whether it is the message of one of these tasks."""
+    """Whether the message has one of these task ids."""
     return body["id"] in ids
 
 
@@ -239,7 +238,7 @@ def _maybe_queue(app: Celery, q: Any) -> Any:
 
 
 class Filterer:
-    """Looks through the messages of queues: see `start_filter`."""
+    """Runs a filter over the messages in some queues; see `start_filter`."""
 
     def __init__(
         self,
@@ -260,20 +259,18 @@ class Filterer:
         **kwargs: Any,
     ) -> None:
         self.app, self.conn, self.accept = app, conn, accept
-        # Where it looks.
         self.queues = prepare_queues(queues)
         sources = consume_from or list(self.queues)
         self.consume_from = [_maybe_queue(app, each) for each in sources]
         self.on_declare_queue = on_declare_queue
-        # At what, and what it does with it.
         self.tasks = set(str_to_list(tasks) or [])
         self.filter, self.ack_messages, self.callback = filter, ack_messages, callback
-        # For how long.
         self.timeout, self.forever, self.limit = timeout, forever, limit
         self.state = state or State()
 
     def start(self) -> State:
-        """Look until nothing has come for ``timeout`` seconds, or for ever."""
+        """Consume until no message arrives for ``timeout`` seconds, or indefinitely with
+        ``forever``."""
         with self.prepare_consumer(self.create_consumer()):
             try:
                 for _ in eventloop(self.conn, timeout=self.timeout, ignore_timeouts=self.forever):
@@ -296,7 +293,7 @@ class Filterer:
         )
 
     def prepare_consumer(self, consumer: Any) -> Any:
-        """Have the consumer call the filter, acknowledge, tell, and count, in this order."""
+        """Register the callbacks in order: filter, acknowledge, progress callback, count."""
         calls = [self.filter, *([self.ack_message] if self.ack_messages else [])]
         if self.callback is not None:
             calls.append(partial(self.callback, self.state))
@@ -307,7 +304,7 @@ class Filterer:
         return consumer
 
     def declare_queues(self, consumer: Any) -> None:
-        """Count what waits, and prepare the queues of the other side."""
+        """Count the waiting messages, and declare the destination's queues."""
         for queue in consumer.queues:
             if self.queues and queue.name not in self.queues:
                 continue
@@ -316,7 +313,7 @@ class Filterer:
             try:
                 _, waiting, _ = queue(consumer.channel).queue_declare(passive=True)
                 self.state.total_apx += waiting or 0
-            except self.conn.channel_errors:  # it is not there yet
+            except self.conn.channel_errors:  # the queue does not exist yet
                 pass
 
 
@@ -337,10 +334,10 @@ def start_filter(
     accept: Any = None,
     **kwargs: Any,
 ) -> State:
-    """Call ``filter(body, message)`` for the messages of queues; what it does not acknowledge
-    is back when the connection is closed.
+    """Call ``filter(body, message)`` for each message in the queues. Unacknowledged messages are
+    requeued when the connection closes.
 
-    ``tasks`` are the names of the tasks that are looked at, all if not given.
+    ``tasks`` restricts it to these task names.
     """
     return Filterer(
         app,
@@ -369,24 +366,24 @@ def move_task_by_id(task_id: str, dest: Any, **kwargs: Any) -> State:
 def move_by_idmap(map: Mapping[str, Any], **kwargs: Any) -> State:
     """Move messages to queues by the ids of their tasks."""
 
-    def where(body: Any, message: Any) -> Any:
+    def destination_of(body: Any, message: Any) -> Any:
         return map.get(message.properties["correlation_id"])
 
-    # When all have been found there is nothing left to look for.
-    return move(where, limit=len(map), **kwargs)
+    # Stop once all of them have been found.
+    return move(destination_of, limit=len(map), **kwargs)
 
 
 def move_by_taskmap(map: Mapping[str, Any], **kwargs: Any) -> State:
     """Move messages to queues by the names of their tasks."""
 
-    def where(body: Any, message: Any) -> Any:
+    def destination_of(body: Any, message: Any) -> Any:
         return map.get(body["task"])
 
-    return move(where, **kwargs)
+    return move(destination_of, **kwargs)
 
 
 def filter_status(state: State, body: Any, message: Any, **kwargs: Any) -> None:
-    """A callback that prints how far it has come."""
+    """A callback that prints the progress."""
     sys.stdout.write(PROGRESS.format(state=state, body=body))
 
 

@@ -3,8 +3,8 @@
 >>> pytest_plugins = ("celery.contrib.pytest",)  # in conftest.py
 >>> def test_add(celery_app, celery_worker): ...
 
-``@pytest.mark.celery(task_always_eager=True)`` sets settings for one test. What the fixtures work
-with (`celery_config` and so on) is there to be redefined.
+``@pytest.mark.celery(task_always_eager=True)`` overrides settings for one test. Redefine
+`celery_config` and the other configuration fixtures to customize the app and worker.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ NO_WORKER = os.environ.get("NO_WORKER")
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Make the marker ``celery`` known."""
+    """Register the ``celery`` marker."""
     config.addinivalue_line("markers", "celery(**overrides): settings of the app of this test")
 
 
@@ -51,7 +51,7 @@ def _create_app(
 
 @pytest.fixture(scope="session")
 def use_celery_app_trap() -> bool:
-    """Whether using another app than that of the fixtures is an error."""
+    """Whether using any app other than the fixture's is an error."""
     return False
 
 
@@ -149,7 +149,7 @@ def celery_app(
     celery_enable_logging: bool,
     use_celery_app_trap: bool,
 ) -> Iterator[Celery]:
-    """An app of this test alone."""
+    """A new app for each test."""
     mark = request.node.get_closest_marker("celery")
     with _create_app(
         enable_logging=celery_enable_logging,

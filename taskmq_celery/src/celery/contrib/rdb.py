@@ -3,7 +3,7 @@
 >>> from celery.contrib import rdb
 >>> rdb.set_trace()  # in a task; the worker says which port to telnet to
 
-``CELERY_RDB_HOST`` and ``CELERY_RDB_PORT`` say where it listens; the next free port is taken.
+It listens on ``CELERY_RDB_HOST``, at the first free port from ``CELERY_RDB_PORT`` on.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ DEFAULT_PORT = 6899
 CELERY_RDB_HOST = os.environ.get("CELERY_RDB_HOST") or "127.0.0.1"
 CELERY_RDB_PORT = int(os.environ.get("CELERY_RDB_PORT") or DEFAULT_PORT)
 
-PORTS = 100
+PORT_SEARCH_LIMIT = 100
 """How many ports are tried."""
 
 BANNER = """\
@@ -42,15 +42,15 @@ Type `exit` in session to continue.
 
 {ident}: Waiting for client...
 """
-BEGUN = "{ident}: Now in session with {address}.\n"
-ENDED = "{ident}: Session with {address} ended.\n"
+SESSION_STARTED = "{ident}: Now in session with {address}.\n"
+SESSION_ENDED = "{ident}: Session with {address} ended.\n"
 
 _current: list[Any] = [None]
 _frame = sys._getframe
 
 
 class Rdb(Pdb):
-    """Pdb whose commands come from whoever connects. It waits until somebody does."""
+    """A Pdb that reads commands from a socket. The constructor waits for a client."""
 
     me = "Remote Debugger"
     active = False
@@ -59,12 +59,12 @@ class Rdb(Pdb):
         self,
         host: str = CELERY_RDB_HOST,
         port: int = CELERY_RDB_PORT,
-        port_search_limit: int = PORTS,
+        port_search_limit: int = PORT_SEARCH_LIMIT,
         port_skew: int = 0,
         out: Any = None,
     ) -> None:
         self.out = sys.stdout if out is None else out
-        self._printed_to, self._read_from = sys.stdout, sys.stdin
+        self._saved_stdout, self._saved_stdin = sys.stdout, sys.stdin
         self._handle: Any = None
         self._writer: Any = None
         self._client: Any = None
@@ -78,18 +78,18 @@ class Rdb(Pdb):
         self._client, address = self._sock.accept()
         self._client.setblocking(True)
         self.remote_addr = ":".join(str(part) for part in address)
-        self.say(BEGUN.format(ident=self.ident, address=self.remote_addr))
-        # One for each direction: a file for both forgets what was read ahead when it writes.
+        self.say(SESSION_STARTED.format(ident=self.ident, address=self.remote_addr))
+        # Separate files, because a read-write file discards its read-ahead when it writes.
         self._handle = sys.stdin = self._client.makefile("r")
         self._writer = sys.stdout = self._client.makefile("w")
         super().__init__(completekey="tab", stdin=self._handle, stdout=self._writer)
         self.active = True
 
     def get_avail_port(
-        self, host: str, port: int, search_limit: int = PORTS, skew: int = 0
+        self, host: str, port: int, search_limit: int = PORT_SEARCH_LIMIT, skew: int = 0
     ) -> tuple[Any, int]:
         """A socket bound to the first free port from ``port`` on. Raises ``OSError``."""
-        # The children of a pool look in different places.
+        # Offset the port by the child's index in the pool.
         with contextlib.suppress(ValueError):
             skew += int(current_process().name.rpartition("-")[2])
         for candidate in range(port + skew, port + skew + search_limit):
@@ -109,7 +109,7 @@ class Rdb(Pdb):
         )
 
     def say(self, m: str) -> None:
-        """Tell whoever looks at the worker."""
+        """Print a message to the worker's output."""
         self.out.write(f"{m}\n")
 
     def __enter__(self) -> Rdb:
@@ -119,17 +119,17 @@ class Rdb(Pdb):
         self._close_session()
 
     def _close_session(self) -> None:
-        sys.stdin, sys.stdout = self._read_from, self._printed_to
+        sys.stdin, sys.stdout = self._saved_stdin, self._saved_stdout
         if not self.active:
             return
         for each in (self._writer, self._handle, self._client, self._sock):
             if each is not None:
                 each.close()
         self.active = False
-        self.say(ENDED.format(ident=self.ident, address=self.remote_addr))
+        self.say(SESSION_ENDED.format(ident=self.ident, address=self.remote_addr))
 
     def do_continue(self, arg: str) -> bool:
-        """Let the program go on."""
+        """End the session and continue the program."""
         self._close_session()
         self.set_continue()
         return True
@@ -145,20 +145,20 @@ class Rdb(Pdb):
     do_q = do_exit = do_quit
 
     def set_quit(self) -> None:
-        # Not Pdb's, which ends the program: here that is a worker.
+        # Unlike Pdb's method, this does not end the program, which is a worker.
         sys.settrace(None)
 
     def set_trace(self, frame: FrameType | None = None, **kwargs: Any) -> None:
-        """Stop here, or where ``frame`` is."""
+        """Break at ``frame``, or at the caller."""
         try:
             super().set_trace(_frame().f_back if frame is None else frame)
         except OSError as error:
-            if error.errno != errno.ECONNRESET:  # the user has hung up
+            if error.errno != errno.ECONNRESET:  # the client disconnected
                 raise
 
 
 def debugger() -> Any:
-    """The debugger of this process; one is made, and waited for, if there is none."""
+    """This process's active debugger. If there is none, create one and wait for a client."""
     found = _current[0]
     if found is None or not found.active:
         found = _current[0] = Rdb()
@@ -166,5 +166,5 @@ def debugger() -> Any:
 
 
 def set_trace(frame: FrameType | None = None) -> Any:
-    """Stop here, and let somebody connect."""
+    """Break at ``frame``, or at the caller, and wait for a client."""
     return debugger().set_trace(_frame().f_back if frame is None else frame)

@@ -1,7 +1,7 @@
-"""Sphinx documents tasks: ``extensions = ["celery.contrib.sphinx"]`` in ``conf.py``.
+"""A Sphinx extension for tasks: add ``"celery.contrib.sphinx"`` to ``extensions`` in ``conf.py``.
 
-Tasks appear in ``automodule``, and ``.. autotask::`` documents one. The setting
-``celery_task_prefix`` is what stands before their names, ``"(task)"`` unless told.
+Tasks appear in ``automodule``, and ``.. autotask::`` documents a single one. The
+``celery_task_prefix`` setting, by default ``"(task)"``, is shown before their names.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from celery.app.task import BaseTask
 __all__ = ("TaskDirective", "TaskDocumenter", "setup")
 
 
-class TaskDocumenter(FunctionDocumenter):  # type: ignore[misc]  # sphinx need not be installed
+class TaskDocumenter(FunctionDocumenter):  # type: ignore[misc]  # sphinx is optional
     """Documents the function of a task."""
 
     objtype = "task"
@@ -32,12 +32,12 @@ class TaskDocumenter(FunctionDocumenter):  # type: ignore[misc]  # sphinx need n
         wrapped = getattr(self.object, "__wrapped__", None)
         if wrapped is None:
             return ""
-        taken = signature(wrapped)
-        parameters = [one for name, one in taken.parameters.items() if name != "self"]
-        return str(taken.replace(parameters=parameters))
+        parsed = signature(wrapped)
+        parameters = [parameter for name, parameter in parsed.parameters.items() if name != "self"]
+        return str(parsed.replace(parameters=parameters))
 
     def document_members(self, all_members: bool = False) -> None:
-        """A task has members of the class that users do not look for here."""
+        """Skip the members, which all come from the task class."""
 
     def check_module(self) -> bool:
         """Whether it belongs to the module that is being documented."""
@@ -47,7 +47,7 @@ class TaskDocumenter(FunctionDocumenter):  # type: ignore[misc]  # sphinx need n
         return bool(super().check_module())
 
 
-class TaskDirective(PyFunction):  # type: ignore[misc]  # sphinx need not be installed
+class TaskDirective(PyFunction):  # type: ignore[misc]  # sphinx is optional
     """``.. autotask::``"""
 
     def get_signature_prefix(self, sig: str) -> list[Any]:
@@ -57,7 +57,7 @@ class TaskDirective(PyFunction):  # type: ignore[misc]  # sphinx need not be ins
 def autodoc_skip_member_handler(
     app: Any, what: str, name: str, obj: Any, skip: bool, options: Any
 ) -> bool | None:
-    """Shows tasks, which sphinx would take for instances without documentation."""
+    """Include tasks, which Sphinx would skip as undocumented instances."""
     if isinstance(obj, BaseTask) and getattr(obj, "__wrapped__", None):
         return False
     return None

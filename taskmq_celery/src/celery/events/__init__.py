@@ -1,8 +1,8 @@
 """Monitoring events, sent as messages on the exchange ``celeryev``.
 
-`EventDispatcher` sends them, `EventReceiver` receives them, `celery.events.state.State` makes a
-picture of the cluster from them. All three speak Celery's format, so monitors of Celery watch these
-workers, and a monitor made of these classes watches workers of Celery.
+`EventDispatcher` sends them, `EventReceiver` receives them, and `celery.events.state.State` builds
+the cluster's state from them. All three use Celery's format, so Celery's monitors can watch these
+workers, and these classes can watch Celery's workers.
 """
 
 from __future__ import annotations

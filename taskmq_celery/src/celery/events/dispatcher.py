@@ -23,22 +23,21 @@ if TYPE_CHECKING:
 __all__ = ("EventDispatcher",)
 
 TRANSIENT = 1
-"""Delivery mode of messages that need not survive the broker."""
-KEPT = 10_000
-"""Events that are kept while they cannot be sent; the oldest go first."""
+"""The delivery mode of messages that need not survive a broker restart."""
+MAX_BUFFERED = 10_000
+"""The maximum number of unsent events that are buffered. The oldest are dropped first."""
 
 
 class EventDispatcher:
-    """Sends events of one sender, ``hostname``, over a connection or channel of kombu's.
+    """Sends the events of one ``hostname`` over a kombu connection or channel.
 
-    ``groups``: only types of these groups are sent (all, if empty). ``buffer_group``: events of
-    these groups are kept, and sent together when there are ``buffer_limit`` or at `flush`;
-    ``on_send_buffered`` is called when one was kept. With ``buffer_while_offline`` an event that
-    cannot be sent is kept for `flush`; otherwise `send` raises what the broker's driver does.
+    ``groups`` restricts the event groups that are sent; empty means all. Events in ``buffer_group``
+    are batched until there are ``buffer_limit`` of them or `flush` is called, and
+    ``on_send_buffered`` is called for each. With ``buffer_while_offline``, an event that cannot be
+    sent is buffered for `flush`; otherwise `send` raises the driver's error.
 
-    A broker without exchanges (an SQL database, a store that only the engine knows) gets none:
-    ``enabled`` is false then. May be used from several threads; `close` waits for what is being
-    sent.
+    On a broker without exchanges, such as an SQL database or an engine store, ``enabled`` is false.
+    The class is thread-safe, and `close` waits for a send in progress.
     """
 
     DISABLED_TRANSPORTS: ClassVar[set[str]] = {"sql"}
@@ -82,17 +81,17 @@ class EventDispatcher:
         self.mutex = threading.RLock()
         self.producer: Any = None
         self._closed = False
-        self._outbound_buffer: deque[tuple[Any, str]] = deque(maxlen=KEPT)
+        self._outbound_buffer: deque[tuple[Any, str]] = deque(maxlen=MAX_BUFFERED)
         self._group_buffer: defaultdict[str, list[dict[str, Any]]] = defaultdict(list)
 
-        conf, place = self.app.conf, self.connection
-        if place is None and carries_control(conf.broker_write_url):
-            place = self.app.connection_for_write()
+        conf, broker = self.app.conf, self.connection
+        if broker is None and carries_control(conf.broker_write_url):
+            broker = self.app.connection_for_write()
         self.enabled = bool(enabled)
         self.exchange: Any = None
-        if place is not None:
-            self.exchange = get_exchange(place, conf.event_exchange or EVENT_EXCHANGE_NAME)
-        if place is None or place.transport.driver_type in self.DISABLED_TRANSPORTS:
+        if broker is not None:
+            self.exchange = get_exchange(broker, conf.event_exchange or EVENT_EXCHANGE_NAME)
+        if broker is None or broker.transport.driver_type in self.DISABLED_TRANSPORTS:
             self.enabled = False
         if self.enabled:
             self.enable()
@@ -103,10 +102,10 @@ class EventDispatcher:
     def __exit__(self, *exc_info: object) -> None:
         self.close()
 
-    # -- on and off --------------------------------------------------------------------------
+    # -- enabling ----------------------------------------------------------------------------
 
     def enable(self) -> None:
-        """Send from now on; opens what `close` has closed."""
+        """Start sending. Also reopens a closed dispatcher."""
         with self.mutex:
             self.producer = Producer(
                 self.channel or self.connection,
@@ -128,7 +127,7 @@ class EventDispatcher:
                 callback()
 
     def close(self) -> None:
-        """Let go of the connection. What is kept stays, for `enable` and `flush`."""
+        """Drop the producer. Buffered events remain, for `enable` and `flush`."""
         with self.mutex:
             self._closed = True
             self.producer = None
@@ -154,16 +153,16 @@ class EventDispatcher:
         Event: Callable[..., dict[str, Any]] = Event,  # noqa: N803  # Celery's parameter
         **fields: Any,
     ) -> None:
-        """Send an event, or keep it if its group is one of those that are kept.
+        """Send an event, or buffer it if its group is batched.
 
-        ``blind``: without moving the logical clock. ``Event`` makes the event.
+        ``blind`` leaves the logical clock unchanged. ``Event`` is the event factory.
         """
-        if not self.enabled or not self._is_wanted(type):
+        if not self.enabled or not self._is_enabled_type(type):
             return
         group = group_from(type)
-        event = self._prepared(type, fields, blind, Event, utcoffset)
+        event = self._build_event(type, fields, blind, Event, utcoffset)
         if group in self.buffer_group:
-            self._keep(group, event)
+            self._add_to_batch(group, event)
             return
         with self.mutex:
             if self.producer is not None and not self._closed:
@@ -179,26 +178,26 @@ class EventDispatcher:
         Event: Callable[..., dict[str, Any]] = Event,  # noqa: N803  # Celery's parameter
         **kwargs: Any,
     ) -> None:
-        """Send an event with a producer of the caller's, whether enabled or not, closed or not.
+        """Send an event with the caller's producer, even if the dispatcher is disabled or closed.
 
         ``kwargs`` are ``retry`` and ``retry_policy``.
         """
-        event = self._prepared(type, fields, blind, Event)
+        event = self._build_event(type, fields, blind, Event)
         with self.mutex:
             self._publish(event, producer, type.replace("-", "."), **kwargs)
 
     def publish_together(
         self, events: Iterable[tuple[str, dict[str, Any]]], producer: Any, **kwargs: Any
     ) -> None:
-        """`publish` for several events, (type, fields), of one group: in one message."""
-        made = [self._prepared(type, fields) for type, fields in events]
-        if made:
-            key = f"{group_from(made[0]['type'])}.multi"
+        """Like `publish`, for several ``(type, fields)`` events of one group in one message."""
+        batch = [self._build_event(type, fields) for type, fields in events]
+        if batch:
+            key = f"{group_from(batch[0]['type'])}.multi"
             with self.mutex:
-                self._publish(made, producer, key, **kwargs)
+                self._publish(batch, producer, key, **kwargs)
 
     def flush(self, errors: bool = True, groups: bool = True) -> None:
-        """Send what is kept: because it could not be sent (``errors``), or by group."""
+        """Send the buffered events: unsent ones (``errors``) and batched ones (``groups``)."""
         with self.mutex:
             if self._closed:
                 return
@@ -210,23 +209,23 @@ class EventDispatcher:
 
     @property
     def kept(self) -> int:
-        """How many events are kept because they could not be sent."""
+        """The number of events buffered because they could not be sent."""
         return len(self._outbound_buffer)
 
     def send_kept(self, producer: Any) -> None:
-        """Send what could not be sent before."""
+        """Retry the events that could not be sent."""
         with self.mutex:
             for _ in range(self.kept):
-                self._send_again(producer)
+                self._resend(producer)
 
     def extend_buffer(self, other: EventDispatcher) -> None:
-        """Take over what another dispatcher could not send."""
+        """Take over another dispatcher's unsent events."""
         self._outbound_buffer.extend(other._outbound_buffer)
 
-    def _is_wanted(self, type: str) -> bool:
+    def _is_enabled_type(self, type: str) -> bool:
         return not self.groups or group_from(type) in self.groups
 
-    def _keep(self, group: str, event: dict[str, Any]) -> None:
+    def _add_to_batch(self, group: str, event: dict[str, Any]) -> None:
         with self.mutex:
             kept = self._group_buffer[group]
             kept.append(event)
@@ -236,7 +235,7 @@ class EventDispatcher:
         if not full and self.on_send_buffered is not None:
             self.on_send_buffered()
 
-    def _send_again(self, producer: Any) -> None:
+    def _resend(self, producer: Any) -> None:
         event, key = self._outbound_buffer.popleft()
         try:
             self._publish(event, producer, key)
@@ -245,21 +244,21 @@ class EventDispatcher:
             raise
 
     def _send_group(self, group: str, kept: list[dict[str, Any]]) -> None:
-        """Send what is kept of a group. More may come meanwhile, and stays."""
+        """Send a group's batch. Events that arrive meanwhile stay buffered."""
         batch = kept[:]
         if batch:
             self._publish(batch, self.producer, f"{group}.multi")
             del kept[: len(batch)]
 
-    def _prepared(
+    def _build_event(
         self,
         type: str,
         fields: Mapping[str, Any],
         blind: bool = False,
-        make: Callable[..., dict[str, Any]] = Event,
+        factory: Callable[..., dict[str, Any]] = Event,
         utcoffset: Callable[[], float] = utcoffset,
     ) -> dict[str, Any]:
-        return make(
+        return factory(
             type,
             hostname=self.hostname,
             utcoffset=utcoffset(),

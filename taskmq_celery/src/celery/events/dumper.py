@@ -42,7 +42,7 @@ class Dumper:
         self.out = out
 
     def say(self, msg: str) -> None:
-        """Print a line, at once."""
+        """Print a line and flush it."""
         print(msg, file=self.out, flush=True)
 
     def on_event(self, ev: dict[str, Any]) -> None:
@@ -56,30 +56,30 @@ class Dumper:
                 TASK_NAMES[uuid] = f"{ev.pop('name')}({uuid}) {called}"
             self.format_task_event(hostname, at, type, TASK_NAMES.get(uuid, uuid), ev)
             return
-        self.say(f"{hostname} [{at}] {humanize_type(type)}: {_listed(ev)}")
+        self.say(f"{hostname} [{at}] {humanize_type(type)}: {_format_fields(ev)}")
 
     def format_task_event(
         self, hostname: str, timestamp: Any, type: str, task: str, event: dict[str, Any]
     ) -> None:
         """Print an event of a task."""
-        rest = f": {_listed(event)}" if event else ""
+        rest = f": {_format_fields(event)}" if event else ""
         self.say(f"{hostname} [{timestamp}] {humanize_type(type)} {task}{rest}")
 
 
-def _listed(fields: dict[str, Any]) -> str:
+def _format_fields(fields: dict[str, Any]) -> str:
     return ", ".join(f"{name}={fields[name]}" for name in sorted(fields))
 
 
 def evdump(app: Celery | None = None, out: Any = sys.stdout) -> None:
-    """Print events until it is interrupted. A broker that goes away is waited for."""
+    """Print events until interrupted, reconnecting after a broker outage."""
     app = app_or_default(app)
     dumper = Dumper(out=out)
     dumper.say("-> evdump: starting capture...")
     connection = app.connection_for_read().clone()
 
     def failed(error: Exception, interval: float) -> None:
-        again = humanize_seconds(interval, "in", " ")
-        dumper.say(NO_CONNECTION.format(connection.as_uri(), error, again))
+        delay = humanize_seconds(interval, "in", " ")
+        dumper.say(NO_CONNECTION.format(connection.as_uri(), error, delay))
 
     while True:
         try:

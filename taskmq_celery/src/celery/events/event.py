@@ -15,8 +15,8 @@ EVENT_EXCHANGE_NAME = "celeryev"
 
 event_exchange = Exchange(EVENT_EXCHANGE_NAME, type="topic")
 
-NO_TOPICS = frozenset({"gcpubsub", "redis"})
-"""Brokers of which every receiver gets all events, whatever it asks for: patterns cost too much."""
+FANOUT_DRIVERS = frozenset({"gcpubsub", "redis"})
+"""Brokers that use a fanout exchange for events, because topic patterns are too costly there."""
 
 
 def Event(  # noqa: N802  # Celery's name
@@ -31,10 +31,10 @@ def Event(  # noqa: N802  # Celery's name
     >>> Event("task-progress", uuid="id", percent=30, timestamp=1.0)
     {'uuid': 'id', 'percent': 30, 'timestamp': 1.0, 'type': 'task-progress'}
     """
-    made = __dict__(_fields or {}, **fields)
-    made.setdefault("timestamp", __now__())
-    made["type"] = type
-    return made
+    event = __dict__(_fields or {}, **fields)
+    event.setdefault("timestamp", __now__())
+    event["type"] = type
+    return event
 
 
 def group_from(type: str) -> str:
@@ -43,9 +43,9 @@ def group_from(type: str) -> str:
 
 
 def get_exchange(conn: Any, name: str = EVENT_EXCHANGE_NAME) -> Any:
-    """The exchange of events, of the kind that the broker behind ``conn`` is good at."""
+    """The event exchange, of the type that suits the broker behind ``conn``."""
     exchange = copy.copy(event_exchange)
     exchange.name = name
-    if conn.transport.driver_type in NO_TOPICS:
+    if conn.transport.driver_type in FANOUT_DRIVERS:
         exchange.type = "fanout"
     return exchange

@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 __all__ = ("EventReceiver",)
 
 CLIENT_CLOCK_SKEW = -1
-"""Added to the logical clock of an event of a client, whose own clock nobody moves: it comes
-before what workers say of the task."""
+"""Added to the logical clock of a client's event. A client's clock is never synchronized, and its
+event must sort before the workers' events for the task."""
 
 TIME_FIELDS = itemgetter("utcoffset", "timestamp")
 
@@ -39,9 +39,9 @@ class EventReceiver(ConsumerMixin):
     ...     receiver = app.events.Receiver(connection, handlers={"*": print})
     ...     receiver.capture(limit=None, timeout=None)
 
-    ``channel`` is a channel or a connection; ``accept`` are the serializers that are read. What is
-    not given comes from the settings ``event_…``. Raises `ImproperlyConfigured` for a queue that
-    is to be both exclusive and durable.
+    ``channel`` is a channel or a connection, and ``accept`` lists the accepted serializers. Missing
+    arguments come from the ``event_*`` settings. Raises `ImproperlyConfigured` for a queue that is
+    both exclusive and durable.
     """
 
     app: Any = None
@@ -102,10 +102,10 @@ class EventReceiver(ConsumerMixin):
     def capture(
         self, limit: int | None = None, timeout: float | None = None, wakeup: bool = True
     ) -> None:
-        """Receive ``limit`` messages (for ever), calling the handlers.
+        """Receive ``limit`` messages (by default without limit), and call the handlers.
 
-        Raises ``TimeoutError`` when none has come for ``timeout`` seconds. ``wakeup``: first ask
-        all workers to say that they live.
+        Raises ``TimeoutError`` after ``timeout`` seconds without a message. ``wakeup`` first
+        requests a heartbeat from all workers.
         """
         for _ in self.itercapture(limit, timeout, wakeup):
             pass
@@ -113,11 +113,11 @@ class EventReceiver(ConsumerMixin):
     def itercapture(
         self, limit: int | None = None, timeout: float | None = None, wakeup: bool = True
     ) -> Iterator[Any]:
-        """`capture`, giving control back after each message."""
+        """Like `capture`, as a generator that yields after each message."""
         consume: Callable[..., Iterator[Any]] = self.consume
         return consume(limit=limit, timeout=timeout, wakeup=wakeup)
 
-    def get_consumers(self, Consumer: Any, channel: Any) -> list[Any]:  # noqa: N803  # kombu's
+    def get_consumers(self, Consumer: Any, channel: Any) -> list[Any]:  # noqa: N803  # kombu's name
         return [
             Consumer(
                 queues=[self.queue],
@@ -134,7 +134,7 @@ class EventReceiver(ConsumerMixin):
             self.wakeup_workers(channel=channel)
 
     def wakeup_workers(self, channel: Any = None) -> None:
-        """Ask all workers to say that they live."""
+        """Request a heartbeat from all workers."""
         self.app.control.broadcast("heartbeat", connection=self.connection, channel=channel)
 
     # -- one message -------------------------------------------------------------------------
@@ -154,8 +154,9 @@ class EventReceiver(ConsumerMixin):
         adjust_timestamp: Callable[[float, float], float] = adjust_timestamp,
         CLIENT_CLOCK_SKEW: int = CLIENT_CLOCK_SKEW,  # noqa: N803  # Celery's parameter
     ) -> tuple[str, dict[str, Any]]:
-        """(type, event) of a message's body: with the time in the zone of this machine
-        (``localize``), the logical clock set, and ``local_received`` (epoch seconds)."""
+        """Return ``(type, event)`` for a message body. Sets the logical clock and
+        ``local_received`` (epoch seconds); ``localize`` converts the timestamp to this machine's
+        zone."""
         type = body["type"]
         if type == "task-sent":
             body["clock"] = (self.clock.value or 1) + CLIENT_CLOCK_SKEW
@@ -171,6 +172,6 @@ class EventReceiver(ConsumerMixin):
         return type, body
 
     def _receive(self, body: Any, message: Any) -> None:
-        """A message has one event, or a list of them."""
+        """Process a message, which holds one event or a list of them."""
         for each in body if isinstance(body, list) else [body]:
             self.process(*self.event_from_message(each))

@@ -32,7 +32,7 @@ class Polaroid:
     """Calls `on_shutter` with the state every ``freq`` seconds, but no more often than ``maxrate``
     (``"10/m"``), and `on_cleanup` every ``cleanup_freq`` seconds. Used as a context manager.
 
-    With ``clear_after`` what was seen is forgotten after each picture.
+    With ``clear_after``, the state is cleared after each snapshot.
     """
 
     app: Any
@@ -59,35 +59,35 @@ class Polaroid:
         self.logger = logger
 
     def install(self) -> None:
-        """Start to look."""
+        """Start the snapshot and cleanup timers."""
         self._tref = self.timer.call_repeatedly(self.freq, self.capture)
         self._ctref = self.timer.call_repeatedly(self.cleanup_freq, self.cleanup)
 
     def on_shutter(self, state: Any) -> None:
-        """A picture; for subclasses."""
+        """Handle a snapshot; for subclasses."""
 
     def on_cleanup(self) -> None:
-        """Time to forget what is old; for subclasses."""
+        """Delete old data; for subclasses."""
 
     def cleanup(self) -> None:
-        """Tell receivers and subclass that it is time to clean up."""
+        """Send the cleanup signal and call `on_cleanup`."""
         logger.debug("Cleanup: Running...")
         self.cleanup_signal.send(sender=self.state)
         self.on_cleanup()
 
     def shutter(self) -> None:
-        """Take a picture, if that is not too often."""
+        """Take a snapshot, unless that would exceed ``maxrate``."""
         if self.maxrate is None or self.maxrate.can_consume():
             logger.debug("Shutter: %s", self.state)
             self.shutter_signal.send(sender=self.state)
             self.on_shutter(self.state)
 
     def capture(self) -> None:
-        """Take a picture while the state stands still."""
+        """Take a snapshot while the state is locked."""
         self.state.freeze_while(self.shutter, clear_after=self.clear_after)
 
     def cancel(self) -> None:
-        """Look no more: take a last picture."""
+        """Take a last snapshot and stop the timers."""
         if self._tref:
             self._tref()
             self._tref.cancel()
@@ -119,10 +119,12 @@ def evcam(
         platforms.create_pidlock(pidfile)
     app.log.setup_logging_subsystem(loglevel, logfile)
     every = f"(every {freq} secs.)"
-    print(f"-> evcam: Taking snapshots with {camera} {every}", flush=True)  # noqa: T201  # a command
+    print(f"-> evcam: Taking snapshots with {camera} {every}", flush=True)  # noqa: T201  # command-line output
     state = app.events.State()
-    taking = instantiate(camera, state, app=app, freq=freq, maxrate=maxrate, timer=timer, **kwargs)
-    with taking, app.connection_for_read() as connection:
+    polaroid = instantiate(
+        camera, state, app=app, freq=freq, maxrate=maxrate, timer=timer, **kwargs
+    )
+    with polaroid, app.connection_for_read() as connection:
         try:
             receiver = app.events.Receiver(connection, handlers={"*": state.event})
             receiver.capture(limit=None)

@@ -1,11 +1,11 @@
-"""A picture of the cluster, made from events: workers, tasks, and which task runs where.
+"""The cluster's state, built from events: workers, tasks, and which task runs where.
 
 >>> state = app.events.State()
 >>> receiver = app.events.Receiver(connection, handlers={"*": state.event})
 >>> receiver.capture(limit=None, timeout=None)
 
-Events may come late and out of order: tasks are ordered by the logical clock that workers keep,
-and an event that is older than what is known of a task adds to it, without setting it back.
+Events may arrive late and out of order. Tasks are ordered by the workers' logical clock, and a late
+event adds fields to a task without reverting its state.
 """
 
 from __future__ import annotations
@@ -28,15 +28,15 @@ from celery import states
 __all__ = ("State", "Task", "Worker", "heartbeat_expires")
 
 HEARTBEAT_EXPIRE_WINDOW = 200
-"""After how many hundredths of the time between two heartbeats a worker is given up."""
+"""A worker counts as dead after this percentage of its heartbeat interval."""
 HEARTBEAT_DRIFT_MAX = 16
-"""Seconds between the clocks of two machines from which on people are warned."""
+"""The clock drift between two machines, in seconds, above which a warning is issued."""
 
 DRIFT_WARNING = (
     "Substantial drift from {}: its clock differs from this host's by {} seconds (sent at {}, "
     "received at {}); synchronize both with NTP"
 )
-DRIFTS_TOLD = 1000
+MAX_DRIFT_WARNINGS = 1000
 
 TASK_EVENT_TO_STATE = {
     "sent": states.PENDING,
@@ -50,9 +50,9 @@ TASK_EVENT_TO_STATE = {
 }
 
 UNKNOWN: Any = None
-"""What an attribute is that no event has told of."""
+"""The value of an attribute that no event has set."""
 
-_drifting = LRUCache(limit=DRIFTS_TOLD)
+_drifting = LRUCache(limit=MAX_DRIFT_WARNINGS)
 
 
 def heartbeat_expires(
@@ -63,21 +63,21 @@ def heartbeat_expires(
     float: Callable[[Any], Any] = float,
     isinstance: Callable[..., bool] = isinstance,
 ) -> Any:
-    """When a worker is given up that was heard last at ``timestamp``; ``freq`` is how many seconds
-    are between its heartbeats."""
-    exact = [float(one) if isinstance(one, Decimal) else one for one in (timestamp, freq)]
+    """The time at which a worker last seen at ``timestamp`` counts as dead. ``freq`` is its
+    heartbeat interval in seconds."""
+    exact = [float(value) if isinstance(value, Decimal) else value for value in (timestamp, freq)]
     return exact[0] + exact[1] * expire_window / 100
 
 
 def _warn_drift(hostname: str | None, drift: float, received: float, sent: float) -> None:
-    """Once for each worker."""
+    """Warn about clock drift, once per worker."""
     if hostname not in _drifting:
         _drifting[hostname] = True
         warn(DRIFT_WARNING.format(hostname, drift, sent, received), stacklevel=4)
 
 
-class _Compared:
-    """What is the same if one attribute is: the one that ``_key`` names."""
+class _KeyedIdentity:
+    """Compares and hashes by the attribute that ``_key`` names."""
 
     _key: ClassVar[str]
 
@@ -90,10 +90,10 @@ class _Compared:
         return hash(getattr(self, self._key))
 
 
-class Worker(_Compared):
-    """What is known of one worker; everything that its events say becomes an attribute.
+class Worker(_KeyedIdentity):
+    """The state of one worker. Every field of its events becomes an attribute.
 
-    ``heartbeats`` are the last instants at which it was heard, by the clock here.
+    ``heartbeats`` holds the local times of its latest events.
     """
 
     _key = "hostname"
@@ -132,9 +132,9 @@ class Worker(_Compared):
         sw_ver: str | None = None,
         sw_sys: str | None = None,
     ) -> None:
-        said = (freq, [] if heartbeats is None else heartbeats, clock or 0, active, processed)
+        activity = (freq, [] if heartbeats is None else heartbeats, clock or 0, active, processed)
         system = (loadavg, sw_ident, sw_ver, sw_sys)
-        vars(self).update(zip(self._fields, (hostname, pid, *said, *system), strict=True))
+        vars(self).update(zip(self._fields, (hostname, pid, *activity, *system), strict=True))
 
     def event(
         self,
@@ -143,7 +143,7 @@ class Worker(_Compared):
         local_received: float | None = None,
         fields: Mapping[str, Any] | None = None,
     ) -> None:
-        """Take in an event: ``type_`` is what comes after ``worker-``, times are epoch seconds."""
+        """Apply a ``worker-<type_>`` event. Times are epoch seconds."""
         vars(self).update(fields or {})
         if type_ == "offline":
             self.heartbeats[:] = []
@@ -166,13 +166,13 @@ class Worker(_Compared):
 
     @property
     def heartbeat_expires(self) -> float:
-        """When it is given up, in epoch seconds."""
+        """The time at which the worker counts as dead, in epoch seconds."""
         at: float = heartbeat_expires(self.heartbeats[-1], self.freq, self.expire_window)
         return at
 
     @property
     def alive(self) -> bool:
-        """Whether it was heard lately."""
+        """Whether its last heartbeat is recent enough."""
         return bool(self.heartbeats) and time() < self.heartbeat_expires
 
     @property
@@ -186,12 +186,12 @@ class Worker(_Compared):
         return type(self), tuple(getattr(self, name) for name in self._fields)
 
 
-class Task(_Compared):
-    """What is known of one task; everything that its events say becomes an attribute.
+class Task(_KeyedIdentity):
+    """The state of one task. Every field of its events becomes an attribute.
 
-    ``received``, ``started`` and the other names of events are when that was (epoch seconds),
-    ``timestamp`` is when the last was. ``worker`` is a `Worker`, ``client`` the name of the
-    process that sent the task.
+    ``received``, ``started`` and the other event names hold each event's time in epoch seconds, and
+    ``timestamp`` that of the latest. ``worker`` is a `Worker`; ``client`` names the process that
+    sent the task.
     """
 
     _key = "uuid"
@@ -254,7 +254,7 @@ class Task(_Compared):
             "expires",
         ),
     }
-    """Of an event that comes late, by its state, the fields that are news; otherwise all are."""
+    """By state, the fields that a late event may set. For other states it may set all."""
 
     name = received = sent = started = rejected = succeeded = failed = retried = revoked = UNKNOWN
     args = kwargs = eta = expires = retries = worker = result = exception = timestamp = UNKNOWN
@@ -271,9 +271,9 @@ class Task(_Compared):
     ) -> None:
         self.uuid = uuid
         self.cluster_state = cluster_state
-        # Weak, like all that refers to a task: how many are kept is decided in one place.
-        of_state = getattr(cluster_state, "tasks", {})
-        known = [of_state.get(child) for child in children or ()]
+        # All references to tasks are weak, so that State.tasks alone limits their number.
+        known_tasks = getattr(cluster_state, "tasks", {})
+        known = [known_tasks.get(child) for child in children or ()]
         self.children: WeakSet[Any] = WeakSet(child for child in known if child is not None)
         vars(self).update(kwargs)
 
@@ -288,32 +288,32 @@ class Task(_Compared):
         task_event_to_state: Callable[[str], str | None] = TASK_EVENT_TO_STATE.get,
         RETRY: str = states.RETRY,  # noqa: N803  # Celery's name
     ) -> None:
-        """Take in an event: ``type_`` is what comes after ``task-``, times are epoch seconds."""
+        """Apply a ``task-<type_>`` event. Times are epoch seconds."""
         known: Any = task_event_to_state(type_)
         state: str = known or type_.upper()
-        news = dict(fields or {})
+        updates = dict(fields or {})
         if known is not None:
             setattr(self, type_, timestamp)
         late = precedence(state) > precedence(self.state)
         if late and RETRY not in (state, self.state):
             rule = self.merge_rules.get(state)
             if rule is not None:
-                news = {name: value for name, value in news.items() if name in rule}
-            news.pop("timestamp", None)
+                updates = {name: value for name, value in updates.items() if name in rule}
+            updates.pop("timestamp", None)
         else:
-            news.update(state=state, timestamp=timestamp)
-        vars(self).update(news)
+            updates.update(state=state, timestamp=timestamp)
+        vars(self).update(updates)
 
     def info(
         self, fields: Iterable[str] | None = None, extra: Iterable[str] | None = None
     ) -> dict[str, Any]:
-        """What is known of these attributes (the most telling ones), and of ``extra``."""
+        """The known values of ``fields`` (by default the most useful ones) and ``extra``."""
         names = [*(self._info_fields if fields is None else fields), *(extra or ())]
         found = {name: getattr(self, name, None) for name in names}
         return {name: value for name, value in found.items() if value is not None}
 
     def as_dict(self) -> dict[str, Any]:
-        """Everything, with other tasks as their ids."""
+        """All fields, with related tasks given by id."""
         found = {name: getattr(self, name) for name in self._fields}
         found["children"] = [child.uuid for child in self.children]
         for name in ("parent", "root"):
@@ -326,18 +326,18 @@ class Task(_Compared):
 
     @property
     def ready(self) -> bool:
-        """Whether it is over."""
+        """Whether the task has finished."""
         return self.state in states.READY_STATES
 
     @property
     def origin(self) -> Any:
-        """Who told of it: the worker, or else the client."""
+        """The source of its events: the worker, or else the client."""
         return self.client if self.worker is None else self.worker.id
 
     @property
     def parent(self) -> Any:
-        """The task that called it, if that is known."""
-        return vars(self).get("_parent") or self._other(self.parent_id)
+        """The task that sent this one, if known."""
+        return vars(self).get("_parent") or self._related_task(self.parent_id)
 
     @parent.setter
     def parent(self, task: Any) -> None:
@@ -345,14 +345,14 @@ class Task(_Compared):
 
     @property
     def root(self) -> Any:
-        """The task that all began with, if that is known."""
-        return vars(self).get("_root") or self._other(self.root_id)
+        """The first task of its workflow, if known."""
+        return vars(self).get("_root") or self._related_task(self.root_id)
 
     @root.setter
     def root(self, task: Any) -> None:
         vars(self)["_root"] = task
 
-    def _other(self, uuid: str | None) -> Any:
+    def _related_task(self, uuid: str | None) -> Any:
         return uuid and getattr(self.cluster_state, "tasks", {}).get(uuid)
 
     def __repr__(self) -> str:
@@ -369,7 +369,7 @@ def _restored_task(cls: type[Task], known: dict[str, Any]) -> Task:
 
 
 class _Index(defaultdict[str, Any]):
-    """Tasks by something: ``index[key]`` is a set, ``index(key)`` gives them the newest first."""
+    """An index of tasks. ``index[key]`` is a set; ``index(key)`` yields them newest first."""
 
     def __init__(self, ordered: Callable[..., Iterator[Any]]) -> None:
         super().__init__(WeakSet)
@@ -391,25 +391,24 @@ def _first(limit: int | None, found: Iterable[Any]) -> Iterator[Any]:
             return
 
 
-# `State` has attributes of their names.
+# Aliases for annotations, because `State` has attributes with these names.
 _Worker = Worker
 _Task = Task
 
 
 class State:
-    """Every worker and task that was heard of, the last ``max_workers_in_memory`` and
-    ``max_tasks_in_memory`` of them.
+    """The most recent ``max_workers_in_memory`` workers and ``max_tasks_in_memory`` tasks.
 
-    ``callback(state, event)`` is called before each event is taken in; ``on_node_join(worker)``
-    and ``on_node_leave(worker)`` when a worker comes and goes. A worker that has gone is kept,
-    as offline, unless there is an ``on_node_leave``. May be used from several threads, and be
-    pickled. A subclass may have further groups of events: ``foo_event(subject, event)``.
+    ``callback(state, event)`` is called before each event is applied, and ``on_node_join(worker)``
+    and ``on_node_leave(worker)`` when a worker joins or leaves. A worker that left is kept as
+    offline, unless ``on_node_leave`` is set. The class is thread-safe and picklable. A subclass can
+    handle another event group with ``foo_event(subject, event)``.
     """
 
     Worker = Worker
     Task = Task
     heap_multiplier = 4
-    """So many events are remembered for each task."""
+    """The average number of events that are kept per task."""
 
     def __init__(
         self,
@@ -429,15 +428,15 @@ class State:
         self.max_tasks_in_memory = max_tasks_in_memory
         self.on_node_join = on_node_join
         self.on_node_leave = on_node_leave
-        self.workers: Any = _limited(max_workers_in_memory, workers)
-        self.tasks: Any = _limited(max_tasks_in_memory, tasks)
+        self.workers: Any = _lru_cache(max_workers_in_memory, workers)
+        self.tasks: Any = _lru_cache(max_tasks_in_memory, tasks)
         self._taskheap: list[Any] = [] if taskheap is None else taskheap
         self._mutex = threading.RLock()
         self.event_count = 0
         self.task_count = 0
         self._seen_types: set[str] = set()
         self._tasks_to_resolve: Any = LRUCache(limit=max_tasks_in_memory)
-        known = dict(self.tasks.items())  # a look-up in `tasks` changes their order
+        known = dict(self.tasks.items())  # a lookup in `tasks` would change the LRU order
         self.tasks_by_type = _Index(self.tasks_by_time)
         self.tasks_by_worker = _Index(self.tasks_by_time)
         for index, given in (
@@ -448,36 +447,36 @@ class State:
                 index[key].update(known[each] for each in ids if each in known)
         for task in known.values():
             task.cluster_state = self
-            self._place(task)
+            self._index_task(task)
         if taskheap is None:
             self.rebuild_taskheap()
 
-    # -- taking in ---------------------------------------------------------------------------
+    # -- applying events ---------------------------------------------------------------------
 
     def event(self, event: dict[str, Any]) -> Any:
-        """Take in an event; gives ((worker or task, whether it is new), subject), or ``None``."""
+        """Apply an event. Returns ``((worker or task, created), subject)``, or ``None``."""
         with self._mutex:
             self.event_count += 1
             if self.event_callback is not None:
                 self.event_callback(self, event)
             group, _, subject = event["type"].partition("-")
             handler = getattr(self, f"{group}_event", None)
-            answer = handler and handler(subject, event)
-            return answer and (answer, subject)
+            result = handler and handler(subject, event)
+            return result and (result, subject)
 
     def worker_event(self, type_: str, fields: dict[str, Any]) -> tuple[_Worker, bool] | None:
-        """Take in an event of a worker: ``type_`` is what comes after ``worker-``."""
+        """Apply a ``worker-<type_>`` event."""
         hostname = fields.get("hostname")
         if hostname is None:
             return None
         with self._mutex:
-            leaves = type_ == "offline"
-            if leaves:  # one that nobody knew is not worth remembering
+            is_leaving = type_ == "offline"
+            if is_leaving:  # do not register an unknown worker that leaves
                 worker, created = self.workers.get(hostname) or self.Worker(hostname), False
             else:
                 worker, created = self.get_or_create_worker(hostname)
             worker.event(type_, fields.get("timestamp"), fields.get("local_received"), fields)
-            if leaves and self.on_node_leave is not None:
+            if is_leaving and self.on_node_leave is not None:
                 self.workers.pop(hostname, None)
                 self.on_node_leave(worker)
             elif (created or type_ == "online") and self.on_node_join is not None:
@@ -485,7 +484,7 @@ class State:
             return worker, created
 
     def task_event(self, type_: str, fields: dict[str, Any]) -> tuple[_Task, bool] | None:
-        """Take in an event of a task: ``type_`` is what comes after ``task-``."""
+        """Apply a ``task-<type_>`` event."""
         uuid, hostname = fields.get("uuid"), fields.get("hostname")
         if uuid is None or hostname is None:
             return None
@@ -502,8 +501,8 @@ class State:
             if type_ == "received":
                 self.task_count += 1
             task.event(type_, timestamp, received, fields)
-            self._remember(task, fields.get("clock") or 0, timestamp or 0.0, origin)
-            self._place(task)
+            self._insert_event(task, fields.get("clock") or 0, timestamp or 0.0, origin)
+            self._index_task(task)
             return task, created
 
     def get_or_create_worker(self, hostname: str, **kwargs: Any) -> tuple[_Worker, bool]:
@@ -523,14 +522,14 @@ class State:
         task = self.tasks[uuid] = self.Task(uuid, cluster_state=self)
         return task, True
 
-    def _remember(self, task: _Task, clock: int, timestamp: float, origin: Any) -> None:
-        """Put an event where the logical clock says it belongs: mostly at the end."""
+    def _insert_event(self, task: _Task, clock: int, timestamp: float, origin: Any) -> None:
+        """Insert an event in logical-clock order, which is usually at the end."""
         insort(self._taskheap, timetuple(clock, timestamp, origin, ref(task)))
-        most = self.max_tasks_in_memory * self.heap_multiplier
-        del self._taskheap[:-most]
+        max_events = self.max_tasks_in_memory * self.heap_multiplier
+        del self._taskheap[:-max_events]
 
-    def _place(self, task: _Task) -> None:
-        """Among the tasks of its type, and among those that its parent has called."""
+    def _index_task(self, task: _Task) -> None:
+        """Index a task by its type, and link it to its parent and children."""
         if task.name:
             self._seen_types.add(task.name)
             self.tasks_by_type[task.name].add(task)
@@ -551,22 +550,23 @@ class State:
         waiting.add(task)
 
     def rebuild_taskheap(self, timetuple: Callable[..., Any] = timetuple) -> None:
-        """Order the tasks anew, by what is known of each."""
+        """Rebuild the task order from each task's clock and timestamp."""
         with self._mutex:
             self._taskheap[:] = sorted(
                 timetuple(task.clock or 0, task.timestamp or 0.0, task.origin or "", ref(task))
                 for task in self.tasks.values()
             )
 
-    # -- forgetting --------------------------------------------------------------------------
+    # -- clearing ----------------------------------------------------------------------------
 
     def clear(self, ready: bool = True) -> None:
-        """Forget workers, counts, and tasks: those that are over, or all."""
+        """Clear the workers, the counts, and the finished tasks (all tasks if ``ready`` is
+        false)."""
         with self._mutex:
             self._clear(ready)
 
     def clear_tasks(self, ready: bool = True) -> None:
-        """Forget the tasks that are over, or all."""
+        """Clear the finished tasks, or all tasks if ``ready`` is false."""
         with self._mutex:
             self._clear_tasks(ready)
 
@@ -576,7 +576,7 @@ class State:
         self.event_count = self.task_count = 0
 
     def _clear_tasks(self, ready: bool = True) -> None:
-        """Called whenever tasks are forgotten together; flower overrides it."""
+        """Every bulk removal of tasks goes through here; flower overrides it."""
         kept = [task for task in self.tasks.values() if ready and not task.ready]
         self.tasks.clear()
         for task in kept:
@@ -584,7 +584,7 @@ class State:
         self.rebuild_taskheap()
 
     def freeze_while(self, fun: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        """Call a function while nothing is taken in; with ``clear_after``, then `clear`."""
+        """Call a function while events are blocked. With ``clear_after``, `clear` afterwards."""
         clear_after = kwargs.pop("clear_after", False)
         with self._mutex:
             try:
@@ -593,33 +593,34 @@ class State:
                 if clear_after:
                     self.clear()
 
-    # -- asking ------------------------------------------------------------------------------
+    # -- queries -----------------------------------------------------------------------------
 
     def itertasks(self, limit: int | None = None) -> Iterator[tuple[str, _Task]]:
-        """(id, task), in the order in which they were first heard of."""
-        return _first(limit, [*self.tasks.items()])  # a look-up changes the order
+        """Yield ``(id, task)`` pairs in the order of their first events."""
+        return _first(limit, [*self.tasks.items()])  # copied, because a lookup changes the order
 
     def tasks_by_time(
         self, limit: int | None = None, reverse: bool = True
     ) -> Iterator[tuple[str, _Task]]:
-        """(id, task), the one that was heard of last first; ``reverse=False``: the other way."""
+        """Yield ``(id, task)`` pairs by their latest event, newest first unless ``reverse`` is
+        false."""
         with self._mutex:
             events = list(self._taskheap)
         if reverse:
             events.reverse()
         tasks = (event[3]() for event in events)
-        # An id once more is an older event of the same task.
+        # Keep only the first occurrence of each task.
         seen = dict.fromkeys(task for task in tasks if task is not None)
         return _first(limit, ((task.uuid, task) for task in seen))
 
     tasks_by_timestamp = tasks_by_time
 
     def task_types(self) -> list[str]:
-        """The names of all tasks that were heard of."""
+        """The names of all tasks seen so far."""
         return sorted(self._seen_types)
 
     def alive_workers(self) -> Iterator[_Worker]:
-        """The workers that were heard lately."""
+        """The workers with a recent heartbeat."""
         return (worker for worker in list(self.workers.values()) if worker.alive)
 
     def __repr__(self) -> str:
@@ -644,10 +645,10 @@ class State:
             )
 
 
-def _limited(limit: int, given: Any) -> Any:
-    """A mapping that forgets what was used least; one that somebody made is taken as it is."""
+def _lru_cache(limit: int, given: Any) -> Any:
+    """An LRU cache with the given contents. An existing one is returned unchanged."""
     if isinstance(given, LRUCache):
         return given
-    made = LRUCache(limit=limit)
-    made.update(given or {})
-    return made
+    cache = LRUCache(limit=limit)
+    cache.update(given or {})
+    return cache

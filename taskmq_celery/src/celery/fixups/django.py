@@ -1,8 +1,8 @@
-"""In a Django program: its settings, its apps' tasks, and its connections.
+"""Integrate an app with Django: its settings, its apps' tasks and its connections.
 
-Active where ``DJANGO_SETTINGS_MODULE`` is set. The working directory can be imported from, the
-app's tasks are `celery.contrib.django.task.DjangoTask`, ``autodiscover_tasks()`` asks for the
-installed apps, and a worker closes database and cache connections around every task.
+Active when ``DJANGO_SETTINGS_MODULE`` is set. The working directory is added to ``sys.path``, tasks
+derive from `celery.contrib.django.task.DjangoTask`, ``autodiscover_tasks()`` searches the installed
+apps, and a worker closes database and cache connections around every task.
 """
 
 from __future__ import annotations
@@ -54,25 +54,25 @@ def fixup(app: Any, env: str = "DJANGO_SETTINGS_MODULE") -> DjangoFixup | None:
     except ImportError:
         warnings.warn(FixupWarning(ERR_NOT_INSTALLED), stacklevel=2)
         return None
-    made: Any = DjangoFixup(app)
-    installed: DjangoFixup | None = made.install()
+    django_fixup: Any = DjangoFixup(app)
+    installed: DjangoFixup | None = django_fixup.install()
     return installed
 
 
 class DjangoFixup:
-    """What an app does in any process of a Django program."""
+    """The Django integration that applies in every process."""
 
     def __init__(self, app: Any) -> None:
         self.app = app
         if _state.default_app is None:
             app.set_default()
         self._worker_fixup: DjangoWorkerFixup | None = None
-        # Receivers are told apart by this: each app of the process has its own.
+        # A unique dispatch id, so that each app in the process gets its own receiver.
         self._worker_init_uid = ("celery.fixups.django", "worker_init", uuid4().hex)
 
     def install(self) -> DjangoFixup:
-        """Do it."""
-        sys.path.insert(0, os.getcwd())  # noqa: PTH109  # text, as sys.path wants it
+        """Install the integration."""
+        sys.path.insert(0, os.getcwd())  # noqa: PTH109  # sys.path needs a str
         self._settings = symbol_by_name("django.conf:settings")
         self.app.loader.now = self.now
         if not self._has_own_task_class():
@@ -95,11 +95,11 @@ class DjangoFixup:
         self._worker_fixup = value
 
     def on_import_modules(self, **kwargs: Any) -> None:
-        """Models have to be there before the modules that use them."""
+        """Load the models before the task modules that use them."""
         self.worker_fixup.validate_models()
 
     def on_worker_init(self, **kwargs: Any) -> None:
-        """A worker of this app starts."""
+        """Install the worker integration when a worker of this app starts."""
         worker = kwargs.get("sender")
         if worker is None:
             warnings.warn(
@@ -114,11 +114,11 @@ class DjangoFixup:
         self.worker_fixup.install()
 
     def now(self, utc: bool = False) -> datetime:
-        """The time as Django has it, or in UTC."""
+        """Django's current time, or the time in UTC."""
         return datetime.now(timezone.utc) if utc else self._now()
 
     def autodiscover_tasks(self) -> list[str]:
-        """The installed apps."""
+        """The names of the installed Django apps."""
         apps = import_module("django.apps").apps
         return [config.name for config in apps.get_app_configs()]
 
@@ -128,13 +128,13 @@ class DjangoFixup:
 
 
 def maybe_evaluate_proxy(app: Any) -> Any:
-    """The app that a proxy stands for; anything else as it is."""
+    """Resolve an app proxy. Other objects are returned unchanged."""
     get = getattr(type(app), "_get_current_object", None)
     return maybe_evaluate(app) if get is None else app._get_current_object()
 
 
 class DjangoWorkerFixup:
-    """What a worker of a Django program does."""
+    """The Django integration that applies in a worker."""
 
     _db_recycles = 0
 
@@ -149,19 +149,19 @@ class DjangoWorkerFixup:
         self.DatabaseError = symbol_by_name("django.db:DatabaseError")
 
     def django_setup(self) -> None:
-        import django  # only where it is installed
+        import django  # optional dependency
 
         django.setup()
 
     def validate_models(self) -> None:
-        """Load the models, and run Django's checks unless ``CELERY_SKIP_CHECKS`` says not to."""
+        """Load the models, and run Django's checks unless ``CELERY_SKIP_CHECKS`` is set."""
         run_checks = import_module("django.core.checks").run_checks
         self.django_setup()
         if not os.environ.get("CELERY_SKIP_CHECKS"):
             run_checks()
 
     def install(self) -> DjangoWorkerFixup:
-        """Listen to the worker."""
+        """Connect to the worker's signals."""
         for signal, receiver in (
             (signals.worker_process_init, self.on_worker_process_init),
             (signals.task_prerun, self.on_task_prerun),
@@ -174,10 +174,10 @@ class DjangoWorkerFixup:
         return self
 
     def on_worker_process_init(self, **kwargs: Any) -> None:
-        """A child process starts: it must not use the connections of its parent."""
+        """Drop the connections that a new child process inherited."""
         if os.environ.get("FORKED_BY_MULTIPROCESSING"):  # a new interpreter: nothing is loaded
             self.validate_models()
-        # The sockets are closed without saying goodbye to the server, which the parent talks to.
+        # Close only the sockets. A clean disconnect would also end the parent's session.
         for connection in self._db.connections.all():
             if connection and connection.connection:
                 with contextlib.suppress(*self.interface_errors):
@@ -195,7 +195,7 @@ class DjangoWorkerFixup:
             self.close_cache()
 
     def close_database(self, **kwargs: Any) -> None:
-        """Close the connections, or every so often (``CELERY_DB_REUSE_MAX``)."""
+        """Close the connections, or only every ``CELERY_DB_REUSE_MAX`` tasks if that is set."""
         if not self.db_reuse_max:
             self._close_database()
             return

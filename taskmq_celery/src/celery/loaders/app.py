@@ -6,4 +6,4 @@ __all__ = ("AppLoader",)
 
 
 class AppLoader(BaseLoader):
-    """Reads what the app was given, and the module that ``CELERY_CONFIG_MODULE`` names."""
+    """Uses the app's own configuration, and the module that ``CELERY_CONFIG_MODULE`` names."""

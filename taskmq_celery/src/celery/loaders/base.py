@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 __all__ = ("BaseLoader",)
 
 unconfigured = object()
-"""In place of a configuration source that has not been read."""
+"""Marks a configuration source that has not been read yet."""
 
 
 RE_TYPE = re.compile(r"\((\w+)\)")
@@ -40,7 +40,7 @@ CONVERTERS: dict[str, Callable[[str], Any]] = {
 
 
 class BaseLoader:
-    """Reads the configuration, imports task modules, and is told what a worker does.
+    """Reads the configuration, imports task modules, and receives the worker's lifecycle hooks.
 
     Subclasses override `read_configuration` and the ``on_…`` methods.
     """
@@ -55,25 +55,25 @@ class BaseLoader:
         self.task_modules: set[str] = set()
         self._conf: Any = unconfigured
 
-    # -- told by the worker ------------------------------------------------------------------
+    # -- lifecycle hooks ---------------------------------------------------------------------
 
     def on_task_init(self, task_id: str, task: Any) -> None:
-        """Before a task runs."""
+        """Called before each task."""
 
     def on_process_cleanup(self) -> None:
-        """After a task ran."""
+        """Called after each task."""
 
     def on_worker_init(self) -> None:
-        """When a worker starts."""
+        """Called when a worker starts."""
 
     def on_worker_shutdown(self) -> None:
-        """When a worker stops."""
+        """Called when a worker stops."""
 
     def on_worker_process_init(self) -> None:
-        """When a process of a pool starts."""
+        """Called when a pool process starts."""
 
     def init_worker(self) -> None:
-        """Import the task modules, once, and tell `on_worker_init`."""
+        """Import the task modules and call `on_worker_init`, once."""
         if not self.worker_initialized:
             self.worker_initialized = True
             self.import_default_modules()
@@ -91,12 +91,12 @@ class BaseLoader:
     def default_modules(self) -> list[str]:
         """The modules of ``imports`` and ``include``."""
         conf = self.app.conf
-        return [*_listed(conf.imports), *_listed(conf.include)]
+        return [*_as_list(conf.imports), *_as_list(conf.include)]
 
     def import_default_modules(self) -> list[Any]:
-        """Import them, and what `Celery.autodiscover_tasks` asked for.
+        """Import `default_modules` and run the pending `Celery.autodiscover_tasks` calls.
 
-        Raises whatever one of the modules raises.
+        Errors from the modules propagate.
         """
         for _, response in signals.import_modules.send(sender=self.app):
             if isinstance(response, Exception):
@@ -132,20 +132,21 @@ class BaseLoader:
 
     @property
     def conf(self) -> Any:
-        """The configuration source: whatever `read_configuration` gives, unless one was set."""
+        """The configuration source. Unless one was set, it comes from `read_configuration`."""
         if self._conf is unconfigured:
             self._conf = self.read_configuration() or {}
         return self._conf
 
     def read_configuration(self, env: str = "CELERY_CONFIG_MODULE") -> Any:
-        """The module that the environment variable names; ``None`` where it names none."""
+        """Import the module that the environment variable names; ``None`` if it is unset."""
         name = os.environ.get(env)
         return self._import_config(name) if name else None
 
     def config_from_object(self, obj: Any, silent: bool = False) -> bool:
-        """Take the configuration from an object, or from the one of that name.
+        """Use an object, or its import path, as the configuration, and return whether that
+        succeeded.
 
-        ``silent``: a missing module is no error. Whether there is a configuration now.
+        With ``silent``, a missing module is not an error.
         """
         if isinstance(obj, str):
             try:
@@ -156,16 +157,16 @@ class BaseLoader:
                 raise
         self._conf = obj
         is_mapping = isinstance(obj, Mapping)
-        named = (
+        overrides = (
             obj.get("override_backends") if is_mapping else getattr(obj, "override_backends", None)
         )
-        if named:
-            self.override_backends = dict(named)
+        if overrides:
+            self.override_backends = dict(overrides)
         self.configured = True
         return True
 
     def _import_config(self, name: str) -> Any:
-        # "module:attribute", or a path where only trying tells what is a module.
+        # "module:attribute", or a dotted path whose last part may be a module or an attribute.
         if ":" in name:
             return symbol_by_name(name, imp=self.import_from_cwd)
         try:
@@ -187,21 +188,20 @@ class BaseLoader:
         extra_types: Mapping[str, Any] | None = None,
         override_types: Mapping[str, str] | None = None,
     ) -> dict[str, Any]:
-        """Settings from ``section.name=value`` arguments, or ``section.name=(type)value``, which
-        is how settings of the program's own are given; ``.name`` is one of ``namespace``.
+        """Parse ``section.name=value`` arguments into settings. Custom settings need a type:
+        ``section.name=(type)value``. ``.name`` is a setting in ``namespace``.
 
-        ``re_type`` finds the type before a value, ``extra_types`` are functions of a text by the
-        names of further types, ``override_types`` names of types to take in place of others.
-        Raises `ImproperlyConfigured` for a setting or a type that does not exist, or a value that
-        does not fit.
+        ``re_type`` matches the type prefix, ``extra_types`` maps further type names to converters,
+        and ``override_types`` maps type names to their replacements. Raises `ImproperlyConfigured`
+        for an unknown setting or type, or an invalid value.
         """
         types = {**CONVERTERS, **(extra_types or {})}
-        instead = dict(override_types or {})
+        replacements = dict(override_types or {})
 
         def value_of(argument: str, name: str, text: str, wanted: str) -> Any:
             found = re_type.match(text)
             kind = found.group(1) if found else wanted
-            kind = instead.get(kind, kind)
+            kind = replacements.get(kind, kind)
             if kind not in types:
                 raise ImproperlyConfigured(f"no type {kind!r} (in {argument!r})")
             try:
@@ -220,14 +220,14 @@ class BaseLoader:
 def autodiscover_tasks(
     packages: Iterable[str], related_name: str | None = "tasks"
 ) -> list[ModuleType | None]:
-    """The task module of every package, imported; ``None`` for one that has none."""
+    """Import each package's task module, with ``None`` for a package without one."""
     return [find_related_module(package, related_name) for package in packages]
 
 
 find_related_module = related_module
 
 
-def _listed(value: Any) -> list[str]:
+def _as_list(value: Any) -> list[str]:
     return [value] if isinstance(value, str) else list(value or ())
 
 
@@ -240,7 +240,7 @@ def _from_argument(
     try:
         found = find(wanted, namespace)
     except KeyError:
-        if text.startswith("("):  # one of the program's own, with its type
+        if text.startswith("("):  # a custom setting, with its type
             return wanted, value_of(argument, wanted, text, "string")
         raise ImproperlyConfigured(f"no setting {name!r} (in {argument!r})") from None
     full = "_".join(part for part in (found.namespace, found.key) if part)

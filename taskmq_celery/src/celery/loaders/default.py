@@ -1,4 +1,4 @@
-"""The loader of the app that is there when a program made none: it reads ``celeryconfig.py``."""
+"""The loader of the implicit default app, which reads ``celeryconfig.py``."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class Loader(BaseLoader):
     """Reads the module that ``CELERY_CONFIG_MODULE`` names, else ``celeryconfig``."""
 
     def setup_settings(self, settingsdict: dict[str, Any]) -> Any:
-        """The settings of a mapping, as attributes too."""
+        """Wrap a settings object as a mapping."""
         return DictAttribute(settingsdict)
 
     def read_configuration(self, fail_silently: Any = True) -> Any:

@@ -1,7 +1,7 @@
 """Signed messages: ``app.setup_security()``.
 
-Workers then take only messages of the serializer ``auth``, which are signed with a private key and
-verified with the certificates of a folder. See the settings ``security_…``.
+Workers then accept only the ``auth`` serializer, whose messages are signed with a private key and
+verified against a directory of certificates. See the ``security_*`` settings.
 """
 
 from __future__ import annotations
@@ -44,9 +44,9 @@ def setup_security(
     serializer: str = "json",
     app: Celery | None = None,
 ) -> None:
-    """Sign what this process publishes, and refuse what is not signed.
+    """Sign the messages that this process publishes, and refuse unsigned ones.
 
-    ``key``, ``cert`` and ``store`` are paths; what is not given comes from the settings. Raises
+    ``key``, ``cert`` and ``store`` are paths; missing ones come from the settings. Raises
     `ImproperlyConfigured`.
     """
     app = celery.current_app if app is None else app

@@ -1,4 +1,4 @@
-"""Certificates, and where trusted ones are kept."""
+"""Certificates, and stores of trusted ones."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Certificate:
             raise SecurityError("Non-RSA certificates are not supported.")
 
     def has_expired(self) -> bool:
-        """Whether its time is over."""
+        """Whether the certificate has expired."""
         ends_at = self._cert.not_valid_after_utc
         return bool(datetime.datetime.now(datetime.timezone.utc) >= ends_at)
 
@@ -45,12 +45,12 @@ class Certificate:
         return " ".join(str(part.value) for part in self._cert.issuer)
 
     def get_id(self) -> str:
-        """What a message calls its signer."""
+        """The id by which a message names its signer."""
         return f"{self.get_issuer()} {self.get_serial_number()}"
 
     def verify(self, data: bytes, signature: bytes, digest: Any) -> None:
-        """Raises `SecurityError` if the signature is not one of ``data`` by the key's owner, or if
-        the certificate has expired."""
+        """Raise `SecurityError` if the signature does not match ``data``, or the certificate has
+        expired."""
         if self.has_expired():
             raise SecurityError(f"Expired certificate: {self.get_id()!r}")
         with reraise_errors("Bad signature: {0!r}"):
@@ -75,7 +75,7 @@ class CertStore:
             raise SecurityError(f"Unknown certificate: {id!r}") from None
 
     def add_cert(self, cert: Any) -> None:
-        """Trust a certificate. Raises `SecurityError` for one that is there already."""
+        """Trust a certificate. Raises `SecurityError` for a duplicate."""
         cert_id = bytes_to_str(cert.get_id())
         if cert_id in self._certs:
             raise SecurityError(f"Duplicate certificate: {cert_id!r}")
@@ -83,7 +83,8 @@ class CertStore:
 
 
 class FSCertStore(CertStore):
-    """The certificates of a folder, or of the files that a pattern names. None may have expired."""
+    """The certificates in a directory, or in the files that match a pattern. An expired one is an
+    error."""
 
     def __init__(self, path: str) -> None:
         super().__init__()

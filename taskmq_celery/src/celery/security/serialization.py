@@ -57,7 +57,7 @@ class SecureSerializer:
             return str(bytes_to_str(b64encode(packed)))
 
     def deserialize(self, data: str | bytes) -> Any:
-        """The value of a signed text. Raises `SecurityError` if it is not to be trusted."""
+        """Verify and decode a signed text. Raises `SecurityError` if verification fails."""
         with reraise_errors("Unable to deserialize: {0!r}", (Exception,)):
             parts = self._unpack(data)
             self._cert_store[parts["signer"]].verify(
@@ -85,8 +85,8 @@ def register_auth(
     digest: str = "sha256",
     serializer: str = "json",
 ) -> None:
-    """Make the serializer ``auth`` known to kombu. ``key`` and ``cert`` are text in PEM."""
-    made = SecureSerializer(
+    """Register the ``auth`` serializer with kombu. ``key`` and ``cert`` are PEM text."""
+    secure = SecureSerializer(
         key and PrivateKey(key, password=key_password),
         cert and Certificate(cert),
         cert_store=store is not None and FSCertStore(store),
@@ -95,8 +95,8 @@ def register_auth(
     )
     registry.register(
         "auth",
-        made.serialize,
-        made.deserialize,
+        secure.serialize,
+        secure.deserialize,
         content_type="application/data",
         content_encoding="utf-8",
     )

@@ -24,7 +24,7 @@ def get_digest_algorithm(digest: str = "sha256") -> Any:
 
 
 def signature_padding(digest: Any) -> Any:
-    """How signatures are padded: PSS."""
+    """The PSS padding for signatures."""
     return padding.PSS(mgf=padding.MGF1(digest), salt_length=padding.PSS.MAX_LENGTH)
 
 

@@ -1,11 +1,11 @@
-"""Small things that Celery's users import from here. Each is loaded when it is asked for."""
+"""Utilities that applications import from here. Each is loaded on first use."""
 
 from __future__ import annotations
 
 import importlib
 from typing import Any
 
-_WHERE = {
+_MODULE_BY_NAME = {
     "LOG_LEVELS": "celery.utils.log",
     "cached_property": "kombu.utils.objects",
     "chunks": "celery.utils.functional",
@@ -45,10 +45,10 @@ __all__ = (  # found by __getattr__
 
 
 def __getattr__(name: str) -> Any:
-    real = _RENAMED.get(name, name)
-    module = _WHERE.get(name) or _WHERE.get(real)
+    current_name = _RENAMED.get(name, name)
+    module = _MODULE_BY_NAME.get(name) or _MODULE_BY_NAME.get(current_name)
     if module is None:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    value = getattr(importlib.import_module(module), real)
+    value = getattr(importlib.import_module(module), current_name)
     globals()[name] = value
     return value

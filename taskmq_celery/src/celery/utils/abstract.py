@@ -9,7 +9,7 @@ __all__ = ("CallableSignature", "CallableTask")
 
 
 class _ByMethods(ABCMeta):
-    """Classes that have every method of ``required`` are subclasses."""
+    """Treats any class that has all the ``required`` methods as a subclass."""
 
     required: frozenset[str]
 
@@ -20,30 +20,29 @@ class _ByMethods(ABCMeta):
 
     def __instancecheck__(cls, instance: Any) -> bool:
         return all(hasattr(type(instance), name) for name in cls.required) or (
-            # A proxy stands for what it looks like.
+            # A proxy reports its target's class in __class__.
             all(hasattr(instance.__class__, name) for name in cls.required)
         )
 
 
 class CallableTask(metaclass=_ByMethods):
-    """Can be called, and applied. What a class must have to count as one is ``required``; the
-    methods here are for those who derive from it."""
+    """The interface of a task. Any class with the ``required`` methods counts as a subclass."""
 
     @abstractmethod
     def delay(self, *args: Any, **kwargs: Any) -> Any:
-        """Call it with these arguments, in a worker."""
+        """Send the task to a worker with these arguments."""
 
     @abstractmethod
     def apply_async(self, *args: Any, **kwargs: Any) -> Any:
-        """Call it in a worker."""
+        """Send the task to a worker, with options."""
 
     @abstractmethod
     def apply(self, *args: Any, **kwargs: Any) -> Any:
-        """Call it here and now."""
+        """Run the task in this process."""
 
     @classmethod
     def register(cls, other: type) -> type:
-        """Have another class count as one, whatever it has. A decorator: gives the class."""
+        """A class decorator that registers a virtual subclass."""
         ABCMeta.register(cls, other)
         return other
 
@@ -51,32 +50,32 @@ class CallableTask(metaclass=_ByMethods):
 
 
 class CallableSignature(CallableTask):
-    """Can be applied, linked and cloned."""
+    """The interface of a signature, which can also be linked and cloned."""
 
     @property
     @abstractmethod
     def name(self) -> str:
-        """The name of the task that it calls, ``task`` in its dict."""
+        """The task's name, stored under the ``task`` key."""
 
     @property
     @abstractmethod
     def type(self) -> Any:
-        """That task, of its app."""
+        """The task object."""
 
     @property
     @abstractmethod
     def app(self) -> Any:
-        """Its app."""
+        """The signature's app."""
 
     @property
     @abstractmethod
     def id(self) -> Any:
-        """Its id, once it is frozen."""
+        """The task id, once the signature is frozen."""
 
     @property
     @abstractmethod
     def task(self) -> str:
-        """As `name`."""
+        """The same as `name`."""
 
     @property
     @abstractmethod
@@ -86,27 +85,27 @@ class CallableSignature(CallableTask):
     @property
     @abstractmethod
     def kwargs(self) -> Any:
-        """Arguments by keyword."""
+        """Keyword arguments."""
 
     @property
     @abstractmethod
     def options(self) -> Any:
-        """What goes to ``apply_async`` besides."""
+        """The options for ``apply_async``."""
 
     @property
     @abstractmethod
     def subtask_type(self) -> Any:
-        """Which kind it is: chain, group…"""
+        """The canvas type, such as ``chain`` or ``group``."""
 
     @property
     @abstractmethod
     def chord_size(self) -> Any:
-        """How many results it adds to a chord's header."""
+        """The number of results that it adds to a chord's header."""
 
     @property
     @abstractmethod
     def immutable(self) -> bool:
-        """Whether it takes no more arguments."""
+        """Whether it ignores further arguments."""
 
     @abstractmethod
     def clone(self, args: Any = None, kwargs: Any = None) -> Any:
@@ -121,26 +120,26 @@ class CallableSignature(CallableTask):
         root_id: str | None = None,
         group_index: int | None = None,
     ) -> Any:
-        """Give it its id; gives its result."""
+        """Assign the task id, and return the result object."""
 
     @abstractmethod
     def link(self, callback: Any) -> Any:
-        """What is to run after its success."""
+        """Add a callback to run after success."""
 
     @abstractmethod
     def link_error(self, errback: Any) -> Any:
-        """What is to run after its failure."""
+        """Add a callback to run after failure."""
 
     @abstractmethod
     def set(self, immutable: bool | None = None, **options: Any) -> Any:
-        """Change its options."""
+        """Update the options."""
 
     @abstractmethod
     def __or__(self, other: Any) -> Any:
-        """A chain of it and another."""
+        """Chain this signature with another."""
 
     @abstractmethod
     def __invert__(self) -> Any:
-        """Call it and wait."""
+        """Send the task and wait for its result."""
 
     required = CallableTask.required | {"clone", "freeze", "link", "link_error", "set"}

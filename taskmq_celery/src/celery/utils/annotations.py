@@ -1,4 +1,4 @@
-"""Questions about type annotations."""
+"""Inspect type annotations."""
 
 from __future__ import annotations
 

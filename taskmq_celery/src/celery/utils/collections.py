@@ -1,4 +1,4 @@
-"""Mappings and containers: layered configuration, sets and buffers that do not grow for ever."""
+"""Mappings and containers: layered configuration, and bounded sets and buffers."""
 
 from __future__ import annotations
 
@@ -30,18 +30,18 @@ __all__ = (
 
 
 def force_mapping(m: Any) -> Any:
-    """An object's attributes as a mapping; a mapping as it is."""
+    """An object's attributes as a mapping. A mapping is returned unchanged."""
     return m if isinstance(m, Mapping) else DictAttribute(m)
 
 
 def lpmerge(L: dict[Any, Any], R: Mapping[Any, Any]) -> dict[Any, Any]:  # noqa: N803  # Celery's names
-    """Put into ``L`` what ``R`` has, except where that is ``None``."""
+    """Update ``L`` with the items of ``R`` whose value is not ``None``."""
     L.update((key, value) for key, value in R.items() if value is not None)
     return L
 
 
 class OrderedDict(_OrderedDict[Any, Any]):
-    """A dict that gives its oldest key: `_LRUkey`."""
+    """An ordered dict whose `_LRUkey` returns the oldest key."""
 
     def _LRUkey(self) -> Any:  # noqa: N802  # Celery's name
         return next(iter(self))
@@ -120,10 +120,11 @@ MutableMapping.register(DictAttribute)
 
 
 class ChainMap(MutableMapping[Any, Any]):
-    """Mappings behind each other: the first that has a key answers, changes go into the first.
+    """Layered mappings. A lookup uses the first layer that has the key, and writes go to the first
+    layer.
 
-    ``key_t`` turns every key that is asked for into the one that is stored. Functions given to
-    `bind_to` are called with every change made by `update`.
+    ``key_t`` converts each requested key to its stored form. Callbacks given to `bind_to` receive
+    every change made by `update`.
     """
 
     key_t: Callable[[Any], Any] | None = None
@@ -144,11 +145,11 @@ class ChainMap(MutableMapping[Any, Any]):
 
     @classmethod
     def fromkeys(cls, iterable: Iterable[Any], *args: Any) -> ChainMap:
-        """One layer with these keys, and the same value for all of them, ``None`` if not given."""
+        """Create one layer with these keys, all set to the same value (``None`` by default)."""
         return cls(dict.fromkeys(iterable, *args))
 
     def add_defaults(self, d: Any) -> None:
-        """Add a layer right behind the changes."""
+        """Add a layer directly below the changes."""
         layer = force_mapping(d)
         self.defaults.insert(0, layer)
         self.maps.insert(1, layer)
@@ -213,20 +214,20 @@ class ChainMap(MutableMapping[Any, Any]):
         return self[key]
 
     def update(self, *args: Any, **kwargs: Any) -> None:
-        """Change several keys at once, and tell who is bound."""
+        """Change several keys at once, and notify the bound callbacks."""
         changed = dict(*args, **kwargs)
         self.changes.update(changed)
-        for tell in self._observers:
-            tell(**changed)
+        for observer in self._observers:
+            observer(**changed)
 
     def __copy__(self) -> Any:
-        """A copy with changes of its own; the defaults are the same objects, the observers none."""
+        """A copy with its own changes, the same default layers, and no callbacks."""
         return type(self)(dict(self.changes), *self.defaults, key_t=self.key_t)
 
     copy = __copy__
 
     def _iter(self, op: Callable[[Any], Iterable[Any]]) -> Iterator[Any]:
-        """The layers' items, the last layer's first, as `dict` would take them in."""
+        """Apply ``op`` to each layer, last layer first, and chain the results."""
         return chain(*(op(mapping) for mapping in reversed(self.maps)))
 
     def _iterate_keys(self) -> Iterator[Any]:
@@ -246,9 +247,10 @@ class ChainMap(MutableMapping[Any, Any]):
 
 
 class ConfigurationView(ChainMap, AttributeDictMixin):
-    """Changes before defaults, under several spellings of each key.
+    """Changes layered over defaults, with alternative spellings of each key.
 
-    ``keys`` are functions that give another spelling of a key; ``prefix`` one that keys may have.
+    ``keys`` are functions that return another spelling of a key. ``prefix`` is an optional key
+    prefix.
     """
 
     def __init__(
@@ -287,7 +289,7 @@ class ConfigurationView(ChainMap, AttributeDictMixin):
         self.changes[self._key(key)] = value
 
     def first(self, *keys: Any) -> Any:
-        """The value of the first of these keys that has one."""
+        """The first value among these keys that is not ``None``."""
         return next((value for value in map(self.get, keys) if value is not None), None)
 
     def get(self, key: Any, default: Any = None) -> Any:
@@ -297,7 +299,7 @@ class ConfigurationView(ChainMap, AttributeDictMixin):
             return default
 
     def clear(self) -> None:
-        """Forget the changes."""
+        """Discard the changes."""
         self.changes.clear()
 
     def __contains__(self, key: object) -> bool:
@@ -305,7 +307,7 @@ class ConfigurationView(ChainMap, AttributeDictMixin):
         return any(each in mapping for mapping in self.maps for each in spellings)
 
     def swap_with(self, other: ConfigurationView) -> None:
-        """Become what ``other`` is."""
+        """Take over the contents of ``other``."""
         self.__dict__.update(
             changes=other.changes,
             defaults=other.defaults,
@@ -316,9 +318,9 @@ class ConfigurationView(ChainMap, AttributeDictMixin):
         )
 
     def __copy__(self) -> Any:
-        made = type(self)(dict(self.changes), list(self.defaults), self._keys)
-        made.__dict__.update(prefix=self.prefix, key_t=self.key_t)
-        return made
+        clone = type(self)(dict(self.changes), list(self.defaults), self._keys)
+        clone.__dict__.update(prefix=self.prefix, key_t=self.key_t)
+        return clone
 
     copy = __copy__
 
@@ -327,8 +329,8 @@ class ConfigurationView(ChainMap, AttributeDictMixin):
 
 
 class LimitedSet:
-    """A set that forgets its oldest items: what is more than ``maxlen``, and what is older than
-    ``expires`` seconds, down to ``minlen``. Iteration goes from the oldest to the newest."""
+    """A set that evicts its oldest items when it exceeds ``maxlen``, or when they are older than
+    ``expires`` seconds and more than ``minlen`` remain. It iterates from oldest to newest."""
 
     max_heap_percent_overload = 15
 
@@ -346,12 +348,12 @@ class LimitedSet:
             raise ValueError("maxlen, minlen and expires must not be negative")
         if self.maxlen and self.minlen > self.maxlen:
             raise ValueError("minlen must not be more than maxlen")
-        # An entry is (when, order, item): items themselves need no order.
+        # An entry is (time, sequence number, item), so that items are never compared.
         self._data: dict[Any, tuple[float, int, Any]] = {}
         self._heap: list[tuple[float, int, Any]] = []
         self._order = count()
         if data:
-            self._take_over(data)
+            self._merge(data)
 
     def _refresh_heap(self) -> None:
         self._heap[:] = self._data.values()
@@ -365,7 +367,7 @@ class LimitedSet:
         return self._data.get(entry[2]) is entry
 
     def _oldest(self) -> tuple[float, int, Any] | None:
-        """The oldest item's entry; what was discarded or added again is left out."""
+        """The oldest live entry. Stale heap entries are dropped on the way."""
         while self._heap and not self._is_current(self._heap[0]):
             heappop(self._heap)
         return self._heap[0] if self._heap else None
@@ -387,13 +389,13 @@ class LimitedSet:
         heappush(self._heap, entry)
 
     def update(self, other: Any) -> None:
-        """Add all items of a `LimitedSet` or dict, with their times, or of an iterable, as new."""
+        """Add items: from a `LimitedSet` or dict with their times, or from an iterable as new."""
         if not other:
             return
-        self._take_over(other)
+        self._merge(other)
         self.purge()
 
-    def _take_over(self, other: Any) -> None:
+    def _merge(self, other: Any) -> None:
         if isinstance(other, LimitedSet):
             for when, _, item in sorted(other._data.values(), key=lambda entry: entry[:2]):
                 self._put(item, when)
@@ -407,14 +409,14 @@ class LimitedSet:
                 self.add(item)
 
     def discard(self, item: Any) -> None:
-        """Take an item out, if it is there."""
+        """Remove an item, if present."""
         if self._data.pop(item, None) is not None:
             self._maybe_refresh_heap()
 
     pop_value = discard
 
     def purge(self, now: Any = None) -> None:
-        """Forget what is too much or too old. ``now`` is a time or a function that gives it."""
+        """Evict excess and expired items. ``now`` is a time, or a function that returns one."""
         moment = time.monotonic() if now is None else now() if callable(now) else now
         while self.maxlen and len(self._data) > self.maxlen:
             self.pop()
@@ -427,7 +429,7 @@ class LimitedSet:
             self.pop()
 
     def pop(self, default: Any = None) -> Any:
-        """Take the oldest item out."""
+        """Remove and return the oldest item."""
         oldest = self._oldest()
         if oldest is None:
             return default
@@ -442,7 +444,7 @@ class LimitedSet:
     def __eq__(self, other: object) -> bool:
         return isinstance(other, LimitedSet) and self.as_dict() == other.as_dict()
 
-    __hash__ = None  # type: ignore[assignment]  # it changes
+    __hash__ = None  # type: ignore[assignment]  # mutable
 
     def __repr__(self) -> str:
         return (
@@ -467,19 +469,19 @@ class LimitedSet:
 
 
 class Evictable:
-    """Something that can be told to let go of the oldest until it is small enough."""
+    """A container that evicts its oldest items to stay within ``maxsize``."""
 
     Empty = Empty
     maxsize: int | None
     prio: ClassVar[int] = 0
 
     def evict(self) -> None:
-        """Let go of everything beyond ``maxsize``."""
+        """Evict all items beyond ``maxsize``."""
         while self._evict():
             pass
 
     def _evict(self, limit: int = 100) -> bool:
-        """Let go of at most ``limit``; whether there may be more to let go of."""
+        """Evict up to ``limit`` items, and return whether more may be due."""
         for _ in range(limit):
             if self.maxsize is None or self._evictcount <= self.maxsize:
                 return False
@@ -498,7 +500,7 @@ class Evictable:
 
 
 class Messagebuffer(Evictable):
-    """A queue of at most ``maxsize`` items; the oldest are lost."""
+    """A queue of at most ``maxsize`` items, which drops the oldest."""
 
     def __init__(
         self, maxsize: int | None, iterable: Iterable[Any] | None = None, deque: Any = deque
@@ -537,7 +539,7 @@ class Messagebuffer(Evictable):
         return f"<{type(self).__name__}: {len(self)}/{self.maxsize}>"
 
     def __iter__(self) -> Iterator[Any]:
-        """Takes the items out."""
+        """Iterating removes the items."""
         while self.data:
             yield self._pop()
 
@@ -603,7 +605,7 @@ class BufferMap(OrderedDict, Evictable):
         if not len(buffer):
             del self[key]
         else:
-            self.move_to_end(key)  # the others' turn
+            self.move_to_end(key)  # evict from other keys first
         return item
 
     def _get_or_create_buffer(self, key: Any) -> Messagebuffer:

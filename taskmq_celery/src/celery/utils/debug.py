@@ -1,4 +1,4 @@
-"""Where a process hangs, and how much memory it takes."""
+"""Debug a process: find blocking calls and measure memory use."""
 
 from __future__ import annotations
 
@@ -42,44 +42,44 @@ def _on_blocking(signum: int, frame: Any) -> None:
 
 @contextmanager
 def blockdetection(timeout: float) -> Iterator[None]:
-    """Raise ``RuntimeError`` where the body is after ``timeout`` seconds. Uses SIGALRM."""
+    """Raise ``RuntimeError`` inside the block after ``timeout`` seconds. Uses SIGALRM."""
     if not timeout:
         yield
         return
-    before = signals["ALRM"]
-    before = None if before == _on_blocking else before
+    previous = signals["ALRM"]
+    previous = None if previous == _on_blocking else previous
     signals["ALRM"] = _on_blocking
     try:
         signals.arm_alarm(timeout)
         yield
     finally:
-        if before:
-            signals["ALRM"] = before
+        if previous:
+            signals["ALRM"] = previous
         signals.reset_alarm()
 
 
 def sample_mem() -> Any:
-    """Take note of the memory in use now; see `memdump`."""
+    """Record the current memory use; see `memdump`."""
     current = mem_rss()
     _mem_sample.append(current)
     return current
 
 
 def memdump(samples: int = 10, file: TextIO | None = None) -> None:
-    """Print what `sample_mem` has noted, then forget it."""
+    """Print and clear the samples recorded by `sample_mem`."""
     out = file or sys.stdout
     if ps() is None:
         out.write("- rss: (psutil not installed).\n")
         return
     if _mem_sample:
         out.write("- rss (sample):\n")
-        out.writelines(f"-    > {noted},\n" for noted in sample(_mem_sample, samples))
+        out.writelines(f"-    > {value},\n" for value in sample(_mem_sample, samples))
     _mem_sample.clear()
     out.write(f"- rss (end): {mem_rss()}.\n")
 
 
 def sample(x: Sequence[Any], n: int, k: int = 0) -> Iterator[Any]:
-    """``n`` of the items, at equal distances."""
+    """``n`` evenly spaced items."""
     step = max(len(x) // n, 1)
     for position in count(k, step):
         if k + n * step <= position or position >= len(x):
@@ -88,39 +88,39 @@ def sample(x: Sequence[Any], n: int, k: int = 0) -> Iterator[Any]:
 
 
 def hfloat(f: float, p: int = 5) -> str:
-    """A number for people."""
+    """Format a number with ``p`` significant digits, or as an integer if it is whole."""
     whole = int(f)
     return str(whole) if whole == f else f"{f:.{p}g}"
 
 
 def humanbytes(s: float) -> str:
-    """A size in bytes for people: ``4MB``."""
+    """Format a size in bytes: ``4MB``."""
     divisor, unit = next((size, name) for size, name in UNITS if s >= size)
     return f"{hfloat(s / divisor if divisor else s)}{unit}"
 
 
 def mem_rss() -> str | None:
-    """The memory of this process, for people; ``None`` without psutil."""
+    """This process's formatted resident memory; ``None`` without psutil."""
     process = ps()
     return None if process is None else humanbytes(process.memory_info().rss)
 
 
 def ps() -> Any:
-    """This process as psutil sees it; ``None`` without psutil."""
-    global _process  # the process has one
+    """This process's ``psutil.Process``; ``None`` without psutil."""
+    global _process  # cached per process
     if _process is None and Process is not None:
         _process = Process(os.getpid())
     return _process
 
 
 def cry(out: StringIO | None = None, sepchr: str = "=", seplen: int = 49) -> str:
-    """Where every thread is now, as text."""
+    """The stack and local variables of every thread, as text."""
     text = WhateverIO() if out is None else out
     names = {thread.ident: thread.name for thread in threading.enumerate()}
     line = sepchr * seplen
     for ident, frame in sys._current_frames().items():
         name = names.get(ident)
-        if name is None:  # it has just begun or ended
+        if name is None:  # the thread is starting or has just ended
             continue
         text.write(f"{name}\n{line}\n")
         traceback.print_stack(frame, file=text)

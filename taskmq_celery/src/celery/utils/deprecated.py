@@ -27,7 +27,8 @@ def warn(
     alternative: str | None = None,
     stacklevel: int = 2,
 ) -> None:
-    """Warn that something is deprecated, or will be if there is a version for ``deprecation``."""
+    """Warn that something is deprecated, or pending deprecation if ``deprecation`` names a
+    version."""
     category = CDeprecationWarning if deprecation is None else CPendingDeprecationWarning
     text = (DEPRECATION_FMT if deprecation is None else PENDING_DEPRECATION_FMT).format(
         description=description,
@@ -44,7 +45,7 @@ def Callable(  # noqa: N802  # Celery's name
     alternative: str | None = None,
     description: str | None = None,
 ) -> AnyCallable[[AnyCallable[..., Any]], AnyCallable[..., Any]]:
-    """A decorator for functions that will go away."""
+    """A decorator for deprecated functions."""
 
     def decorate(function: AnyCallable[..., Any]) -> AnyCallable[..., Any]:
         @wraps(function)
@@ -69,7 +70,7 @@ def Property(  # noqa: N802  # Celery's name
     alternative: str | None = None,
     description: str | None = None,
 ) -> AnyCallable[[AnyCallable[..., Any]], _DeprecatedProperty]:
-    """A decorator like ``property`` for attributes that will go away."""
+    """A ``property`` decorator for deprecated attributes."""
 
     def decorate(function: AnyCallable[..., Any]) -> _DeprecatedProperty:
         about = {

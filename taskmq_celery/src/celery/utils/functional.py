@@ -1,4 +1,4 @@
-"""Functions about functions and sequences."""
+"""Helpers for functions and sequences."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ STARS: dict[Any, str] = {inspect.Parameter.VAR_POSITIONAL: "*", inspect.Paramete
 
 
 class DummyContext:
-    """A context that does nothing, and lets every error through."""
+    """A context manager that does nothing."""
 
     def __enter__(self) -> DummyContext:
         return self
@@ -58,31 +58,31 @@ class DummyContext:
 
 
 def evaluate_promises(it: Iterable[Any]) -> Iterator[Any]:
-    """Every item, and in place of a `lazy` one its value."""
+    """Yield every item, evaluating `lazy` ones."""
     return map(maybe_evaluate, it)
 
 
 def arity_greater(fun: Callable[..., Any], n: int) -> bool:
-    """Whether a function takes more than so many arguments by place."""
+    """Whether a function takes more than ``n`` positional arguments."""
     spec = inspect.getfullargspec(fun)
     return spec.varargs is not None or len(spec.args) > n
 
 
 class mlazy(lazy):  # noqa: N801  # Celery's name
-    """A `lazy` that is evaluated once, and keeps what came out."""
+    """A `lazy` that caches its value."""
 
     evaluated = False
     _value: Any = None
 
     def evaluate(self) -> Any:
         if not self.evaluated:
-            self._value = super().evaluate()  # type: ignore[no-untyped-call]  # kombu's
+            self._value = super().evaluate()  # type: ignore[no-untyped-call]  # kombu is untyped
             self.evaluated = True
         return self._value
 
 
 def noop(*args: Any, **kwargs: Any) -> None:
-    """Take anything, do nothing."""
+    """Accept any arguments and do nothing."""
 
 
 def pass1(arg: Any, *args: Any, **kwargs: Any) -> Any:
@@ -96,9 +96,10 @@ def first(predicate: Callable[[Any], Any], it: Iterable[T]) -> T | None:
 
 
 def firstmethod(method: str, on_call: Callable[..., Any] | None = None) -> Callable[..., Any]:
-    """A function that gives the first answer, not ``None``, of a method of several objects."""
+    """A function that calls ``method`` on several objects and returns the first result that is not
+    ``None``."""
 
-    def answer(it: Iterable[Any], *args: Any, **kwargs: Any) -> Any:
+    def call_first(it: Iterable[Any], *args: Any, **kwargs: Any) -> Any:
         for each in it:
             target = getattr(maybe_evaluate(each), method, None)
             if target is None:
@@ -109,7 +110,7 @@ def firstmethod(method: str, on_call: Callable[..., Any] | None = None) -> Calla
                 return found
         return None
 
-    return answer
+    return call_first
 
 
 def chunks(it: Iterable[T], n: int) -> Iterator[list[T]]:
@@ -120,34 +121,36 @@ def chunks(it: Iterable[T], n: int) -> Iterator[list[T]]:
 
 
 def padlist(container: Iterable[Any], size: int, default: Any = None) -> list[Any]:
-    """The first ``size`` elements, filled up with ``default``."""
+    """The first ``size`` elements, padded with ``default``."""
     found = list(container)[:size]
     return found + [default] * (size - len(found))
 
 
 def lookahead(it: Iterable[T]) -> Iterator[tuple[T, T | None]]:
-    """Every element with the one behind it; the last with ``None``."""
+    """Pair each element with the next one, and the last with ``None``."""
     rest = iter(it)
     for current in islice(rest, 1):
         for following in rest:
             yield current, following
-            current = following  # the element to give next
+            current = following  # carried to the next iteration
         yield current, None
 
 
 def seq_concat_item(seq: Any, item: Any) -> Any:
-    """A list or tuple with one more element, as the type that it is."""
+    """Append an item to a list or tuple, keeping its type."""
     return type(seq)((*seq, item))
 
 
 def seq_concat_seq(a: Any, b: Any) -> Any:
-    """Two lists or tuples as one, of the type of the longer; of the first's if neither is."""
+    """Concatenate two lists or tuples. The result has the type of the longer, or of ``a`` on a
+    tie."""
     kind = type(b) if len(b) > len(a) else type(a)
     return kind((*a, *b))
 
 
 def mattrgetter(*attrs: str) -> Callable[[Any], dict[str, Any]]:
-    """A function that gives several attributes of an object; a missing one is ``None``."""
+    """A function that returns several attributes of an object as a dict, with ``None`` for missing
+    ones."""
     return lambda obj: {name: getattr(obj, name, None) for name in attrs}
 
 
@@ -162,8 +165,8 @@ def maybe(typ: Callable[[Any], Any], val: Any) -> Any:
 
 
 def fun_takes_argument(name: str, fun: Callable[..., Any], position: int | None = None) -> bool:
-    """Whether a function may be given the argument ``name``: by that name or, with
-    ``position``, as the argument of that number, the first being 1."""
+    """Whether a function accepts the argument ``name``, by keyword or at the 1-based
+    ``position``."""
     parameters = list(inspect.signature(fun).parameters.values())
     stars = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
     if any(p.kind in stars for p in parameters):
@@ -174,30 +177,30 @@ def fun_takes_argument(name: str, fun: Callable[..., Any], position: int | None 
 
 
 def is_numeric_value(value: Any) -> bool:
-    """Whether this is a number, and no ``bool``."""
+    """Whether this is a real number other than a ``bool``."""
     return isinstance(value, Real) and not isinstance(value, bool)
 
 
 def fun_accepts_kwargs(fun: Callable[..., Any]) -> bool:
-    """Whether a function takes any keyword argument."""
+    """Whether a function has a ``**kwargs`` parameter."""
     parameters = inspect.signature(fun).parameters.values()
     return any(p.kind is inspect.Parameter.VAR_KEYWORD for p in parameters)
 
 
 def head_from_fun(fun: Callable[..., Any], bound: bool = False) -> Callable[..., Any]:
-    """A function with the parameters of ``fun``, which only says that the arguments fit: calling
-    it with others raises ``TypeError``.
+    """Build a stub with the parameters of ``fun``. Calling it with arguments that do not fit raises
+    ``TypeError``.
 
-    The interpreter's own binding is by far the fastest check, and words its errors best. A method
-    and a callable object have their ``self`` among the parameters, unless ``bound``: the first
-    parameter is filled in then.
+    The interpreter's own argument binding is the fastest check and has the best error messages.
+    Methods and callable objects keep their ``self`` parameter; ``bound`` fills in the first
+    parameter.
     """
     if inspect.ismethod(fun):
         target: Any = fun.__func__
     else:
         target = fun if inspect.isfunction(fun) else type(fun).__call__
     name = getattr(fun, "__name__", type(fun).__name__)
-    # Of the function itself: a wrapper may take what the one it wraps does not.
+    # Use the wrapper's own signature: it may accept more than the function that it wraps.
     head = _head(name, inspect.signature(target, follow_wrapped=False))
     return partial(head, object()) if bound else head
 
@@ -205,16 +208,19 @@ def head_from_fun(fun: Callable[..., Any], bound: bool = False) -> Callable[...,
 def _head(name: str, signature: inspect.Signature) -> Callable[..., Any]:
     parts: list[str] = []
     parameters = list(signature.parameters.values())
-    for place, parameter in enumerate(parameters):
-        before = parameters[place - 1].kind if place else None
-        if before is parameter.POSITIONAL_ONLY and parameter.kind is not parameter.POSITIONAL_ONLY:
+    for index, parameter in enumerate(parameters):
+        previous_kind = parameters[index - 1].kind if index else None
+        if (
+            previous_kind is parameter.POSITIONAL_ONLY
+            and parameter.kind is not parameter.POSITIONAL_ONLY
+        ):
             parts.append("/")
-        if parameter.kind is parameter.KEYWORD_ONLY and before not in (
+        if parameter.kind is parameter.KEYWORD_ONLY and previous_kind not in (
             parameter.KEYWORD_ONLY,
             parameter.VAR_POSITIONAL,
         ):
             parts.append("*")
-        parts.append(_written(parameter))
+        parts.append(_format_parameter(parameter))
     if parameters and parameters[-1].kind is inspect.Parameter.POSITIONAL_ONLY:
         parts.append("/")
     namespace: dict[str, Any] = {}
@@ -225,7 +231,7 @@ def _head(name: str, signature: inspect.Signature) -> Callable[..., Any]:
     return head
 
 
-def _written(parameter: inspect.Parameter) -> str:
+def _format_parameter(parameter: inspect.Parameter) -> str:
     stars = STARS.get(parameter.kind, "")
     default = "" if parameter.default is parameter.empty else "=None"
     return f"{stars}{parameter.name}{default}"

@@ -16,7 +16,7 @@ __all__ = ("DOT", "CycleError", "DependencyGraph", "GraphFormatter")
 
 
 class DOT:
-    """The pieces of Graphviz' language."""
+    """Templates for the Graphviz DOT language."""
 
     HEAD = "\n{IN}{type} {id} {{\n{INp}graph [{attrs}]\n"
     ATTR = "{name}={value}"
@@ -28,11 +28,11 @@ class DOT:
 
 
 class CycleError(Exception):
-    """Something depends on itself, by whatever detour."""
+    """An object depends on itself, directly or indirectly."""
 
 
 class DependencyGraph:
-    """Objects and what each depends on. ``it`` are pairs of an object and those objects."""
+    """Objects and their dependencies. ``it`` yields ``(object, dependencies)`` pairs."""
 
     def __init__(self, it: Iterable[Any] | None = None, formatter: Any = None) -> None:
         self.formatter = formatter
@@ -40,7 +40,7 @@ class DependencyGraph:
         self.update(it or ())
 
     def add_arc(self, obj: Any) -> None:
-        """Add an object that depends on nothing yet."""
+        """Add an object without dependencies."""
         self.adjacent.setdefault(obj, [])
 
     def add_edge(self, A: Any, B: Any) -> None:  # noqa: N803  # Celery's names
@@ -48,11 +48,11 @@ class DependencyGraph:
         self[A].append(B)
 
     def connect(self, graph: DependencyGraph) -> None:
-        """Take in another graph."""
+        """Merge another graph into this one."""
         self.adjacent.update(graph.adjacent)
 
     def update(self, it: Iterable[Any]) -> None:
-        """Add objects and what they depend on."""
+        """Add ``(object, dependencies)`` pairs."""
         pairs = list(it)
         for obj, _ in pairs:
             self.add_arc(obj)
@@ -61,17 +61,19 @@ class DependencyGraph:
                 self.add_edge(obj, each)
 
     def topsort(self) -> list[Any]:
-        """The objects, each after those that it depends on. Raises `CycleError`."""
+        """The objects in dependency order. Raises `CycleError`."""
         order: list[Any] = []
-        done: dict[Any, bool] = {}  # false while what it depends on is being looked at
+        done: dict[Any, bool] = {}  # False while its dependencies are being visited
         for start in self.adjacent:
-            # A stack of its own: a chain of results may be longer than Python's.
+            # An explicit stack, because a chain of results may exceed the recursion limit.
             pending = [(start, iter(self.adjacent[start]))] if start not in done else []
             done.setdefault(start, False)
             while pending:
                 obj, needed = pending[-1]
-                each = next((one for one in needed if not done.get(one)), _NOTHING)
-                if each is _NOTHING:
+                each = next(
+                    (dependency for dependency in needed if not done.get(dependency)), _EXHAUSTED
+                )
+                if each is _EXHAUSTED:
                     pending.pop()
                     done[obj] = True
                     order.append(obj)
@@ -83,7 +85,8 @@ class DependencyGraph:
         return order
 
     def valency_of(self, obj: Any) -> int:
-        """How many objects this one stands on, all in all: 0 for one that is not there."""
+        """The number of an object's direct and indirect dependencies; 0 if it is not in the
+        graph."""
         if obj not in self.adjacent:
             return 0
         needed = self.adjacent[obj]
@@ -140,7 +143,7 @@ class DependencyGraph:
         return "\n".join(self.repr_node(obj) for obj in self)
 
     def repr_node(self, obj: Any, level: int = 1, fmt: str = "{0}({1})") -> str:
-        """An object, and below it what it depends on."""
+        """An object, with its dependencies indented below it."""
         lines = [fmt.format(obj, self.valency_of(obj))]
         for each in self.adjacent.get(obj, ()):
             text = fmt.format(each, self.valency_of(each))
@@ -150,11 +153,11 @@ class DependencyGraph:
         return "\n".join(lines)
 
 
-_NOTHING = object()
+_EXHAUSTED = object()
 
 
 class GraphFormatter:
-    """How a `DependencyGraph` is drawn; subclasses say what a node is called and looks like."""
+    """Formats a `DependencyGraph` as DOT. Subclasses choose the labels and styles."""
 
     _attr = DOT.ATTR.strip()
     _node = DOT.NODE.strip()
@@ -164,7 +167,7 @@ class GraphFormatter:
     _attrsep = DOT.ATTRSEP
     _dirs: ClassVar[dict[str, str]] = dict(DOT.DIRS)
 
-    scheme: dict[str, Any] = {  # noqa: RUF012  # of the class, for subclasses to replace
+    scheme: dict[str, Any] = {  # noqa: RUF012  # a class attribute that subclasses replace
         "shape": "box",
         "arrowhead": "vee",
         "style": "filled",
@@ -201,7 +204,7 @@ class GraphFormatter:
         return self.FMT(self._attr, name=name, value=f'"{value}"')
 
     def attrs(self, d: Any, scheme: Any = None) -> str:
-        """Attributes as text, those of ``d`` before those of the schemes."""
+        """Format attributes. Values in ``d`` override the schemes."""
         found = {**self.scheme, **(scheme or {}), **(d or {})}
         return self._attrsep.join(self.attr(name, value) for name, value in found.items())
 
@@ -214,7 +217,7 @@ class GraphFormatter:
         return self.FMT(self._tail)
 
     def label(self, obj: Any) -> Any:
-        """What a node is called."""
+        """A node's label."""
         return obj
 
     def node(self, obj: Any, **attrs: Any) -> str:

@@ -36,7 +36,7 @@ __all__ = (
 
 
 class NotAPackage(Exception):
-    """A module is asked for inside something that is no package."""
+    """A parent in a dotted module path is not a package."""
 
 
 def qualname(obj: Any) -> str:
@@ -52,16 +52,16 @@ get_cls_by_name = symbol_by_name
 
 
 def instantiate(name: Any, *args: Any, **kwargs: Any) -> Any:
-    """Make an instance of the class of that name."""
+    """Instantiate a class given by its import path."""
     return symbol_by_name(name)(*args, **kwargs)
 
 
 @contextmanager
 def cwd_in_path() -> Iterator[None]:
-    """Let modules of the working directory be found meanwhile."""
+    """Put the working directory on ``sys.path`` inside the block."""
     try:
-        folder = os.getcwd()  # noqa: PTH109  # text, as sys.path wants it
-    except FileNotFoundError:  # somebody has deleted it
+        folder = os.getcwd()  # noqa: PTH109  # sys.path needs a str
+    except FileNotFoundError:  # the directory was deleted
         folder = ""
     if not folder or folder in sys.path:
         yield
@@ -75,10 +75,10 @@ def cwd_in_path() -> Iterator[None]:
 
 
 def find_module(module: str, path: Any = None, imp: Callable[[str], Any] | None = None) -> Any:
-    """The spec of a module, looked for in the working directory too.
+    """The spec of a module, searched for in the working directory too.
 
-    Raises `NotAPackage` if a parent is no package, ``ModuleNotFoundError`` if the package has no
-    such module. ``None`` if there is no such module at the top.
+    Raises `NotAPackage` if a parent is not a package, and ``ModuleNotFoundError`` if the package
+    has no such module. Returns ``None`` for a missing top-level module.
     """
     load = imp or importlib.import_module
     with cwd_in_path():
@@ -96,7 +96,7 @@ def find_module(module: str, path: Any = None, imp: Callable[[str], Any] | None 
 def import_from_cwd(
     module: str, imp: Callable[..., Any] | None = None, package: str | None = None
 ) -> ModuleType:
-    """Import a module, looked for in the working directory too."""
+    """Import a module, searching the working directory too."""
     load = imp or importlib.import_module
     with cwd_in_path():
         found: ModuleType = load(module, package=package)
@@ -104,7 +104,7 @@ def import_from_cwd(
 
 
 def reload_from_cwd(module: ModuleType, reloader: Callable[..., Any] | None = None) -> Any:
-    """Load a module again."""
+    """Reload a module, searching the working directory too."""
     with cwd_in_path():
         return (reloader or reload)(module)
 
@@ -116,7 +116,7 @@ def module_file(module: ModuleType) -> str:
 
 
 def gen_task_name(app: Celery, name: str, module_name: str | None) -> str:
-    """The name of a task from where it is defined. ``__main__`` is called after the app."""
+    """A task's default name, ``module.name``. ``__main__`` is replaced by the app's name."""
     module_name = module_name or "__main__"
     if module_name == "__main__" and app.main:
         return f"{app.main}.{name}"
@@ -124,10 +124,10 @@ def gen_task_name(app: Celery, name: str, module_name: str | None) -> str:
 
 
 def related_module(package: str, related_name: str | None) -> ModuleType | None:
-    """``package.related_name``, imported; ``None`` if there is none.
+    """Import ``package.related_name``; ``None`` if there is no such module.
 
-    ``related_name`` may be ``None``: then ``package`` itself. Raises ``ModuleNotFoundError`` if
-    the package does not exist, and whatever importing its module raises.
+    If ``related_name`` is ``None``, ``package`` itself is returned. Raises ``ModuleNotFoundError``
+    if the package does not exist. Errors inside the module propagate.
     """
     try:
         found = importlib.import_module(package)
@@ -143,25 +143,25 @@ def related_module(package: str, related_name: str | None) -> ModuleType | None:
     try:
         return importlib.import_module(name)
     except ModuleNotFoundError as error:
-        # Only if that very module is missing: one that it imports in turn is the user's error.
+        # Ignore only the absence of this module. A failing import inside it is the user's error.
         if error.name and name.startswith(error.name):
             return None
         raise
 
 
 def folder_of(module: ModuleType) -> Path:
-    """Where a module's file is."""
+    """The directory of a module's file."""
     return Path(module_file(module)).parent
 
 
 @lru_cache(maxsize=32)
 def load_extension_class_names(namespace: str) -> tuple[tuple[str, str], ...]:
-    """Names and paths of what installed packages offer under an entry point group; read once."""
+    """The names and import paths of an entry point group. Cached."""
     return tuple((each.name, each.value) for each in entry_points(group=namespace))
 
 
 def load_extension_classes(namespace: str) -> Iterator[tuple[str, Any]]:
-    """What `load_extension_class_names` gives, imported; what cannot be is warned of."""
+    """Import the classes of an entry point group, with a warning for each that fails."""
     for name, path in load_extension_class_names(namespace):
         try:
             yield name, symbol_by_name(path)

@@ -19,9 +19,9 @@ TIMEZONE_REGEX = re.compile(r"(?P<sign>[-+])(?P<hours>\d\d):?(?P<minutes>\d\d)")
 
 
 def parse_iso8601(datestring: str) -> datetime:
-    """The moment that a text in ISO 8601 names; naive without a zone.
+    """Parse an ISO 8601 string. The result is naive if the string has no zone.
 
-    Raises ``ValueError`` for other text, ``TypeError`` for a year without month and day.
+    Raises ``ValueError`` for other text, and ``TypeError`` for a year without month and day.
     """
     warn(
         "parse_iso8601",

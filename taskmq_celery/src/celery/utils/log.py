@@ -35,21 +35,21 @@ LOG_LEVELS |= {number: logging.getLevelName(number) for number in set(LOG_LEVELS
 RESERVED_LOGGER_NAMES = {"celery", "celery.task"}
 
 
-def _quiet(name: str) -> logging.Logger:
-    """A logger that is silent, instead of complaining, where nobody configured logging."""
+def _silent_logger(name: str) -> logging.Logger:
+    """A logger with a null handler, so that it is silent until logging is configured."""
     found = logging.getLogger(name)
     if not found.handlers:
         found.addHandler(logging.NullHandler())
     return found
 
 
-base_logger = logger = _quiet("celery")
-task_logger = _quiet("celery.task")
-worker_logger = _quiet("celery.worker")
+base_logger = logger = _silent_logger("celery")
+task_logger = _silent_logger("celery.task")
+worker_logger = _silent_logger("celery.worker")
 
 
 def set_in_sighandler(value: bool) -> None:
-    """Say that this thread is inside a signal handler now (or no longer)."""
+    """Mark whether this thread is inside a signal handler."""
     signal_state.handling = value
 
 
@@ -64,10 +64,10 @@ def in_sighandler() -> Iterator[None]:
 
 
 def get_logger(name: str | logging.Logger) -> logging.Logger:
-    """A logger that says nothing until logging is configured."""
+    """A logger that is silent until logging is configured."""
     if isinstance(name, logging.Logger):
         return name
-    return _quiet(name)
+    return _silent_logger(name)
 
 
 def get_task_logger(name: str) -> logging.Logger:
@@ -75,8 +75,8 @@ def get_task_logger(name: str) -> logging.Logger:
 
     >>> logger = get_task_logger(__name__)
 
-    It is a child of ``celery.task`` whatever its name, so that the worker's task log format
-    applies to it. Raises ``RuntimeError`` for the names that Celery keeps for itself.
+    It is a child of ``celery.task`` whatever its name, so that the worker's task log format applies
+    to it. Raises ``RuntimeError`` for Celery's reserved logger names.
     """
     if name in RESERVED_LOGGER_NAMES:
         raise RuntimeError(f"Logger name {name!r} is reserved!")
@@ -86,9 +86,9 @@ def get_task_logger(name: str) -> logging.Logger:
     return found
 
 
-def _descends(child: logging.Logger, ancestor: logging.Logger, most: int = 1000) -> bool:
+def _descends(child: logging.Logger, ancestor: logging.Logger, max_depth: int = 1000) -> bool:
     current: logging.Logger | None = child
-    for _ in range(most):
+    for _ in range(max_depth):
         if current is None or current is ancestor:
             return current is not None
         current = current.parent
@@ -96,20 +96,20 @@ def _descends(child: logging.Logger, ancestor: logging.Logger, most: int = 1000)
 
 
 def logger_isa(l: logging.Logger, p: logging.Logger, max: int = 1000) -> bool:  # noqa: E741  # Celery's parameter name
-    """Whether ``p`` is the logger ``l`` or above it. Raises ``RuntimeError`` for more than ``max``
-    generations: there is a circle."""
+    """Whether ``p`` is the logger ``l`` or an ancestor. Raises ``RuntimeError`` after ``max``
+    levels, which indicates a cycle."""
     return _descends(l, p, max)
 
 
 def mlevel(level: Any) -> Any:
-    """A level as a number: names (in any case) are looked up, numbers and ``None`` stay."""
+    """Convert a level name, in any case, to its number. Numbers and ``None`` are unchanged."""
     return LOG_LEVELS[level.upper()] if isinstance(level, str) else level
 
 
 def iter_open_logger_fds() -> Iterator[Any]:
     """The stream of every handler that has one; a process that detaches must not close them."""
     seen: set[int] = set()
-    known = (one for one in logging.Logger.manager.loggerDict.values())
+    known = (entry for entry in logging.Logger.manager.loggerDict.values())
     for found in [logging.getLogger(), *known]:
         for handler in getattr(found, "handlers", ()):
             stream = getattr(handler, "stream", None)
@@ -160,8 +160,8 @@ class ColorFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         text = super().format(record)
-        paint = self.colors.get(record.levelname) if self.use_color else None
-        return text if paint is None else str(paint(text))
+        colorize = self.colors.get(record.levelname) if self.use_color else None
+        return text if colorize is None else str(colorize(text))
 
 
 class LoggingProxy(LoggerStream):

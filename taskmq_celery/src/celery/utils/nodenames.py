@@ -32,7 +32,7 @@ _placeholder = re.compile(r"%([%\w])")
 
 @lru_cache(maxsize=1)
 def gethostname() -> str:
-    """The machine's name, asked for once."""
+    """The machine's hostname, cached."""
     return socket.gethostname()
 
 
@@ -42,7 +42,7 @@ def nodename(name: str, hostname: str) -> str:
 
 
 def nodesplit(name: str) -> tuple[str | None, str]:
-    """The two halves of a worker's name; the first is ``None`` where there is no ``@``."""
+    """Split a node name into name and host. The name is ``None`` if there is no ``@``."""
     left, separator, right = name.partition(NODENAME_SEP)
     return (left, right) if separator else (None, left)
 
@@ -54,7 +54,7 @@ def default_nodename(hostname: str | None, default_name: str = NODENAME_DEFAULT)
 
 
 def anon_nodename(hostname: str | None = None, prefix: str = "gen") -> str:
-    """The name of a process that is no worker: ``gen<pid>@host``."""
+    """The node name of a process that is not a worker: ``gen<pid>@host``."""
     return nodename(f"{prefix}{os.getpid()}", hostname or gethostname())
 
 
@@ -65,9 +65,9 @@ def node_format(s: str, name: str, **extra: str) -> str:
 
 
 def host_format(s: str, host: str | None = None, name: str | None = None, **extra: str) -> str:
-    """Expand ``%h`` (host with domain), ``%n`` (name) and ``%d`` (domain) in ``s``; ``%%`` is a
-    percent sign. ``%i`` and ``%I``, the index of a child process, are 0 and nothing in the
-    parent. Raises ``ValueError`` for any other.
+    """Expand ``%h`` (host with domain), ``%n`` (name), ``%d`` (domain) and ``%%`` in ``s``. ``%i``
+    and ``%I`` are the index of a child process; in the parent they are 0 and empty. Raises
+    ``ValueError`` for any other placeholder.
 
     >>> host_format("w1@%h", "box.example.com")
     'w1@box.example.com'
@@ -100,15 +100,15 @@ def _expand(s: str, keys: Mapping[str, str]) -> str:
 
 
 def __getattr__(name: str) -> Any:
-    # Not made at the top: this module is loaded by every program that has a task.
+    # Created lazily, because every application imports this module and kombu is slow to load.
     if name == "WORKER_DIRECT_EXCHANGE":
-        globals()[name] = made = symbol_by_name("kombu:Exchange")("C.dq2")
-        return made
+        globals()[name] = exchange = symbol_by_name("kombu:Exchange")("C.dq2")
+        return exchange
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
 def worker_direct(hostname: Any) -> Any:
-    """The queue of one worker alone (setting ``worker_direct``); a queue as it is."""
+    """A worker's dedicated queue (the ``worker_direct`` setting). A queue is returned unchanged."""
     queue = symbol_by_name("kombu:Queue")
     if isinstance(hostname, queue):
         return hostname

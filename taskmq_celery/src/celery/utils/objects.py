@@ -25,8 +25,8 @@ def mro_lookup(
 ) -> type | None:
     """The first class of ``cls.mro()`` that defines ``attr``.
 
-    The search ends at a class of ``stop``: the answer is ``None`` then, unless the attribute there
-    comes from a module that is not in ``monkey_patched`` (somebody has replaced it).
+    The search stops at a class in ``stop`` and returns ``None``, unless that class's attribute was
+    monkey-patched: it comes from a module that is not in ``monkey_patched``.
     """
     for each in cls.mro():
         if stop and each in stop:
@@ -40,9 +40,9 @@ def mro_lookup(
 
 
 class FallbackContext(Subscriptable):
-    """``with FallbackContext(given, make) as resource``: what is given, else what ``make()`` opens.
+    """A context manager that yields ``provided``, or enters ``fallback()`` if that is ``None``.
 
-    Only what was opened here is closed at the end.
+    Only the fallback is closed on exit.
     """
 
     def __init__(
@@ -59,7 +59,7 @@ class FallbackContext(Subscriptable):
             return self.provided
         context = self.fallback(*self.fb_args, **self.fb_kwargs)
         entered = context.__enter__()
-        self._context = context  # only now: one that could not be opened is not to be closed
+        self._context = context  # set last, so that a failed enter is not exited
         return entered
 
     def __exit__(self, *exc_info: Any) -> bool | None:
@@ -73,7 +73,7 @@ class FallbackContext(Subscriptable):
 class getitem_property:  # noqa: N801  # Celery's name
     """An attribute that is an item of the object: ``name = getitem_property("options.name")``.
 
-    A path with a dot goes through attributes or items on the way.
+    A dotted path looks up nested items.
     """
 
     def __init__(self, keypath: str, doc: str | None = None) -> None:

@@ -66,7 +66,7 @@ class LoggerStream(io.TextIOBase):
                 self._thread.recurse_protection = False
         return len(data)
 
-    def writelines(self, sequence: Iterable[str]) -> None:  # type: ignore[override]  # text
+    def writelines(self, sequence: Iterable[str]) -> None:  # type: ignore[override]  # takes str, not bytes
         for part in sequence:
             self.write(part)
 
@@ -87,7 +87,7 @@ class LoggerStream(io.TextIOBase):
             raise io.UnsupportedOperation("this process has no standard streams")
         return self._replaces.fileno()
 
-    def detach(self) -> _BinaryStream:  # type: ignore[override]  # it has no `read` or `seek`
+    def detach(self) -> _BinaryStream:  # type: ignore[override]  # the buffer has no `read` or `seek`
         return self.buffer
 
     def reconfigure(self, **options: object) -> None:

@@ -1,4 +1,4 @@
-"""Text of a value that is never long, never deep and never fails."""
+"""A ``repr`` that limits length and depth, and never raises."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ BRACKETS: tuple[tuple[Any, str, str], ...] = (
     (set, "{", "}"),
 )
 PLAIN = (int, float, bool, type(None))
-FEW, SHORT = 64, 1024
+SMALL_ITEM_COUNT, SMALL_STRING_LENGTH = 64, 1024
 
 
 def saferepr(
@@ -40,25 +40,26 @@ def saferepr(
 
 
 def _is_small(value: Any, levels: int) -> bool:
-    """Whether it is a few built-in values, whose own ``repr`` is cheap and not too deep."""
+    """Whether the value is a few built-in objects, so that plain ``repr`` is cheap and shallow
+    enough."""
     found = [(value, 0)]
     for item, level in found:
         kind = type(item)
         if kind is dict or kind is list or kind is tuple:
-            if level >= levels or len(found) + len(item) > FEW:
+            if level >= levels or len(found) + len(item) > SMALL_ITEM_COUNT:
                 return False
             found += zip((*item, *item.values()) if kind is dict else item, repeat(level + 1))
-        elif kind not in PLAIN and (kind is not str or len(item) > SHORT):
+        elif kind not in PLAIN and (kind is not str or len(item) > SMALL_STRING_LENGTH):
             return False
     return True
 
 
 class _Writer:
-    """Writes one value; ``left`` is how many characters may still come."""
+    """Formats one value. ``left`` is the remaining character budget."""
 
     def __init__(self, maxlen: int | None, maxlevels: int, seen: set[int]) -> None:
         self.left = maxlen
-        self.deepest = maxlevels
+        self.max_levels = maxlevels
         self.seen = seen
         self.parts: list[str] = []
 
@@ -99,7 +100,7 @@ class _Writer:
             return
         self.seen.add(id(value))
         self._put(opening)
-        if level >= self.deepest and value:
+        if level >= self.max_levels and value:
             self._put("...")
         else:
             self._items(value, items, level)
@@ -107,14 +108,14 @@ class _Writer:
         self.seen.discard(id(value))
 
     def _items(self, value: Any, items: Iterable[Any], level: int) -> None:
-        for place, item in enumerate(items):
-            if place:
+        for index, item in enumerate(items):
+            if index:
                 self._put(", ")
             if self.is_full:
                 self._put("...", counts=False)
                 return
             if isinstance(value, dict):
-                key, item = item  # the pair is what items() gives
+                key, item = item  # a dict item
                 self._scalar(key)
                 self._put(": ")
             self._value(item, level + 1)
@@ -137,7 +138,7 @@ class _Writer:
             self._put(text)
 
     def _bytes(self, value: bytes) -> None:
-        """As text if they are text, else in hexadecimal."""
+        """Write bytes as text if they are valid UTF-8, otherwise in hexadecimal."""
         left = len(value) if self.left is None else max(self.left, 0)
         dots = "..." if left < len(value) else ""
         try:

@@ -12,8 +12,8 @@ __all__ = ("is_concrete", "regen")
 
 
 def regen(it: Any) -> Any:
-    """``it`` if it is a list or tuple; otherwise a list that takes items from it when they are
-    asked for, each once.
+    """A lazy list that takes each item from ``it`` once, on demand. A list or tuple is returned
+    unchanged.
 
     >>> numbers = regen(i * i for i in range(3))
     >>> numbers[1], list(numbers), list(numbers)
@@ -23,25 +23,24 @@ def regen(it: Any) -> Any:
 
 
 def is_concrete(items: Any) -> bool:
-    """Whether looking at all of ``items`` runs nobody's generator."""
+    """Whether ``items`` can be read completely without running a generator."""
     return not isinstance(items, _regen) or items.is_done
 
 
 class _regen(UserList[Any], list[Any]):  # noqa: N801  # Celery's name
-    """What `regen` gives for a generator. A list for `isinstance`, and for JSON.
+    """The lazy list that `regen` returns. It passes as a list for `isinstance` and JSON.
 
-    It knows one item more than it was asked for, if that can be, so as to know whether there are
-    more.
+    It reads one item ahead, in order to know whether more follow.
     """
 
     def __init__(self, it: Iterable[Any]) -> None:
         self._source = it
         self._iterator: Iterator[Any] | None = None
-        self._known: list[Any] = []
+        self._items: list[Any] = []
         self._functions: list[Callable[[Any], Any]] = []
         self._spent = 0.0
         self.paced_by: _regen | None = None
-        """What its own items are made from, if that is one of these too."""
+        """The lazy list from which this one's items are derived, if any."""
         self.__done = False
 
     @property
@@ -51,17 +50,17 @@ class _regen(UserList[Any], list[Any]):  # noqa: N801  # Celery's name
 
     @property
     def pace(self) -> float:
-        """Seconds that the source took for an item so far."""
-        behind = 0.0 if self.paced_by is None else self.paced_by.pace
-        return max(behind, self._spent / (len(self._known) or 1))
+        """The average seconds that the source has taken per item."""
+        source_pace = 0.0 if self.paced_by is None else self.paced_by.pace
+        return max(source_pace, self._spent / (len(self._items) or 1))
 
     def map(self, func: Callable[[Any], Any]) -> None:
-        """Replace every item, those to come too, by ``func(item)``."""
-        self._known[:] = [func(each) for each in self._known]
+        """Apply ``func`` to every item, including future ones."""
+        self._items[:] = [func(each) for each in self._items]
         self._functions.append(func)
 
     def _take(self) -> bool:
-        """Take one more; whether there was one."""
+        """Take one more item from the source, and return whether there was one."""
         if self.__done:
             return False
         if self._iterator is None:
@@ -76,45 +75,45 @@ class _regen(UserList[Any], list[Any]):  # noqa: N801  # Celery's name
             self._spent += time.monotonic() - started
         for function in self._functions:
             item = function(item)
-        self._known.append(item)
+        self._items.append(item)
         return True
 
     def know(self, count: int) -> None:
-        """Take until ``count`` are known."""
-        while len(self._known) < count and self._take():
+        """Take items until ``count`` are cached."""
+        while len(self._items) < count and self._take():
             pass
 
     @property
-    def data(self) -> list[Any]:  # type: ignore[override]  # the list of a UserList
-        """All of them."""
+    def data(self) -> list[Any]:  # type: ignore[override]  # UserList's storage
+        """All items. This exhausts the source."""
         while self._take():
             pass
-        return self._known
+        return self._items
 
     def __iter__(self) -> Iterator[Any]:
-        known_before, place = len(self._known), 0
+        cached_count, position = len(self._items), 0
         while True:
-            if place >= known_before:
-                self.know(place + 2)  # with one to spare: whoever gets the last may see it is
-            if place >= len(self._known):
+            if position >= cached_count:
+                self.know(position + 2)  # read ahead, so that is_done is true at the last item
+            if position >= len(self._items):
                 return
-            yield self._known[place]
-            place += 1
+            yield self._items[position]
+            position += 1
 
     def __getitem__(self, index: Any) -> Any:
         if isinstance(index, slice):
             return self.data[index]
-        place = index.__index__() if hasattr(index, "__index__") else index
-        if isinstance(place, int) and place >= 0:
-            if place >= len(self._known):
-                self.know(place + 2)
-            return self._known[place]
+        position = index.__index__() if hasattr(index, "__index__") else index
+        if isinstance(position, int) and position >= 0:
+            if position >= len(self._items):
+                self.know(position + 2)
+            return self._items[position]
         return self.data[index]
 
     def __bool__(self) -> bool:
-        if not self._known:
+        if not self._items:
             self._take()
-        return bool(self._known)
+        return bool(self._items)
 
     def __len__(self) -> int:
         return len(self.data)
@@ -133,10 +132,10 @@ class _regen(UserList[Any], list[Any]):  # noqa: N801  # Celery's name
     def __eq__(self, other: object) -> bool:
         return self.data == (other.data if isinstance(other, _regen) else other)
 
-    __hash__ = None  # as lists have it
+    __hash__ = None  # like list
 
     def __repr__(self) -> str:
-        shown = ", ".join(repr(each) for each in islice(self._known, 2))
+        shown = ", ".join(repr(each) for each in islice(self._items, 2))
         return f"<{type(self).__name__}: [{shown}{'' if self.__done else '...'}]>"
 
     def __json__(self) -> list[Any]:
@@ -149,5 +148,5 @@ class _regen(UserList[Any], list[Any]):  # noqa: N801  # Celery's name
         return list(self.data)
 
     def __deepcopy__(self, memo: dict[int, Any]) -> _regen:
-        memo[id(self)] = self  # a generator cannot be copied; what it gives is shared
+        memo[id(self)] = self  # a generator cannot be copied, so share it
         return self

@@ -1,7 +1,7 @@
-"""Exceptions and values in a form that can be stored: for result backends.
+"""Convert exceptions and values to forms that result backends can store.
 
-An exception that cannot be pickled is stored as the nearest class of its ancestry that can, or
-else as an `UnpickleableExceptionWrapper`, which has its name and arguments.
+An unpicklable exception is stored as its nearest picklable base class, or else as an
+`UnpickleableExceptionWrapper` with its name and arguments.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ __all__ = (
 )
 
 unwanted_base_classes = (Exception, BaseException, object)
-"""Classes that say nothing about what happened."""
+"""Base classes that are too general to stand in for an exception."""
 
 STRTOBOOL_DEFAULT_TABLE = {
     **dict.fromkeys(("false", "no", "0", "off"), False),
@@ -44,17 +44,17 @@ STRTOBOOL_DEFAULT_TABLE = {
 
 
 def subclass_exception(name: str, parent: Any, module: str) -> Any:
-    """A new class of that name, as if it were of ``module``."""
+    """Create an exception class that appears to belong to ``module``."""
     return type(name, (parent,), {"__module__": module})
 
 
 def create_exception_cls(name: str, module: str, parent: type | None = None) -> Any:
-    """A stand-in for an exception class that is not there."""
+    """Create a stand-in for an exception class that cannot be imported."""
     return subclass_exception(name, parent or Exception, module)
 
 
 def itermro(cls: type, stop: Iterable[type]) -> Iterator[type]:
-    """The classes that ``cls`` derives from, nearest first, up to those that are too general."""
+    """Yield the classes in the MRO of ``cls``, until one of ``stop``."""
     unwanted = tuple(stop)
     for each in getmro(cls):
         if each in unwanted:
@@ -67,14 +67,14 @@ def find_pickleable_exception(
     loads: Callable[[bytes], Any] = pickle.loads,
     dumps: Callable[[Any], bytes] = pickle.dumps,
 ) -> BaseException | None:
-    """``exc`` as the nearest of its base classes that survives pickling; ``None`` if there is
-    none that says anything."""
+    """``exc`` as an instance of its nearest base class that survives pickling; ``None`` if only the
+    general ones do."""
     arguments = getattr(exc, "args", [])
     for each in itermro(type(exc), unwanted_base_classes):
         try:
             stand_in: BaseException = each(*arguments)
             loads(dumps(stand_in))
-        except Exception:  # noqa: S112  # whatever its constructor or its pickling does
+        except Exception:  # noqa: S112  # its constructor or pickling can raise anything
             continue
         return stand_in
     return None
@@ -85,7 +85,7 @@ def get_pickleable_etype(
     loads: Callable[[bytes], Any] = pickle.loads,
     dumps: Callable[[Any], bytes] = pickle.dumps,
 ) -> type:
-    """The nearest of a class's ancestors that can be pickled by itself."""
+    """The nearest class in the MRO of ``cls`` that can be pickled."""
     for each in getmro(cls):
         if each is object:
             break
@@ -93,14 +93,14 @@ def get_pickleable_etype(
             loads(dumps(each))
             if issubclass(each, BaseException):
                 loads(dumps(each()))
-        except Exception:  # noqa: S112  # it cannot: the next one
+        except Exception:  # noqa: S112  # try the next base class
             continue
         return each
     return Exception
 
 
 class UnpickleableExceptionWrapper(Exception):
-    """What is stored of an exception that cannot be: where it comes from and its arguments."""
+    """Stands in for an unpicklable exception, with its module, class name and arguments."""
 
     exc_module: str
     exc_cls_name: str
@@ -116,7 +116,7 @@ class UnpickleableExceptionWrapper(Exception):
         super().__init__(exc_module, exc_cls_name, self.exc_args, text)
 
     def restore(self) -> Any:
-        """An exception of a class made here, with that name and those arguments."""
+        """Rebuild the exception, using a stand-in class of the same name."""
         return create_exception_cls(self.exc_cls_name, self.exc_module)(*self.exc_args)
 
     def __str__(self) -> str:
@@ -131,16 +131,16 @@ class UnpickleableExceptionWrapper(Exception):
 
 
 def get_pickleable_exception(exc: Any) -> Any:
-    """``exc`` if it can be pickled, else the nearest thing that can."""
+    """``exc`` if it can be pickled, otherwise the closest picklable substitute."""
     try:
-        pickle.loads(pickle.dumps(exc))  # noqa: S301  # our own bytes, made in this line
+        pickle.loads(pickle.dumps(exc))  # noqa: S301  # just pickled on this line
     except Exception:
         return find_pickleable_exception(exc) or UnpickleableExceptionWrapper.from_exception(exc)
     return exc
 
 
 def get_pickled_exception(exc: Any) -> Any:
-    """The exception behind what `get_pickleable_exception` gave."""
+    """Reverse `get_pickleable_exception`."""
     return exc.restore() if isinstance(exc, UnpickleableExceptionWrapper) else exc
 
 
@@ -156,16 +156,16 @@ def raise_with_context(exc: BaseException) -> NoReturn:
 
 
 def ensure_serializable(items: Iterable[Any], encoder: Callable[[Any], Any]) -> tuple[Any, ...]:
-    """``items`` with the text of those that ``encoder`` cannot encode in their place."""
+    """``items``, with each one that ``encoder`` rejects replaced by its repr."""
 
-    def fit(item: Any) -> Any:
+    def encodable(item: Any) -> Any:
         try:
             encoder(item)
         except Exception:
             return safe_repr(item)
         return item
 
-    return tuple(fit(item) for item in items)
+    return tuple(encodable(item) for item in items)
 
 
 def b64encode(s: str | bytes) -> str:
@@ -175,14 +175,14 @@ def b64encode(s: str | bytes) -> str:
 
 
 def b64decode(s: str | bytes) -> bytes:
-    """The bytes behind base64."""
+    """Decode base64 to bytes."""
     return base64decode(str_to_bytes(s))
 
 
 def strtobool(term: Any, table: Mapping[str, bool] | None = None) -> Any:
-    """What a word such as ``yes`` or ``off`` means; anything but text as it is.
+    """Convert a word such as ``yes`` or ``off`` to a bool. Other types are returned unchanged.
 
-    Raises ``TypeError`` for other words.
+    Raises ``TypeError`` for an unknown word.
     """
     if not isinstance(term, str):
         return term
@@ -208,10 +208,10 @@ def jsonify(
     keyfilter: Callable[[Any], bool] | None = None,
     unknown_type_filter: Callable[[Any], Any] | None = None,
 ) -> Any:
-    """A value as what JSON has: containers element by element, dates and durations as text.
+    """Convert a value to JSON types, recursively. Dates and durations become text.
 
-    ``keyfilter`` chooses keys of mappings; what is of no known type goes through
-    ``unknown_type_filter``, without which it is a ``ValueError``.
+    ``keyfilter`` selects the keys of mappings. Unknown types go through ``unknown_type_filter``, or
+    raise ``ValueError`` without one.
     """
 
     def inner(value: Any, key: Any = None) -> Any:

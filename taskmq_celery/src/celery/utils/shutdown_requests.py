@@ -1,7 +1,7 @@
 """Let application code in any thread stop the worker by raising ``SystemExit``.
 
 Celery runs timers, handlers and control commands in its main thread, where that exception ends the
-worker. Here they run in several threads, and it would end only one of those.
+worker. Here they run in several threads, where it would end only that thread.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from contextlib import contextmanager
 __all__ = ("listening", "request_shutdown", "shutdown_on_exit")
 
 _listeners: list[tuple[int, Callable[[SystemExit], None]]] = []
-"""With their process ids, because a forked child has a copy."""
+"""The stop callbacks, each with its pid, because a forked child inherits the list."""
 
 
 @contextmanager

@@ -19,15 +19,16 @@ __all__ = (
 )
 
 AUTO_CONCURRENCY = "auto"
+FALLBACK_CPU_COUNT = 2
 PROC_SELF_CGROUP = "/proc/self/cgroup"
 CGROUPS = "/sys/fs/cgroup"
 CPU_MOUNTS = ("cpu", "cpu,cpuacct")
 
 
 class CpuBudget(NamedTuple):
-    """How many processes the machine should run at once, and where the number comes from."""
+    """The number of processes to run, and the figures that it is derived from."""
 
-    count: int  # type: ignore[assignment]  # Celery's name hides that of tuples
+    count: int  # type: ignore[assignment]  # Celery's name, which shadows tuple.count
     available: int
     quota: float | None
 
@@ -38,19 +39,19 @@ def is_auto_concurrency(value: Any) -> bool:
 
 
 def available_cpu_count() -> int:
-    """The processors that this process may use; 2 if nobody can tell."""
+    """The number of CPUs that this process may use; `FALLBACK_CPU_COUNT` if unknown."""
     if hasattr(os, "process_cpu_count"):
-        return os.process_cpu_count() or os.cpu_count() or 2
+        return os.process_cpu_count() or os.cpu_count() or FALLBACK_CPU_COUNT
     if hasattr(os, "sched_getaffinity"):
         try:
-            return len(os.sched_getaffinity(0)) or os.cpu_count() or 2
-        except OSError:  # a kernel without it
+            return len(os.sched_getaffinity(0)) or os.cpu_count() or FALLBACK_CPU_COUNT
+        except OSError:  # not supported by the kernel
             pass
-    return os.cpu_count() or 2
+    return os.cpu_count() or FALLBACK_CPU_COUNT
 
 
 def cpu_budget(use_cgroup_quota: bool = True) -> CpuBudget:
-    """`available_cpu_count`, or less where a container's quota allows less; at least 1."""
+    """`available_cpu_count`, capped by the container's CPU quota; at least 1."""
     available = available_cpu_count()
     quota = cgroup_cpu_quota() if use_cgroup_quota else None
     if quota is None:
@@ -59,19 +60,17 @@ def cpu_budget(use_cgroup_quota: bool = True) -> CpuBudget:
 
 
 def cgroup_cpu_quota() -> float | None:
-    """The processors' worth of time that the process's cgroup, or one around it, may use."""
-    own = _own_cgroups()
-    second = _least(_second_version(path) for path in _ancestors(own.get("", "/")))
-    if second is not None:
-        return second
-    within = own.get("cpu", "/")
-    return _least(
-        _first_version(mount, path) for mount in CPU_MOUNTS for path in _ancestors(within)
-    )
+    """The smallest CPU quota of the process's cgroup and its ancestors, in CPUs."""
+    cgroups = _own_cgroups()
+    v2_quota = _smallest(_v2_quota(path) for path in _ancestors(cgroups.get("", "/")))
+    if v2_quota is not None:
+        return v2_quota
+    v1_path = cgroups.get("cpu", "/")
+    return _smallest(_v1_quota(mount, path) for mount in CPU_MOUNTS for path in _ancestors(v1_path))
 
 
 def _own_cgroups() -> dict[str, str]:
-    """Paths of the process's cgroups: by controller, and under "" the one of version 2."""
+    """The process's cgroup paths by controller. The cgroup v2 path has the key ``""``."""
     found = {}
     for line in (_read_text(PROC_SELF_CGROUP) or "").splitlines():
         number, _, rest = line.partition(":")
@@ -85,7 +84,7 @@ def _own_cgroups() -> dict[str, str]:
 
 
 def _ancestors(path: str) -> list[str]:
-    """A path and every one above it. One outside of the root is the root."""
+    """A path and its ancestors. A path outside the root counts as the root."""
     parts = [part for part in path.split("/") if part]
     if ".." in parts:
         parts = []
@@ -100,12 +99,12 @@ def _read_text(path: str) -> str | None:
         return None
 
 
-def _second_version(path: str) -> float | None:
+def _v2_quota(path: str) -> float | None:
     limit, _, period = (_read_text(_join(CGROUPS, path, "cpu.max")) or "").strip().partition(" ")
     return _quota(limit, period)
 
 
-def _first_version(mount: str, path: str) -> float | None:
+def _v1_quota(mount: str, path: str) -> float | None:
     folder = f"{CGROUPS}/{mount}"
     limit = _read_text(_join(folder, path, "cpu.cfs_quota_us"))
     period = _read_text(_join(folder, path, "cpu.cfs_period_us"))
@@ -124,18 +123,18 @@ def _quota(limit: str, period: str) -> float | None:
     return numbers[0] / numbers[1] if min(numbers) > 0 else None
 
 
-def _least(quotas: Iterable[float | None]) -> float | None:
+def _smallest(quotas: Iterable[float | None]) -> float | None:
     return min((quota for quota in quotas if quota is not None), default=None)
 
 
 def load_average() -> tuple[float, ...]:
     """The load of the last 1, 5 and 15 minutes."""
-    loads = os.getloadavg() if hasattr(os, "getloadavg") else (0.0, 0.0, 0.0)  # Windows
+    loads = os.getloadavg() if hasattr(os, "getloadavg") else (0.0, 0.0, 0.0)  # missing on Windows
     return tuple(math.ceil(load * 1e2) / 1e2 for load in loads)
 
 
 class df:  # noqa: N801  # Celery's name
-    """How full the file system of ``path`` is, as ``df`` tells it."""
+    """Disk usage of the file system that holds ``path``, as ``df`` reports it."""
 
     def __init__(self, path: str | bytes | os.PathLike[str]) -> None:
         self.path = path

@@ -37,13 +37,13 @@ def _read_as_base64(path: str) -> str:
 
 
 def imgcat(path: str, inline: int = 1, preserve_aspect_ratio: int = 0, **kwargs: Any) -> str:
-    """What to print for an image, in terminals that show them."""
+    """The escape sequence that displays an image, in terminals that support it."""
     options = f"inline={inline};preserveAspectRatio={preserve_aspect_ratio}"
     return f"\n\033]1337;File={options}:{_read_as_base64(path)}\a"
 
 
-class colored:  # noqa: N801  # the name under which Celery's users know it
-    """Text in a colour. ``str()`` gives it with escape codes, or bare where not ``enabled``.
+class colored:  # noqa: N801  # Celery's name
+    """Coloured text. ``str()`` includes the escape codes only if ``enabled``.
 
     >>> c = colored(enabled=True)
     >>> str(c.red("late ", c.blue("but there")))
@@ -65,7 +65,7 @@ class colored:  # noqa: N801  # the name under which Celery's users know it
         }
 
     def node(self, s: tuple[Any, ...], op: str) -> colored:
-        """A piece of text with its own escape code, as enabled as this one."""
+        """A child with its own escape code, which inherits ``enabled``."""
         return self.__class__(*s, enabled=self.enabled, op=op)
 
     def black(self, *s: Any) -> colored:
@@ -108,7 +108,7 @@ class colored:  # noqa: N801  # the name under which Celery's users know it
         return self.node(s, "\033[8m")
 
     def ired(self, *s: Any) -> colored:
-        """On a red background; so are the others with an ``i``."""
+        """Text on a red background. The other ``i`` methods set backgrounds too."""
         return self.node(s, _background(RED))
 
     def igreen(self, *s: Any) -> colored:
@@ -143,7 +143,7 @@ class colored:  # noqa: N801  # the name under which Celery's users know it
         if not self.enabled:
             return self.no_color()
         return self.op + "".join(
-            # What follows a nested colour goes on in the outer one.
+            # Restore the outer colour after a nested one.
             f"{part.embed()}{RESET}{self.op}" if isinstance(part, colored) else str(part)
             for part in self.s
         )

@@ -1,4 +1,4 @@
-"""Functions about text."""
+"""Text formatting helpers."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ __all__ = (
 
 
 def str_to_list(s: Any) -> Any:
-    """``"a, b"`` as a list; anything but text as it is."""
+    """Split ``"a, b"`` into a list. Other types are returned unchanged."""
     return [part.strip() for part in s.split(",")] if isinstance(s, str) else s
 
 
@@ -39,15 +39,15 @@ def join(l: Iterable[str], sep: str = "\n") -> str:  # noqa: E741  # Celery's na
 
 
 def truncate(s: str, maxlen: int = 128, suffix: str = "...") -> str:
-    """At most ``maxlen`` characters; what is cut off is marked."""
+    """Cut ``s`` at a word boundary within ``maxlen`` characters, and append ``suffix``."""
     if not maxlen or len(s) <= maxlen:
         return s
     head, space, _ = s[:maxlen].rpartition(" ")
     return (head if space else s[:maxlen]) + suffix
 
 
-def abbr(S: str | None, max: int, ellipsis: str | bool = "...") -> str:  # noqa: N803  # Celery's
-    """At most ``max`` characters, the last ones being dots if something was cut off."""
+def abbr(S: str | None, max: int, ellipsis: str | bool = "...") -> str:  # noqa: N803  # Celery's names
+    """Cut ``S`` to ``max`` characters, ending with ``ellipsis``."""
     if S is None:
         return "???"
     if len(S) <= max:
@@ -56,7 +56,7 @@ def abbr(S: str | None, max: int, ellipsis: str | bool = "...") -> str:  # noqa:
 
 
 def abbrtask(S: str | None, max: int) -> str:  # noqa: N803  # Celery's name
-    """A shortened task name; of a long module, only a part is left."""
+    """Shorten a task name by cutting its module part."""
     if S is None:
         return "???"
     if len(S) <= max:
@@ -66,12 +66,12 @@ def abbrtask(S: str | None, max: int) -> str:  # noqa: N803  # Celery's name
 
 
 def indent(t: str, indent: int = 0, sep: str = "\n") -> str:
-    """Every line moved to the right."""
+    """Indent every line."""
     return sep.join(" " * indent + line for line in t.split(sep))
 
 
 def pluralize(n: float, text: str, suffix: str = "s") -> str:
-    """``text``, with ``suffix`` unless there is one."""
+    """``text``, with ``suffix`` unless ``n`` is 1."""
     return text + suffix if n != 1 else text
 
 
@@ -86,7 +86,7 @@ def simple_format(
 ) -> str:
     """Replace ``%x`` by the value of ``x`` (a function is called), and ``%%`` by ``%``.
 
-    ``pattern`` is what is replaced, ``expand`` what of it is the name. Raises ``ValueError`` for a
+    ``pattern`` matches a placeholder, and ``expand`` extracts its name. Raises ``ValueError`` for a
     name that is not in ``keys``.
     """
     known = {"%": "%", **keys}
@@ -107,17 +107,17 @@ def dedent_initial(s: str, n: int = 4) -> str:
 
 
 def dedent(s: str, sep: str = "\n") -> str:
-    """Every line without four spaces at its beginning."""
+    """Remove four leading spaces from every line."""
     return sep.join(dedent_initial(line) for line in s.splitlines())
 
 
 def fill_paragraphs(s: str, width: int, sep: str = "\n") -> str:
-    """Every line broken where it is too long."""
+    """Wrap every line at ``width``."""
     return sep.join(fill(paragraph, width) for paragraph in s.split(sep))
 
 
 def ensure_sep(sep: str, s: str, n: int = 2) -> str:
-    """With ``sep`` at the end, at least ``n`` times in the whole text."""
+    """Append ``sep`` until the text contains it ``n`` times."""
     return s + sep * (n - s.count(sep))
 
 
@@ -125,7 +125,7 @@ ensure_newlines = partial(ensure_sep, "\n")
 
 
 def pretty(value: Any, width: int = 80, nl_width: int = 80, sep: str = "\n", **kw: Any) -> str:
-    """A value for people, over several lines if it is long."""
+    """Pretty-print a value, over several lines if it is long."""
     if isinstance(value, dict):
         return f"{{{sep} {pformat(value, 4, nl_width)[1:]}"
     if isinstance(value, tuple):
@@ -139,7 +139,7 @@ def match_case(s: str, other: str) -> str:
 
 
 def remove_repeating(substr: str, s: str) -> str:
-    """``s`` with only the first of several ``substr``."""
+    """Remove all but the first occurrence of ``substr`` from ``s``."""
     head, found, tail = s.partition(substr)
     return head + found + tail.replace(substr, "")
 
@@ -149,7 +149,7 @@ def remove_repeating_from_task(task_name: str, s: str) -> str:
     module = task_name.rpartition(".")[0]
     if not module:
         return s
-    # Not where it is the end of another module's name.
+    # Do not match the end of another module's name.
     prefix = re.compile(rf"(?<![\w.-]){re.escape(module)}\.")
     first = prefix.search(s)
     if first is None:
@@ -158,7 +158,7 @@ def remove_repeating_from_task(task_name: str, s: str) -> str:
 
 
 class WhateverIO(io.StringIO):
-    """Text in memory that takes bytes as well."""
+    """A ``StringIO`` that also accepts bytes."""
 
     def __init__(self, v: str | bytes | None = None, *args: Any, **kwargs: Any) -> None:
         super().__init__(_text(v) if v is not None else None, *args, **kwargs)

@@ -1,4 +1,4 @@
-"""Values of one thread each, and threads in the background."""
+"""Thread-local storage and background threads."""
 
 from __future__ import annotations
 
@@ -33,19 +33,19 @@ get_ident = threading.get_ident
 
 @contextmanager
 def default_socket_timeout(timeout: float | None) -> Iterator[None]:
-    """Sockets that are made inside time out after so many seconds."""
-    before = socket.getdefaulttimeout()
+    """Set the default socket timeout inside the block."""
+    previous = socket.getdefaulttimeout()
     socket.setdefaulttimeout(timeout)
     try:
         yield
     finally:
-        socket.setdefaulttimeout(before)
+        socket.setdefaulttimeout(previous)
 
 
 def bound_open_broker_sockets(connection: Any, timeout: float) -> None:
     """Let the open sockets of a kombu connection time out, so that closing it cannot hang.
 
-    Nothing is opened for that, and what cannot be reached is left as it is.
+    No socket is opened, and sockets that cannot be found are left alone.
     """
     for found in _sockets_of(connection):
         with contextlib.suppress(OSError):  # it is closed already
@@ -53,7 +53,7 @@ def bound_open_broker_sockets(connection: Any, timeout: float) -> None:
 
 
 def _sockets_of(connection: Any) -> Iterator[Any]:
-    # Only what is there already: public attributes of kombu and amqp connect when they are read.
+    # Use private attributes: the public ones of kombu and amqp connect when they are read.
     try:
         transport = connection.transport
     except Exception:
@@ -85,7 +85,7 @@ class bgThread(threading.Thread):  # noqa: N801  # Celery's name
         self.name = name or type(self).__name__
 
     def body(self) -> None:
-        """What it does, again and again."""
+        """One iteration of the thread's work."""
         raise NotImplementedError
 
     def on_crash(self, msg: str, *fmt: Any, **kwargs: Any) -> None:
@@ -106,23 +106,23 @@ class bgThread(threading.Thread):  # noqa: N801  # Celery's name
             self.__is_stopped.set()
 
     def stop(self) -> None:
-        """Let the current round end, and wait for it."""
+        """Stop after the current iteration, and wait for the thread."""
         self.__is_shutdown.set()
         self.__is_stopped.wait()
         if self.is_alive():
             self.join(THREAD_TIMEOUT_MAX)
 
 
-# -- values of a thread ----------------------------------------------------------------------------
+# -- thread-local values ---------------------------------------------------------------------------
 
 
 def release_local(local: Any) -> None:
-    """Forget what this thread has in a `Local` or `LocalStack`."""
+    """Clear this thread's values in a `Local` or `LocalStack`."""
     local.__release_local__()
 
 
 class Local:
-    """An object whose attributes each thread has its own values of."""
+    """An object whose attributes are thread-local."""
 
     __slots__ = ("__ident_func__", "__storage__")
 
@@ -158,7 +158,7 @@ class Local:
 
 
 class LocalStack(threading.local, Subscriptable):
-    """A stack of which every thread has its own.
+    """A thread-local stack.
 
     >>> stack = LocalStack()
     >>> stack.push(1)
@@ -173,19 +173,19 @@ class LocalStack(threading.local, Subscriptable):
         self.stack.append(obj)
 
     def pop(self) -> Any:
-        """Take the topmost off; ``None`` from an empty stack."""
+        """Remove and return the top item; ``None`` if the stack is empty."""
         return self.stack.pop() if self.stack else None
 
     @property
     def top(self) -> Any:
-        """The topmost, or ``None``."""
+        """The top item, or ``None``."""
         return self.stack[-1] if self.stack else None
 
     def __len__(self) -> int:
         return len(self.stack)
 
     def __call__(self) -> Any:
-        """A proxy for the topmost; using it with an empty stack is a ``RuntimeError``."""
+        """A proxy for the top item. Using it with an empty stack raises ``RuntimeError``."""
 
         def topmost() -> Any:
             if self.top is None:
@@ -199,13 +199,13 @@ class LocalStack(threading.local, Subscriptable):
 
 
 class _LocalStack(LocalStack):
-    """For programs that change how the owner of a value is told: ``__ident_func__``."""
+    """A `LocalStack` with ``__ident_func__``, for applications that replace it."""
 
     __ident_func__: Callable[[], int] = staticmethod(get_ident)
 
     @property
     def stack(self) -> list[Any]:
-        """What this thread has, the topmost last."""
+        """This thread's items, with the top one last."""
         return self._stack
 
     @stack.setter
@@ -217,7 +217,7 @@ _FastLocalStack = LocalStack
 
 
 class LocalManager:
-    """Several `Local` objects, to forget what this thread has in all of them."""
+    """Clears this thread's values in several `Local` objects at once."""
 
     def __init__(self, locals: Any = None, ident_func: Callable[[], int] | None = None) -> None:
         if locals is None:

@@ -37,6 +37,7 @@ WEEKDAYS = ("sun", "mon", "tue", "wed", "thu", "fri", "sat")
 RATE_UNITS = {"s": 0, "m": 1, "h": 2}  # powers of 60 seconds
 UNITS = (("day", 86400.0), ("hour", 3600.0), ("minute", 60.0), ("second", 1.0))
 
+MAX_EXPONENT = 1000  # a larger power of two may overflow a float
 ZERO = datetime.timedelta(0)
 SECOND = datetime.timedelta(seconds=1)
 MINUTE = datetime.timedelta(minutes=1)
@@ -58,7 +59,7 @@ class LocalTimezone(datetime.tzinfo):
         return self._at(dt).utcoffset() or ZERO
 
     def dst(self, dt: datetime.datetime | None) -> datetime.timedelta:
-        return datetime.timedelta(0, 3600) if self._broken_down(dt).tm_isdst > 0 else ZERO
+        return HOUR if self._struct_time(dt).tm_isdst > 0 else ZERO
 
     def tzname(self, dt: datetime.datetime | None) -> str:
         return self._at(dt).tzname() or ""
@@ -68,10 +69,10 @@ class LocalTimezone(datetime.tzinfo):
         return moment.replace(tzinfo=self)
 
     def _at(self, dt: datetime.datetime | None) -> datetime.datetime:
-        naive = (dt or datetime.datetime.now()).replace(tzinfo=None)  # local is meant
+        naive = (dt or datetime.datetime.now()).replace(tzinfo=None)  # local time is intended
         return naive.astimezone()
 
-    def _broken_down(self, dt: datetime.datetime | None) -> _time.struct_time:
+    def _struct_time(self, dt: datetime.datetime | None) -> _time.struct_time:
         return _time.localtime(self._at(dt).timestamp())
 
     def __repr__(self) -> str:
@@ -102,7 +103,7 @@ class _Zone:
         local: datetime.tzinfo | None = None,
         orig: datetime.tzinfo | None = None,
     ) -> datetime.datetime:
-        """The same instant in zone ``local``; without a zone of its own it is meant in ``orig``."""
+        """Convert to the zone ``local``. A naive datetime is taken to be in ``orig``."""
         if is_naive(dt):
             dt = make_aware(dt, orig or self.utc)
         return localize(dt, self.tz_or_local(local))
@@ -127,28 +128,28 @@ def is_naive(dt: datetime.datetime) -> bool:
 
 
 def make_aware(dt: datetime.datetime, tz: datetime.tzinfo) -> datetime.datetime:
-    """A datetime without zone, as one of ``tz``. A time that the zone's clock leaves out, when it
-    is put forward, is as much later."""
+    """Attach ``tz`` to a naive datetime. A time skipped by a daylight-saving change moves forward
+    by the size of the gap."""
     aware = dt.replace(tzinfo=tz)
-    return _shown(aware) if _is_imaginary(dt, tz) else aware
+    return _skip_gap(aware) if _is_imaginary(dt, tz) else aware
 
 
-def _shown(moment: datetime.datetime) -> datetime.datetime:
-    """What the zone's clock shows instead, where it is put forward over this moment."""
-    from dateutil.tz import resolve_imaginary  # a twentieth of what `celery --help` takes
+def _skip_gap(moment: datetime.datetime) -> datetime.datetime:
+    """Move a time that falls into a daylight-saving gap to after the gap."""
+    from dateutil.tz import resolve_imaginary  # slow to import
 
     return resolve_imaginary(moment)
 
 
 def _is_imaginary(dt: datetime.datetime, tz: datetime.tzinfo) -> bool:
-    """Whether the zone's clock never shows this time, since it is put forward over it."""
+    """Whether this wall-clock time falls into a daylight-saving gap."""
     if not isinstance(tz, zoneinfo.ZoneInfo):
-        return False  # others need not be able to tell
-    from dateutil.tz import datetime_exists  # as above
+        return False  # other tzinfo classes may not support the check
+    from dateutil.tz import datetime_exists  # slow to import
 
     try:
         return not datetime_exists(dt, tz)
-    except ValueError:  # at the very end of the calendar
+    except ValueError:  # at the limit of the datetime range
         return False
 
 
@@ -158,15 +159,15 @@ def localize(dt: datetime.datetime, tz: datetime.tzinfo) -> datetime.datetime:
 
 
 def to_utc(dt: datetime.datetime) -> datetime.datetime:
-    """The same instant in UTC; without zone, UTC is meant."""
+    """Convert to UTC. A naive datetime is taken to be in UTC."""
     return localize(dt, timezone.utc)
 
 
 def maybe_make_aware(
     dt: datetime.datetime, tz: datetime.tzinfo | str | None = None, naive_as_utc: bool = True
 ) -> datetime.datetime:
-    """An aware datetime as it is; a naive one, which is meant in UTC or in ``tz``, in ``tz`` (UTC
-    if not given)."""
+    """Return an aware datetime unchanged. A naive one is taken to be in UTC (or in ``tz`` without
+    ``naive_as_utc``) and converted to ``tz``, which defaults to UTC."""
     if not is_naive(dt):
         return dt
     zone = timezone.utc if tz is None else timezone.tz_or_local(tz)
@@ -174,7 +175,7 @@ def maybe_make_aware(
 
 
 def maybe_iso8601(dt: datetime.datetime | str | None) -> datetime.datetime | None:
-    """A datetime from ISO 8601 text; anything else as it is."""
+    """Parse ISO 8601 text. Other types are returned unchanged."""
     if not isinstance(dt, str):
         return dt or None
     return datetime.datetime.fromisoformat(dt.replace("Z", "+00:00"))
@@ -184,18 +185,18 @@ def maybe_iso8601(dt: datetime.datetime | str | None) -> datetime.datetime | Non
 
 
 def maybe_timedelta(delta: Any) -> Any:
-    """Seconds as a ``timedelta``; anything else as it is."""
+    """Convert seconds to a ``timedelta``. Other types are returned unchanged."""
     return datetime.timedelta(seconds=delta) if isinstance(delta, (int, float)) else delta
 
 
 def delta_resolution(dt: datetime.datetime, delta: datetime.timedelta) -> datetime.datetime:
-    """``dt`` cut down to the largest unit of ``delta``: to its day, hour or minute."""
+    """Truncate ``dt`` to the largest unit of ``delta``: a day, an hour or a minute."""
     seconds = max(delta.total_seconds(), 0)
-    if seconds >= 86400:
+    if seconds >= DAY.total_seconds():
         return dt.replace(hour=0, minute=0, second=0, microsecond=0)
-    if seconds >= 3600:
+    if seconds >= HOUR.total_seconds():
         return dt.replace(minute=0, second=0, microsecond=0)
-    if seconds >= 60:
+    if seconds >= MINUTE.total_seconds():
         return dt.replace(second=0, microsecond=0)
     return dt
 
@@ -247,10 +248,10 @@ def remaining(
     now: datetime.datetime | None = None,
     relative: bool = False,
 ) -> datetime.timedelta:
-    """How much time passes from ``now`` until ``start + ends_in``; negative once that is over.
+    """The time from ``now`` until ``start + ends_in``; negative if that has passed.
 
-    ``relative``: the end is first cut down to the resolution of ``ends_in``, on the clock of the
-    zone that ``start`` is in; it stays after ``start``.
+    With ``relative``, the end is truncated to the resolution of ``ends_in``, in the time zone of
+    ``start``. It always stays after ``start``.
     """
     now = now or datetime.datetime.now(datetime.timezone.utc)
     if isinstance(ends_in, ffwd):
@@ -263,19 +264,19 @@ def remaining(
 
 
 def _unit_end(start: datetime.datetime, interval: datetime.timedelta) -> datetime.datetime:
-    """Where the day, hour, minute or second begins in which the interval ends."""
+    """The start of the day, hour, minute or second in which the interval ends."""
     if interval >= DAY:  # days are counted on the calendar
         midnight = delta_resolution(start + interval, interval)
         return min(_moments(midnight, start), key=_instant, default=midnight)
     end = add_seconds_to_datetime(start, interval.total_seconds())
     unit = next(size for size in (HOUR, MINUTE, SECOND) if interval >= size)
-    # The clock may be put back over the beginning, or put forward over it: what counts is which
-    # moment of those that the clock calls so is the last, or else the next one.
-    shown = {end.replace(tzinfo=None)}
+    # A daylight-saving change may repeat or skip the start of the unit. Use its last occurrence up
+    # to the end, or else the first one after it.
+    wall_times = {end.replace(tzinfo=None)}
     for offset in (start.utcoffset(), end.utcoffset()):
         if offset is not None:
-            shown.add(to_utc(end).replace(tzinfo=None) + offset)
-    begins = [delta_resolution(each, unit).replace(microsecond=0) for each in shown]
+            wall_times.add(to_utc(end).replace(tzinfo=None) + offset)
+    begins = [delta_resolution(each, unit).replace(microsecond=0) for each in wall_times]
     moments = [
         moment
         for begin in begins
@@ -287,10 +288,11 @@ def _unit_end(start: datetime.datetime, interval: datetime.timedelta) -> datetim
 
 
 def _moments(wall: datetime.datetime, after: datetime.datetime) -> list[datetime.datetime]:
-    """The moments, one or two, at which the clock shows this time; or what it is put forward to."""
+    """The one or two instants after ``after`` that have this wall-clock time. A skipped time moves
+    to after the gap."""
     found = [wall.replace(fold=fold) for fold in (0, 1)]
     if wall.tzinfo is not None:
-        found = [_shown(moment) for moment in found]
+        found = [_skip_gap(moment) for moment in found]
     return [moment for moment in found if _instant(moment) > _instant(after)]
 
 
@@ -299,7 +301,7 @@ def _instant(dt: datetime.datetime) -> datetime.datetime:
 
 
 def add_seconds_to_datetime(dt: datetime.datetime, seconds: float) -> datetime.datetime:
-    """The moment so many seconds later, in the same zone, whatever its clock does in between."""
+    """Add elapsed seconds, regardless of daylight-saving changes. The zone is kept."""
     if dt.tzinfo is None:
         return dt + datetime.timedelta(seconds=seconds)
     later = dt.astimezone(datetime.timezone.utc) + datetime.timedelta(seconds=seconds)
@@ -307,8 +309,8 @@ def add_seconds_to_datetime(dt: datetime.datetime, seconds: float) -> datetime.d
 
 
 def subtract_datetimes(end: datetime.datetime, start: datetime.datetime) -> datetime.timedelta:
-    """How much time passes between two moments, whatever the clock of their zone does. Where one
-    of them has no zone, UTC is meant."""
+    """The elapsed time between two datetimes, regardless of daylight-saving changes. If only one is
+    naive, it is taken to be in UTC."""
     if is_naive(end) and is_naive(start):
         return end - start
     return _instant(_or_utc(end)) - _instant(_or_utc(start))
@@ -327,16 +329,16 @@ def yearmonth(name: str) -> int:
 
 
 def rate(r: Any) -> float:
-    """``"10/m"`` as runs a second; a number as it is."""
+    """Convert a rate such as ``"10/m"`` to runs per second. A number is returned as a float."""
     if not r:
         return 0.0
     if not isinstance(r, str):
         return float(r)
     runs, _, unit = r.partition("/")
-    often = float(runs or 0)
+    per_second = float(runs or 0)
     for _ in range(RATE_UNITS[unit or "s"]):
-        often /= 60.0
-    return often
+        per_second /= 60.0
+    return per_second
 
 
 def weekday(name: str) -> int:
@@ -368,7 +370,7 @@ def utcoffset(time: Any = _time, localtime: Any = _time.localtime) -> float:
 
 
 def adjust_timestamp(ts: float, offset: float, here: Any = utcoffset) -> float:
-    """A timestamp of a machine with another offset, as one of here."""
+    """Convert a timestamp from a machine with another UTC offset to this machine's."""
     return float(ts - (offset - here()) * 3600)
 
 
@@ -377,7 +379,7 @@ def get_exponential_backoff_interval(
 ) -> float:
     """Seconds before retry number ``retries``: ``factor`` times a power of two, at most
     ``maximum``; with ``full_jitter`` a random number from 0 to that."""
-    countdown: float = min(maximum, factor * 2.0 ** min(retries, 1000))
+    countdown: float = min(maximum, factor * 2.0 ** min(retries, MAX_EXPONENT))
     if full_jitter:
         countdown = random.randrange(int(countdown) + 1)
     return max(0, int(countdown) if countdown == int(countdown) else countdown)

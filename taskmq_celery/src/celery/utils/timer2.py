@@ -24,7 +24,7 @@ __all__ = ("Entry", "Schedule", "Timer", "to_timestamp")
 
 
 class Timer(threading.Thread):
-    """Calls what was entered into its ``schedule``. It starts with the first entry."""
+    """Runs the entries of its ``schedule``. The thread starts with the first entry."""
 
     Entry: Any = Entry
     Schedule: Any = Schedule
@@ -44,7 +44,7 @@ class Timer(threading.Thread):
     ) -> None:
         Timer._timer_count += 1
         super().__init__(name=f"Timer-{Timer._timer_count}", daemon=True)
-        if schedule is None:  # an empty one is false
+        if schedule is None:  # an empty schedule is falsy
             schedule = self.Schedule(max_interval=max_interval, on_error=on_error)
         self.schedule = schedule
         self.on_tick = on_tick or self.on_tick
@@ -54,7 +54,7 @@ class Timer(threading.Thread):
         self.__is_stopped, self.__is_shutdown = threading.Event(), threading.Event()
 
     def _next_entry(self) -> float | None:
-        """Call what is due; seconds until there is more."""
+        """Run the entry that is due, or return the seconds until the next one."""
         with self.not_empty:
             upcoming: tuple[float | None, Any] = next(self.scheduler)
             delay, entry = upcoming
@@ -76,7 +76,7 @@ class Timer(threading.Thread):
                     if self.on_tick is not None:
                         self.on_tick(delay)
                     sleep(delay)
-            with contextlib.suppress(TypeError):  # the interpreter is ending: modules are empty
+            with contextlib.suppress(TypeError):  # module globals are None at interpreter exit
                 self.__is_stopped.set()
         except Exception as error:
             logger.error("Thread Timer crashed: %r", error, exc_info=True)
@@ -84,7 +84,7 @@ class Timer(threading.Thread):
             os._exit(1)
 
     def stop(self) -> None:
-        """Call nothing more, and wait for the thread."""
+        """Stop the timer and wait for its thread."""
         self.__is_shutdown.set()
         if self.running:
             self.__is_stopped.wait()
@@ -92,7 +92,7 @@ class Timer(threading.Thread):
             self.running = False
 
     def ensure_started(self) -> None:
-        """Start the thread unless it runs."""
+        """Start the thread unless it is running."""
         with self.mutex:
             if not self.running and not self.is_alive():
                 if self.on_start is not None:
@@ -118,11 +118,11 @@ class Timer(threading.Thread):
         return self._do_enter("enter_after", *args, **kwargs)
 
     def call_after(self, *args: Any, **kwargs: Any) -> Any:
-        """Call a function in so many seconds."""
+        """Call a function after a delay in seconds."""
         return self._do_enter("call_after", *args, **kwargs)
 
     def call_repeatedly(self, *args: Any, **kwargs: Any) -> Any:
-        """Call a function every so many seconds."""
+        """Call a function at an interval in seconds."""
         return self._do_enter("call_repeatedly", *args, **kwargs)
 
     def exit_after(self, secs: float, priority: int = 10) -> None:
@@ -141,7 +141,7 @@ class Timer(threading.Thread):
         return len(self.schedule)
 
     def __bool__(self) -> bool:
-        """A timer is one even if nothing waits in it."""
+        """A timer is truthy even when it is empty."""
         return True
 
     def __iter__(self) -> Iterator[Any]:
@@ -149,5 +149,5 @@ class Timer(threading.Thread):
 
     @property
     def queue(self) -> list[Any]:
-        """What waits, in order."""
+        """The pending entries, in order."""
         return list(self.schedule.queue)

@@ -131,7 +131,7 @@ class WorkerDispatcher(EventDispatcher):
         **fields: Any,
     ) -> None:
         """Queue an event if its group is enabled."""
-        if self.enabled and self._is_wanted(type):
+        if self.enabled and self._is_enabled_type(type):
             self.tell(type, fields)
 
     def tell(self, type: str, fields: dict[str, Any]) -> None:

@@ -1,1 +1,1 @@
-"""For Django: tasks that are called when the transaction is committed."""
+"""Django support: send tasks when the transaction commits."""

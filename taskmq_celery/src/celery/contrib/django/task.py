@@ -13,10 +13,10 @@ __all__ = ("DjangoTask",)
 
 
 class DjangoTask(Task):
-    """Can be called at the end of the database transaction, so that the worker finds its rows.
+    """A task that can be sent when the transaction commits, so that the worker sees its rows.
 
-    Nothing is called if the transaction is rolled back. Outside of a transaction it is called at
-    once. The id of the task is not known yet: these methods give nothing.
+    Nothing is sent after a rollback. Outside a transaction the task is sent immediately. These
+    methods return nothing, because the task id is not known yet.
     """
 
     abstract = True

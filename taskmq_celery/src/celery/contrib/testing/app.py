@@ -37,7 +37,7 @@ DEFAULT_TEST_CONFIG: dict[str, Any] = {
 
 
 class Trap:
-    """Stands for the current app where a test must not use it: any use is a ``RuntimeError``."""
+    """Replaces the current app in tests that must not use it. Any use raises ``RuntimeError``."""
 
     def __getattr__(self, name: str) -> NoReturn:
         raise RuntimeError("Test depends on current_app")
@@ -61,7 +61,7 @@ def TestApp(  # noqa: N802  # Celery's name
     broker: Any = None,
     **kwargs: Any,
 ) -> Celery:
-    """An app with a broker and results in memory; ``config`` goes before `DEFAULT_TEST_CONFIG`."""
+    """An app with an in-memory broker and backend. ``config`` overrides `DEFAULT_TEST_CONFIG`."""
     app = Celery(
         name or "celery.tests",
         set_as_current=set_as_current,
@@ -74,11 +74,11 @@ def TestApp(  # noqa: N802  # Celery's name
     return app
 
 
-TestApp.__test__ = False  # type: ignore[attr-defined]  # pytest looks there, and this is no test
+TestApp.__test__ = False  # type: ignore[attr-defined]  # keep pytest from collecting it
 
 
-class _NoThread:
-    """In place of what threads have of their own: every thread has this current app."""
+class _SharedState:
+    """Replaces the thread-local state, so that every thread has the same current app."""
 
     def __init__(self, app: Celery) -> None:
         self.current_app = app
@@ -86,23 +86,23 @@ class _NoThread:
 
 @contextmanager
 def set_trap(app: Celery) -> Iterator[None]:
-    """While inside, nothing but ``app`` itself can be used: `Trap` is current and default app."""
+    """Make `Trap` the current and default app inside the block, so that only ``app`` is usable."""
     trap: Any = Trap()
-    before = _state.default_app, _state._tls
+    previous = _state.default_app, _state._tls
     _state.set_default_app(trap)
-    _state._tls = _NoThread(trap)  # type: ignore[assignment]  # not of one thread, on purpose
+    _state._tls = _SharedState(trap)  # type: ignore[assignment]  # deliberately shared by all threads
     try:
         yield
     finally:
-        _state.set_default_app(before[0])
-        _state._tls = before[1]
+        _state.set_default_app(previous[0])
+        _state._tls = previous[1]
 
 
 @contextmanager
 def setup_default_app(app: Celery, use_trap: bool = False) -> Iterator[None]:
-    """While inside, tests may make apps and set them as current or default: all of it is undone.
+    """Undo all changes to the current and default app, and forget new apps, after the block.
 
-    With ``use_trap``, using the current app without having set it is a ``RuntimeError``.
+    With ``use_trap``, using the current app without setting it raises ``RuntimeError``.
     """
     current, default, last = _state._tls.current_app, _state.default_app, _state._last_current
     finalizers, apps = set(_state._on_app_finalizers), set(_state._apps)

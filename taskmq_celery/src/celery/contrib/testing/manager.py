@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 __all__ = ("Manager", "ManagerMixin", "Sentinel")
 
-OSTimeout = builtins.TimeoutError  # of sockets; not the one that results raise
+OSTimeout = builtins.TimeoutError  # the socket timeout, not Celery's
 
 E_STILL_WAITING = "Still waiting for {0}.  Trying again {when}: {exc!r}"
 
@@ -32,11 +32,11 @@ humanize_seconds: Callable[..., str] = partial(_humanize_seconds, microseconds=T
 
 
 class Sentinel(Exception):
-    """Says that a condition does not hold yet."""
+    """Raised while a condition does not hold yet."""
 
 
 class ManagerMixin:
-    """What a `Manager` does; a subclass has ``app`` and calls `_init_manager`."""
+    """The methods of `Manager`. A subclass sets ``app`` and calls `_init_manager`."""
 
     app: Any
     no_join: bool
@@ -84,9 +84,9 @@ class ManagerMixin:
         emit_warning: bool = False,
         **options: Any,
     ) -> Any:
-        """Call ``fun`` until it does not raise one of ``catch``; gives what it returns.
+        """Call ``fun`` until it does not raise one of ``catch``, and return its result.
 
-        After ``max_retries`` more attempts its exception is raised.
+        After ``max_retries`` retries, the exception propagates.
         """
 
         def on_error(exc: BaseException, intervals: Any, retries: int) -> Any:
@@ -145,7 +145,7 @@ class ManagerMixin:
         raise AssertionError(f"Should not have happened: {desc}")
 
     def true_or_raise(self, fun: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        """What ``fun`` gives; raises `Sentinel` if that is false."""
+        """Return the result of ``fun``, or raise `Sentinel` if it is falsy."""
         result = fun(*args, **kwargs)
         if not result:
             raise Sentinel
@@ -154,11 +154,11 @@ class ManagerMixin:
     # -- results -----------------------------------------------------------------------------
 
     def missing_results(self, r: Iterable[AsyncResult]) -> list[str]:
-        """Ids of the results that are not there yet."""
+        """The ids of the results that are not ready yet."""
         return [result.id for result in r if result.id not in result.backend._cache]
 
     def join(self, r: Any, propagate: bool = False, max_retries: int = 10, **kw: Any) -> Any:
-        """What all of the results are; asks again where the answer takes too long."""
+        """Wait for all results, retrying after timeouts and connection errors."""
         if self.no_join:
             return None
         results = r if hasattr(r, "results") else self.app.ResultSet([r])
@@ -188,7 +188,7 @@ class ManagerMixin:
         return self.app.control.inspect(timeout=timeout)
 
     def query_tasks(self, ids: Iterable[str], timeout: float = 0.5) -> Iterable[tuple[str, Any]]:
-        """Per worker, what it holds of these tasks."""
+        """Yield each worker's name and its details of these tasks."""
         yield from (self.inspect(timeout).query_task(*ids) or {}).items()
 
     def query_task_states(
@@ -273,7 +273,7 @@ class ManagerMixin:
         return all(any(each in found[state] for state in expected_states) for each in ids)
 
     def wait_until_idle(self) -> None:
-        """Take out of the queues what nobody has started."""
+        """Purge the queues until they are empty."""
         while self.app.control.purge():
             pass
 

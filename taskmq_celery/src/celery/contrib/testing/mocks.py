@@ -124,7 +124,7 @@ def _iso(when: Any) -> Any:
 
 
 def ContextMock(*args: Any, **kwargs: Any) -> Any:  # noqa: N802  # Celery's name
-    """A `Mock` that ``with`` opens as itself."""
+    """A `Mock` that is a context manager and yields itself."""
     mock = Mock(*args, **kwargs)
     mock.__enter__ = Mock(return_value=mock)
     mock.__exit__ = Mock(return_value=None)

@@ -1,4 +1,4 @@
-"""The task by which a test's worker shows that it works."""
+"""The task that checks whether a test worker is running."""
 
 from __future__ import annotations
 
@@ -11,5 +11,5 @@ PING = "celery.ping"
 
 @shared_task(name=PING)  # type: ignore[untyped-decorator]  # as in Celery
 def ping() -> str:
-    """Answers."""
+    """Return ``"pong"``."""
     return "pong"

@@ -48,7 +48,7 @@ test_worker_stopped = Signal(name="test_worker_stopped", providing_args={"worker
 
 
 class TestWorkController(worker.WorkController):
-    """A worker that tells when it is ready, and shows what its child processes log."""
+    """A worker that signals its readiness, and relays its child processes' log records."""
 
     __test__ = False
 
@@ -67,16 +67,16 @@ class TestWorkController(worker.WorkController):
                 super().emit(record)
 
         def prepare(self, record: logging.LogRecord) -> logging.LogRecord:
-            """The record as it is, with its arguments, if it can travel; else as text."""
-            made = copy.copy(record)
-            if made.exc_info:
-                made.exc_text = logging.Formatter().formatException(made.exc_info)
-                made.exc_info = None
+            """Keep the record's arguments if they can be pickled; otherwise format it to text."""
+            instance = copy.copy(record)
+            if instance.exc_info:
+                instance.exc_text = logging.Formatter().formatException(instance.exc_info)
+                instance.exc_info = None
             try:
-                pickle.dumps(made)
-            except Exception:  # an argument of the record, whatever it is
-                made = super().prepare(record)
-            return made
+                pickle.dumps(instance)
+            except Exception:  # pickling an argument can raise anything
+                instance = super().prepare(record)
+            return instance
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self._on_started = threading.Event()
@@ -92,7 +92,7 @@ class TestWorkController(worker.WorkController):
             self._failure = error
             raise
         finally:
-            self._on_started.set()  # whoever waits for it need not wait any more
+            self._on_started.set()  # unblock ensure_started()
             if handler is not None:
                 logging.getLogger().removeHandler(handler)
             if self._listener is not None:
@@ -110,19 +110,19 @@ class TestWorkController(worker.WorkController):
         return handler
 
     def on_consumer_ready(self, consumer: Any) -> None:
-        """The worker is about to take its first job."""
+        """Called just before the worker takes its first job."""
         self._on_started.set()
         test_worker_started.send(sender=self.app, worker=self, consumer=consumer)
 
     def ensure_started(self) -> None:
-        """Wait until the worker can take jobs. Raises what kept it from starting."""
+        """Wait until the worker can take jobs. Raises ``RuntimeError`` if it fails to start."""
         if not self._on_started.wait(START_TIMEOUT):
             raise RuntimeError(f"the worker did not start within {START_TIMEOUT:g} s")
         if self._failure is not None:
             raise RuntimeError(f"the worker did not start: {self._failure!r}") from self._failure
 
     def on_end(self) -> None:
-        """The store stays open: the test goes on using the app."""
+        """Leave the store open, because the test continues to use the app."""
 
 
 class _RecordQueue:
@@ -164,12 +164,12 @@ def start_worker(
     shutdown_timeout: float = 10.0,
     **kwargs: Any,
 ) -> Iterator[Any]:
-    """Run a worker of ``app`` in a thread while inside; gives the worker.
+    """Run a worker for ``app`` in a thread during the block, and yield the worker.
 
-    It has answered ``celery.ping``, a task of `celery.contrib.testing.tasks`, before the test goes
-    on; without a result backend say ``perform_ping_check=False``. At the end tasks that run have
-    ``shutdown_timeout`` seconds; after that it is a ``RuntimeError``. Other keywords are options of
-    the worker, such as ``queues``, ``hostname`` and ``WorkController``, its class.
+    The block starts after the worker has run ``celery.ping`` (from `celery.contrib.testing.tasks`).
+    Without a result backend, pass ``perform_ping_check=False``. At the end, running tasks get
+    ``shutdown_timeout`` seconds, after which ``RuntimeError`` is raised. Other keywords are worker
+    options, such as ``queues`` and ``hostname``; ``WorkController`` sets the worker class.
     """
     test_worker_starting.send(sender=app)
     running = None
@@ -212,7 +212,7 @@ def _start_worker_thread(
             f"{PING} is not registered in {app!r}: import celery.contrib.testing.tasks before the "
             "app is finalized"
         )
-    made = WorkController(
+    instance = WorkController(
         app=app,
         hostname=kwargs.pop("hostname", anon_nodename()),
         concurrency=concurrency,
@@ -221,20 +221,20 @@ def _start_worker_thread(
         logfile=logfile,
         **kwargs,
     )
-    thread = threading.Thread(target=made.start, name="celery-test-worker", daemon=True)
+    thread = threading.Thread(target=instance.start, name="celery-test-worker", daemon=True)
     thread.start()
     join_blocks = getattr(_state._task_join_will_block, "value", None)
     try:
-        made.ensure_started()
+        instance.ensure_started()
         _state._set_task_join_will_block(False)
-        yield made
+        yield instance
     finally:
         _state._set_task_join_will_block(join_blocks)
-        made.stop()
+        instance.stop()
         thread.join(shutdown_timeout)
         state.should_terminate = None
         if thread.is_alive():
-            made.terminate()
+            instance.terminate()
             raise RuntimeError(
                 "Worker thread failed to exit within the allocated timeout. "
                 "Consider raising `shutdown_timeout` if your tasks take longer to execute."
@@ -242,7 +242,7 @@ def _start_worker_thread(
 
 
 def setup_app_for_worker(app: Celery, loglevel: int | str, logfile: Any) -> None:
-    """What the ``celery worker`` command does before it makes its worker."""
+    """Prepare the app as the ``celery worker`` command does."""
     app.finalize()
     app.set_current()
     app.set_default()

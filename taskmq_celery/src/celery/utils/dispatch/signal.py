@@ -33,10 +33,10 @@ MAX_RETRY_SLEEP = 30.0
 
 
 class Signal:
-    """One signal. ``providing_args`` documents what is sent along with ``sender``.
+    """A signal. ``providing_args`` documents the keywords that are sent besides ``sender``.
 
-    Connecting and sending are safe from any thread. ``receivers`` stays the same list, changed in
-    one step; a send goes through a copy, and needs no lock.
+    Connecting and sending are thread-safe. ``receivers`` is updated in place, atomically, and
+    `send` iterates over a copy without a lock.
     """
 
     def __init__(
@@ -52,11 +52,11 @@ class Signal:
         self.lock = threading.Lock()
 
     def connect(self, *args: Any, **kwargs: Any) -> Any:
-        """Connect a receiver; usable as decorator, with and without arguments.
+        """Connect a receiver. Also usable as a decorator, with or without arguments.
 
-        ``sender`` limits it to one sender (a task's name stands for the task), ``weak=False``
-        keeps the receiver alive, ``dispatch_uid`` makes a second connect of the same receiver
-        harmless where it is made anew each time, ``retry=True`` calls it again until it succeeds.
+        ``sender`` restricts it to one sender; a task's name matches the task. ``weak=False`` keeps
+        the receiver alive. ``dispatch_uid`` prevents duplicates of a receiver that is recreated
+        each time. ``retry=True`` retries it until it succeeds.
         """
         if "receiver" in kwargs or (args and callable(args[0])):
             return self._connect(*args, **kwargs)
@@ -74,14 +74,14 @@ class Signal:
         key = _key(receiver, sender, dispatch_uid)
         held: Any = receiver
         if retry:
-            held, weak = _persistent(receiver), False
+            held, weak = _with_retries(receiver), False
         if weak:
             held = _weak(receiver)
         with self.lock:
             alive = _alive(self.receivers or [])
             if all(known != key for known, _ in alive):
                 alive.append((key, held))
-            self._keep(alive)
+            self._set_receivers(alive)
         return held if retry else receiver
 
     def disconnect(
@@ -91,23 +91,23 @@ class Signal:
         weak: bool | None = None,
         dispatch_uid: Any = None,
     ) -> bool:
-        """Take a receiver out; whether it was there."""
+        """Disconnect a receiver, and return whether it was connected."""
         key = _key(receiver, sender, dispatch_uid)
         with self.lock:
             alive = _alive(self.receivers or [])
-            left = [each for each in alive if each[0] != key]
-            self._keep(left)
-        return len(left) < len(alive)
+            remaining = [each for each in alive if each[0] != key]
+            self._set_receivers(remaining)
+        return len(remaining) < len(alive)
 
     def has_listeners(self, sender: Any = None) -> bool:
-        """Whether a send with this sender would reach anybody."""
+        """Whether any receiver is connected for this sender."""
         return bool(self.receivers) and bool(self._live_receivers(sender))
 
     def send(self, sender: Any, **named: Any) -> list[tuple[Receiver, Any]]:
         """Call every receiver that listens to ``sender``, in the order of connection.
 
-        Returns pairs of receiver and what it returned; or the exception it raised, which is
-        logged.
+        Returns ``(receiver, response)`` pairs. If a receiver raises, the exception is logged and
+        becomes its response.
         """
         if not self.receivers:
             return []
@@ -127,24 +127,24 @@ class Signal:
         """The same as `send`, which never raises."""
         return self.send(sender, **named)
 
-    def _keep(self, receivers: list[tuple[Key, Any]]) -> None:
-        """Have these from now on, in the same list: others may hold it. With the lock."""
+    def _set_receivers(self, receivers: list[tuple[Key, Any]]) -> None:
+        """Replace the receivers in place, since other code may hold the list. Requires the lock."""
         if self.receivers is None:
             self.receivers = []
         self.receivers[:] = receivers
 
     def _live_receivers(self, sender: Any) -> list[Receiver]:
         wanted = {id(None), _sender_key(sender)}
-        found, died = [], False
+        found, has_dead = [], False
         for (_, sender_key), held in list(self.receivers or ()):
             receiver = _dereference(held)
             if receiver is None:
-                died = True
+                has_dead = True
             elif sender_key in wanted:
                 found.append(receiver)
-        if died:
+        if has_dead:
             with self.lock:
-                self._keep(_alive(self.receivers or []))
+                self._set_receivers(_alive(self.receivers or []))
         return found
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -167,8 +167,8 @@ def _key(receiver: Receiver | None, sender: Any, dispatch_uid: Any) -> Key:
 
 
 def _sender_key(sender: Any) -> Any:
-    """Tasks are known by name: a proxy, a task and its name are the same sender. So are an app
-    and a proxy of it."""
+    """The key that identifies a sender. A task, its proxy and its name share a key, as do an app
+    and its proxy."""
     if isinstance(sender, str):
         return sender
     if isinstance(sender, Proxy):
@@ -183,13 +183,13 @@ def _require_keywords(receiver: Receiver) -> None:
         raise TypeError(f"a signal receiver must be callable, got {receiver!r}")
     try:
         parameters = signature(receiver).parameters.values()
-    except (TypeError, ValueError):  # a builtin without signature: nobody can know
+    except (TypeError, ValueError):  # a builtin without a signature cannot be checked
         return
     if not any(p.kind is Parameter.VAR_KEYWORD for p in parameters):
         raise ValueError("Signal receiver must accept keyword arguments.")
 
 
-def _persistent(receiver: Receiver) -> Receiver:
+def _with_retries(receiver: Receiver) -> Receiver:
     @wraps(receiver)
     def call_until_done(*args: Any, **kwargs: Any) -> Any:
         def report(error: Exception, intervals: Any, retries: int) -> float:
@@ -206,7 +206,7 @@ def _persistent(receiver: Receiver) -> Receiver:
             interval_max=MAX_RETRY_SLEEP,
         )
 
-    call_until_done.persistent = receiver  # type: ignore[attr-defined]  # what it stands for
+    call_until_done.persistent = receiver  # type: ignore[attr-defined]  # the wrapped receiver
     return call_until_done
 
 

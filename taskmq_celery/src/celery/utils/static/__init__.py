@@ -8,5 +8,5 @@ __all__ = ("get_file",)
 
 
 def get_file(*args: str) -> str:
-    """The path of such a file."""
+    """The path of a packaged file."""
     return str(Path(__file__).resolve().parent.joinpath(*args))
