@@ -14,12 +14,14 @@ import logging
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Callable
 from types import FrameType
 
 from celery import Celery
 from celery._bridge.engine import engine_for
 from taskmq.execution.executor import Executor
+from taskmq.testing import FakeClock
 from taskmq.transport import Reservation
 from taskmq.worker import Worker
 
@@ -46,7 +48,9 @@ def measured(url: str, jobs: int) -> tuple[int, int]:
     """Of all that is sent, and of all that is run."""
 
     def drain() -> None:
-        Worker(engine_for(app, pool="solo"), queues=["celery"]).run_until_idle(60)
+        engine = engine_for(app, pool="solo")
+        engine.clock = FakeClock(time.time())  # batch sizes follow the measured run time
+        Worker(engine, queues=["celery"]).run_until_idle(60)
 
     with Celery("costs", broker=url, set_as_current=False) as app:
         task = app.task(lambda number: number, name="noop")

@@ -165,7 +165,8 @@ def measured(store: Store) -> dict[str, Cost]:
     def drain() -> None:
         Worker(app).run_until_idle(60)
 
-    noop.submit(0)  # what only a first call has to do
+    noop.submit(0)  # first calls import modules and fill the caches of abstract base classes
+    noop.submit_many([(0,), (1,)])
     drain()
     costs = {
         "submit": cost_of(lambda: [noop.submit(number) for number in range(JOBS)], store),
