@@ -1,4 +1,4 @@
-"""The shim imports its own modules with import statements, which the contracts and mypy can see."""
+"""Our modules import each other with import statements, which the contracts and mypy can see."""
 
 import ast
 import importlib
@@ -11,11 +11,16 @@ import pytest
 
 from taskmq_celery._moved_modules import MOVED
 
-SOURCE = Path(__file__).parents[2] / "taskmq_celery" / "src"
+SOURCES = [Path(__file__).parents[2] / name / "src" for name in ("taskmq_core", "taskmq_celery")]
 IMPORTERS = {"import_module", "symbol_by_name", "__import__"}
 OURS = re.compile(r"(celery|taskmq|taskmq_celery)([.:]|$)")
 ALLOWED = {
     "celery/__init__.py",  # Celery's lazy top-level names
+    "taskmq/_moved_modules.py",  # released paths
+    "taskmq/app.py",  # loads the Django integration if the program has set Django up
+    "taskmq/model/type_adapters.py",  # loads the pydantic integration for a pydantic model
+    "taskmq/integrations/commands.py",  # a framework's command runs the taskmq command
+    "taskmq/integrations/litestar/cli.py",  # the same
 }
 
 
@@ -40,8 +45,9 @@ def string_imports(source):
 
 def test_only_allowed_modules_import_ours_by_string():
     found = {
-        str(path.relative_to(SOURCE))
-        for path in SOURCE.rglob("*.py")
+        str(path.relative_to(source))
+        for source in SOURCES
+        for path in source.rglob("*.py")
         if any(string_imports(path.read_text()))
     }
     assert found == ALLOWED

@@ -269,7 +269,9 @@ class App(QueueOperations, PoolSettings):
         self.include(*self._include)
         self._include = []  # cleared last, so that a failed import fails again
         if (loaded := sys.modules.get("django.apps")) is not None and loaded.apps.ready:
-            importlib.import_module("taskmq.integrations.django").manage_connections(self)
+            importlib.import_module("taskmq.integrations.django.connections").manage_connections(
+                self
+            )
         for task in self.tasks:
             if task.policy.codec is not None:
                 self.codecs.want(task.policy.codec)

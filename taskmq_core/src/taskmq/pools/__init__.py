@@ -81,10 +81,9 @@ def _plugin_pool(kind: str, concurrency: int, setting: Setting) -> Pool:
 def _process_pool(concurrency: int, setting: Setting) -> Pool:
     # Imported lazily: it needs Unix-only modules, and other pools need not load it.
     try:
-        module = importlib.import_module("taskmq.pools.processes")
+        from .processes import ProcessPool
     except ModuleNotFoundError as error:
         raise ConfigError(
             f"pool 'processes' needs Unix: module {error.name} is not available"
         ) from None
-    pool: Pool = module.ProcessPool(concurrency, setting)
-    return pool
+    return ProcessPool(concurrency, setting)

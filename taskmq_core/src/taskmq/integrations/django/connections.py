@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from asgiref.sync import sync_to_async
 from django.conf import settings
@@ -14,9 +14,6 @@ from django.db import connections
 from taskmq import App, Middleware
 from taskmq.hooks import WorkerHook
 from taskmq.middleware import Run
-
-if TYPE_CHECKING:
-    from taskmq.worker import Worker
 
 __all__ = ["manage_connections"]
 
@@ -56,7 +53,7 @@ class _Connections(Middleware, WorkerHook):
         finally:
             await close(run)
 
-    def on_start(self, worker: Worker) -> None:
+    def on_start(self, worker: object) -> None:
         """Close what importing the tasks has opened, before children are forked."""
         for connection in _idle_connections():
             connection.close()
