@@ -151,18 +151,23 @@ __all__ = [
     "Exchange",
     "Expire",
     "JobStore",
+    "KnowsCapabilities",
     "LeaseStatus",
     "Listener",
+    "MayLackStore",
     "Nack",
     "NamedLeases",
+    "Prefetching",
     "Producer",
     "QueueControl",
     "Release",
     "ReopenSpec",
+    "Reopenable",
     "Reservation",
     "Reserver",
     "RetryLater",
     "Revoke",
+    "SchemaOwner",
     "Settled",
     "Settlement",
     "TransactionalDocuments",
@@ -170,7 +175,9 @@ __all__ = [
     "Transport",
     "WorkerRegistry",
     "WorkflowControl",
+    "keeps_jobs",
     "known_capabilities",
+    "prefetched",
     "reopen_specs",
 ]
 
@@ -469,23 +476,75 @@ class Transport(
         """Release connections; nothing is lost. Closing twice is allowed."""
 
 
-def known_capabilities(transport: Transport) -> Capabilities:
-    """The capabilities without a connection to the store, for callers that must not block.
-
-    A transport that has to ask its server offers an optional attribute of this name. Until it has
-    asked, the value may be too optimistic; `Producer.enqueue` then refuses unsupported jobs.
-    """
-    return getattr(transport, "known_capabilities", None) or transport.capabilities
-
+# -- Optional members. `taskmq.model.forwarding` passes each of them on. ---------------------------
 
 ReopenSpec = tuple[str, Any]
 """``module:function`` and its one argument, in plain values: it opens a store a second time."""
 
 
-def reopen_specs(transport: object) -> list[ReopenSpec]:
-    """How another process opens the stores that hold this transport's leases.
+class KnowsCapabilities(Protocol):
+    """A transport that has to ask its server for its capabilities."""
 
-    A transport provides them with an optional method of this name. Without it the list is empty.
-    """
-    specs = getattr(transport, "reopen_specs", None)
-    return [] if specs is None else list(specs())
+    @property
+    def known_capabilities(self) -> Capabilities:
+        """The capabilities as known so far. Until the server was asked they may be too optimistic;
+        `Producer.enqueue` then refuses unsupported jobs."""
+
+
+@runtime_checkable
+class Reopenable(Protocol):
+    """A transport whose leases another process can renew."""
+
+    def reopen_specs(self) -> list[ReopenSpec]:
+        """How that process opens the stores that hold the leases."""
+
+
+@runtime_checkable
+class SchemaOwner(Protocol):
+    """A store whose schema an operator can migrate ahead of a deployment."""
+
+    def migrate_schema(
+        self, *, check_only: bool = False
+    ) -> tuple[int | None, int, list[str]] | None:
+        """The version found, the version needed and the files run; ``None`` without a schema."""
+
+
+@runtime_checkable
+class MayLackStore(Protocol):
+    """A transport that can work on a broker alone."""
+
+    @property
+    def keeps_jobs(self) -> bool:
+        """Whether it has a job store."""
+
+
+@runtime_checkable
+class Prefetching(Protocol):
+    """A transport that holds a worker's messages before the worker reserves them."""
+
+    def prefetched(self, worker: str) -> list[Delivery]:
+        """The messages that wait for a free slot of this worker."""
+
+
+def known_capabilities(transport: Transport) -> Capabilities:
+    """The capabilities without a connection to the store, for callers that must not block."""
+    # Every submit asks, and `isinstance` with a protocol is slow before Python 3.12.
+    if hasattr(type(transport), "known_capabilities"):
+        knowing: KnowsCapabilities = transport  # type: ignore[assignment]  # checked above
+        return knowing.known_capabilities
+    return transport.capabilities
+
+
+def reopen_specs(transport: object) -> list[ReopenSpec]:
+    """`Reopenable.reopen_specs`, or an empty list."""
+    return list(transport.reopen_specs()) if isinstance(transport, Reopenable) else []
+
+
+def keeps_jobs(transport: object) -> bool:
+    """Whether the transport has a job store."""
+    return transport.keeps_jobs if isinstance(transport, MayLackStore) else True
+
+
+def prefetched(transport: object, worker: str) -> list[Delivery]:
+    """`Prefetching.prefetched`, or an empty list."""
+    return transport.prefetched(worker) if isinstance(transport, Prefetching) else []

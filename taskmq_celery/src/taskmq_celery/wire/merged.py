@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportError
 from taskmq.model.merging import added_stats, combined, remainder
+from taskmq.model.scans import JobScan, ScanPage
 from taskmq.records import (
     JobFilter,
     JobRecord,
@@ -32,6 +33,7 @@ from taskmq.transport import (
     Settled,
     Settlement,
     Transport,
+    prefetched,
     reopen_specs,
 )
 
@@ -117,6 +119,14 @@ class MergedTransport(ForwardingTransport):
     def reopen_specs(self) -> list[ReopenSpec]:
         stores = (self.inner, *(other.transport for other in self._others))
         return [spec for store in stores for spec in reopen_specs(store)]
+
+    def prefetched(self, worker: str) -> list[Delivery]:
+        stores = (self.inner, *(other.transport for other in self._others))
+        return [delivery for store in stores for delivery in prefetched(store, worker)]
+
+    def scan(self, wanted: JobScan) -> ScanPage | None:
+        """One cursor cannot page through several stores, so callers use `find`."""
+        return None
 
     def exchange(
         self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None

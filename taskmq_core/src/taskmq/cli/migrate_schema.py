@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import argparse
 
+from taskmq.transport import SchemaOwner
+
 from .app_loading import open_store
 from .exits import Exit
 from .output import Printer
@@ -25,11 +27,13 @@ def migrate_schema(arguments: argparse.Namespace) -> int:
 
 
 def _migrate_store(store: object, arguments: argparse.Namespace, printer: Printer) -> int:
-    migrate = getattr(store, "migrate_schema", None)
-    if migrate is None:
+    outcome = None
+    if isinstance(store, SchemaOwner):
+        outcome = store.migrate_schema(check_only=arguments.check)
+    if outcome is None:
         printer.line("Nothing to do: this store keeps its own schema up to date.")
         return Exit.OK
-    found, known, files = migrate(check_only=arguments.check)
+    found, known, files = outcome
     before = "no schema" if found is None else f"schema version {found}"
     if not files:
         printer.line(f"Nothing to do: {before}, and this taskmq needs {known}.")

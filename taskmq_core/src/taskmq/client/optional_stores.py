@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 from taskmq.config import Config
 from taskmq.envelope import Sealed
@@ -64,4 +64,4 @@ def with_outbox(store: Transport, outbox: Outbox | None) -> Transport:
         return store
     from taskmq.outbox import StoreWithOutbox
 
-    return cast("Transport", StoreWithOutbox(store, outbox))
+    return StoreWithOutbox(store, outbox)

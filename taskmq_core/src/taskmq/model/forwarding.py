@@ -5,7 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from taskmq.envelope import Sealed
+from taskmq.errors import ConfigError
 from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.scans import JobScan, ScanPage, scan_of
+from taskmq.model.stream_stats import StreamStats, stream_stats_of
 from taskmq.records import (
     JobFilter,
     JobRecord,
@@ -25,10 +28,15 @@ from taskmq.transport import (
     Listener,
     ReopenSpec,
     Reservation,
+    SchemaOwner,
     Settled,
     Settlement,
+    TransactionalDocuments,
+    TransactionalProducer,
     Transport,
+    keeps_jobs,
     known_capabilities,
+    prefetched,
     reopen_specs,
 )
 
@@ -36,7 +44,10 @@ __all__ = ["ForwardingTransport"]
 
 
 class ForwardingTransport:
-    """Forwards every call to ``inner``. `reserve` and `settle` go through `exchange`."""
+    """Forwards every call to ``inner``. `reserve` and `settle` go through `exchange`.
+
+    A subclass that changes what `find` returns has to override `scan` too.
+    """
 
     def __init__(self, inner: Transport) -> None:
         self.inner = inner
@@ -44,15 +55,6 @@ class ForwardingTransport:
     @property
     def capabilities(self) -> Capabilities:
         return self.inner.capabilities
-
-    @property
-    def known_capabilities(self) -> Capabilities:
-        """See `taskmq.transport.known_capabilities`. A subclass's own capabilities come first."""
-        is_forwarded = type(self).capabilities is ForwardingTransport.capabilities
-        return known_capabilities(self.inner) if is_forwarded else self.capabilities
-
-    def reopen_specs(self) -> list[ReopenSpec]:
-        return reopen_specs(self.inner)
 
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         return self.inner.enqueue(sealed)
@@ -155,3 +157,45 @@ class ForwardingTransport:
 
     def close(self) -> None:
         self.inner.close()
+
+    # -- optional members: each has a neutral result if ``inner`` lacks it ---------------------
+
+    @property
+    def known_capabilities(self) -> Capabilities:
+        """See `taskmq.transport.known_capabilities`. A subclass's own capabilities come first."""
+        is_forwarded = type(self).capabilities is ForwardingTransport.capabilities
+        return known_capabilities(self.inner) if is_forwarded else self.capabilities
+
+    def reopen_specs(self) -> list[ReopenSpec]:
+        return reopen_specs(self.inner)
+
+    @property
+    def keeps_jobs(self) -> bool:
+        return keeps_jobs(self.inner)
+
+    def prefetched(self, worker: str) -> list[Delivery]:
+        return prefetched(self.inner, worker)
+
+    def scan(self, wanted: JobScan) -> ScanPage | None:
+        return scan_of(self.inner, wanted)
+
+    def stream_stats(self) -> list[StreamStats]:
+        return stream_stats_of(self.inner)
+
+    def migrate_schema(
+        self, *, check_only: bool = False
+    ) -> tuple[int | None, int, list[str]] | None:
+        if not isinstance(self.inner, SchemaOwner):
+            return None
+        return self.inner.migrate_schema(check_only=check_only)
+
+    def enqueue_within(self, sealed: Sequence[Sealed], connection: object) -> list[Enqueued]:
+        if not isinstance(self.inner, TransactionalProducer):
+            raise ConfigError("this store cannot store jobs within your transaction")
+        return self.inner.enqueue_within(sealed, connection)
+
+    def create_within(self, changes: Sequence[DocumentChange], connection: object) -> None:
+        if isinstance(self.inner, TransactionalDocuments):
+            self.inner.create_within(changes, connection)
+        else:
+            self.inner.write(changes)

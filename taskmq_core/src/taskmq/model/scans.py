@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from typing import Protocol, runtime_checkable
+
 import msgspec
 
 from taskmq.records import JobRecord
 from taskmq.states import JobState
 
-__all__ = ["WINDOW", "JobScan", "ScanPage", "page_of", "scan_of"]
+__all__ = ["WINDOW", "JobScan", "ScanPage", "Scannable", "page_of", "scan_of"]
 
 WINDOW = 10_000
 """The most jobs that one scan examines, unless an index serves its state."""
@@ -48,11 +50,17 @@ class ScanPage(msgspec.Struct, frozen=True):
     """Tells the reader of jobs that a scan cannot see."""
 
 
+@runtime_checkable
+class Scannable(Protocol):
+    """A transport that can be searched newest first."""
+
+    def scan(self, wanted: JobScan) -> ScanPage | None:
+        """One page; ``None`` if only ``find`` can serve this scan."""
+
+
 def scan_of(transport: object, wanted: JobScan) -> ScanPage | None:
-    """Call a transport's optional ``scan`` method. ``None`` if it cannot serve this scan."""
-    scan = getattr(transport, "scan", None)
-    page: ScanPage | None = None if scan is None else scan(wanted)
-    return page
+    """`Scannable.scan`, or ``None``."""
+    return transport.scan(wanted) if isinstance(transport, Scannable) else None
 
 
 def page_of(found: list[tuple[int, JobRecord]], limit: int, floor: int | None) -> ScanPage:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from typing import Protocol, runtime_checkable
+
 import msgspec
 
 from taskmq.records import QueueStats
 
-__all__ = ["StreamStats", "stream_stats_of"]
+__all__ = ["StreamSource", "StreamStats", "stream_stats_of"]
 
 
 class StreamStats(msgspec.Struct, frozen=True, kw_only=True):
@@ -45,7 +47,14 @@ class StreamStats(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
+@runtime_checkable
+class StreamSource(Protocol):
+    """A transport that also reads stream subscriptions."""
+
+    def stream_stats(self) -> list[StreamStats]:
+        """The backlog of each subscription."""
+
+
 def stream_stats_of(transport: object) -> list[StreamStats]:
-    """Call a transport's optional ``stream_stats`` method; empty without subscriptions."""
-    read = getattr(transport, "stream_stats", None)
-    return [] if read is None else list(read())
+    """`StreamSource.stream_stats`, or an empty list."""
+    return list(transport.stream_stats()) if isinstance(transport, StreamSource) else []

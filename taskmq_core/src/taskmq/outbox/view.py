@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any
 
 from taskmq.errors import TransportUnavailable
+from taskmq.model.forwarding import ForwardingTransport
 from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import Listener, Transport
 
@@ -19,19 +20,16 @@ MAX_WAIT = 0.5
 """Seconds between two reads. The store sends no wake-up for a refused job or a duplicate."""
 
 
-class StoreWithOutbox:
+class StoreWithOutbox(ForwardingTransport):
     """A `taskmq.transport.Transport` whose `get`, `revoke` and workflow queries see the outbox."""
 
     def __init__(self, store: Transport, outbox: Outbox) -> None:
-        self._store = store
+        super().__init__(store)
         self._outbox = outbox
-
-    def __getattr__(self, name: str) -> Any:
-        return getattr(self._store, name)
 
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
         try:
-            found = dict(zip(job_ids, self._store.get(job_ids), strict=True))
+            found = dict(zip(job_ids, self.inner.get(job_ids), strict=True))
         except TransportUnavailable:
             found = dict.fromkeys(job_ids)  # the outbox may have them all
         missing = [job_id for job_id, record in found.items() if record is None]
@@ -41,24 +39,24 @@ class StoreWithOutbox:
         others = [job_id for job_id in missing if found[job_id] is None]
         if others:
             owners = {row.id: row.stored_as for row in rows}
-            records = self._store.get([owners.get(job_id) or job_id for job_id in others])
+            records = self.inner.get([owners.get(job_id) or job_id for job_id in others])
             found |= zip(others, records, strict=True)
         return [found[job_id] for job_id in job_ids]
 
     def find(self, filter: JobFilter) -> list[JobRecord]:
         """For a workflow in the outbox, the first page has all matching jobs."""
-        found = self._store.find(filter)
+        found = self.inner.find(filter)
         if found or filter.workflow is None or filter.after or filter.key:
             return found
         rows = self._outbox.table.of_workflow(filter.workflow)
-        if not rows or self._store.find(JobFilter(workflow=filter.workflow, limit=1)):
-            return self._store.find(filter)  # it may have been relayed meanwhile
+        if not rows or self.inner.find(JobFilter(workflow=filter.workflow, limit=1)):
+            return self.inner.find(filter)  # it may have been relayed meanwhile
         return [job for job in map(record_of, rows) if _matches(job, filter)]
 
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
     ) -> list[bool]:
-        revoke = partial(self._store.revoke, terminate=terminate, by=by)
+        revoke = partial(self.inner.revoke, terminate=terminate, by=by)
         done = dict(zip(job_ids, revoke(job_ids), strict=True))
         if others := [job_id for job_id in job_ids if not done[job_id]]:
             self._outbox.relay_for_revoke(set(others))
@@ -69,7 +67,7 @@ class StoreWithOutbox:
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
     ) -> _PollingListener:
-        return _PollingListener(self._store.listen(queues, jobs, kinds))
+        return _PollingListener(self.inner.listen(queues, jobs, kinds))
 
 
 def _matches(job: JobRecord, wanted: JobFilter) -> bool:

@@ -8,14 +8,12 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from operator import attrgetter
-from typing import Any, TypeVar, cast
+from typing import TypeVar
 
 from msgspec.structs import replace
 
 from taskmq.app import App
-from taskmq.envelope import Sealed
 from taskmq.errors import TransportError, TransportUnavailable
-from taskmq.model.documents import DocumentChange
 from taskmq.model.forwarding import ForwardingTransport
 from taskmq.model.merging import added_stats, combined, remainder
 from taskmq.model.stream_stats import StreamStats
@@ -23,7 +21,6 @@ from taskmq.records import QueueStats, Reclaimed, WorkerRecord
 from taskmq.transport import (
     MAX_YIELDS,
     Delivery,
-    Enqueued,
     Exchange,
     LeaseStatus,
     Listener,
@@ -31,8 +28,6 @@ from taskmq.transport import (
     Reservation,
     Settled,
     Settlement,
-    TransactionalDocuments,
-    TransactionalProducer,
     Transport,
 )
 
@@ -293,18 +288,8 @@ class StreamTransport(ForwardingTransport):
                 totals[each.queue] = added_stats(each.as_queue(), totals.get(each.queue))
         return [totals[name] for name in sorted(totals)]
 
-    # -- the store's optional methods --------------------------------------------------------
-
-    def enqueue_within(self, sealed: Sequence[Sealed], connection: object) -> list[Enqueued]:
-        return cast("TransactionalProducer", self.inner).enqueue_within(sealed, connection)
-
-    def create_within(self, changes: Sequence[DocumentChange], connection: object) -> None:
-        if isinstance(self.inner, TransactionalDocuments):
-            self.inner.create_within(changes, connection)
-        else:
-            self.inner.write(changes)
-
-    def __getattr__(self, name: str) -> Any:
+    def __getattr__(self, name: str) -> object:
+        """The store's own attributes, such as ``lua_enabled``, stay on ``app.transport``."""
         return getattr(self.inner, name)
 
     def close(self) -> None:

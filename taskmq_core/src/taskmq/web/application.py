@@ -23,6 +23,7 @@ from starlette.staticfiles import StaticFiles
 from taskmq import errors
 from taskmq.app import App
 from taskmq.support.urls import without_passwords
+from taskmq.transport import keeps_jobs
 
 from .access import AccessMiddleware, AccessPolicy, Authenticate
 from .actions import ACTIONS, perform
@@ -130,7 +131,7 @@ class Endpoints:
     def _view(self, view: View, request: Request) -> Response:
         values = view(self._context, Fields({**request.query_params, **request.path_params}))
         values["limitations"] = self._context.app.transport.capabilities.limitations
-        values["has_store"] = getattr(self._context.app.transport, "keeps_jobs", True)
+        values["has_store"] = keeps_jobs(self._context.app.transport)
         return _json(values) if _is_api(request) else self._page(request, view.__name__, values)
 
     async def _action(self, name: str, request: Request) -> Response:

@@ -5,19 +5,17 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Protocol, runtime_checkable
 
 from celery._bridge.engine import translated
 from taskmq import App, JobState
 from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError
 from taskmq.records import JobFilter, JobRecord
-from taskmq.transport import Delivery
+from taskmq.transport import Delivery, prefetched
 from taskmq.worker import Worker
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of
 from taskmq_celery.wire.job_pages import pages
-from taskmq_celery.wire.policy import WorkerPolicy
 
 __all__ = ["Active", "Inspection"]
 
@@ -33,13 +31,6 @@ class Active:
     job: ReceivedJob
     started_at: float
     pid: int
-
-
-@runtime_checkable
-class PrefetchingTransport(Protocol):
-    """A transport that holds a worker's messages before the worker reserves them."""
-
-    def prefetched(self, worker: str) -> list[Delivery]: ...
 
 
 class Inspection:
@@ -67,11 +58,7 @@ class Inspection:
         """The jobs that the worker holds and has not started."""
         running = {each.delivery.job_id for each in self._worker.running()}
         waiting = [each for each in self._worker.in_flight() if each.job_id not in running]
-        transport = self._engine.transport
-        if isinstance(transport, WorkerPolicy):
-            transport = transport.inner
-        if isinstance(transport, PrefetchingTransport):
-            waiting += transport.prefetched(self._worker.name)
+        waiting += prefetched(self._engine.transport, self._worker.name)
         return [job for each in waiting if (job := self._received(each)) is not None]
 
     def scheduled(self) -> list[ReceivedJob]:

@@ -10,7 +10,7 @@ import msgspec
 from kombu.utils.scheduling import cycle_by_name
 from msgspec.structs import replace
 
-from taskmq.envelope import DAY, Envelope
+from taskmq.envelope import DAY, Envelope, Sealed
 from taskmq.errors import TransportError
 from taskmq.model.deliveries import is_full
 from taskmq.model.failures import describe
@@ -21,6 +21,7 @@ from taskmq.transport import (
     Defer,
     Delegate,
     Delivery,
+    Enqueued,
     Exchange,
     Listener,
     Release,
@@ -37,6 +38,7 @@ from .failure_budget import budgeted_failures, dead_letter_bytes
 from .list_consumer import ListConsumer, OnOutage
 from .payloads import parse_payload
 from .revocations import is_revoked
+from .unprefixed import claim_store
 
 __all__ = ["Intake"]
 
@@ -66,8 +68,11 @@ _summary_of = msgspec.json.Decoder(_Summary).decode
 class Intake(ForwardingTransport):
     """A worker's exchanges with an `InboundStore`."""
 
-    def __init__(self, app: Any, store: InboundStore, reader: MessageReader) -> None:
+    def __init__(
+        self, app: Any, store: InboundStore, reader: MessageReader, *, is_prefixed: bool
+    ) -> None:
         super().__init__(store)
+        self._must_claim = not is_prefixed
         self._app, self._store, self._reader = app, store, reader
         strategy = (app.conf.broker_transport_options or {}).get("queue_order_strategy")
         self._order = cycle_by_name(strategy or "round_robin")()
@@ -77,6 +82,12 @@ class Intake(ForwardingTransport):
         self._consumers: set[ListConsumer] = set()
         self.on_outage: OnOutage | None = None
         """Set by a worker, which may be listening already."""
+
+    def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
+        if self._must_claim:
+            claim_store(self._store)
+            self._must_claim = False
+        return self._store.enqueue(sealed)
 
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()

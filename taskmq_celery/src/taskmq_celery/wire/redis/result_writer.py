@@ -24,7 +24,6 @@ from taskmq.transports.redis.inbound import InboundStore
 from taskmq.transports.redis.links import ServerLink
 from taskmq.transports.redis.options import Options
 from taskmq_celery.execution.backend_record import CARRIER, NO_RECORD, BackendRecord, unpack
-from taskmq_celery.wire.forwarding import ForwardingTransport
 
 __all__ = ["ResultWriter", "recent_successes"]
 
@@ -57,17 +56,16 @@ def recent_successes(conf: Any) -> int | None:
     return value
 
 
-class ResultWriter(ForwardingTransport):
+class ResultWriter:
     """Stores the backend records that settlements carry, and drops the jobs' duplicate records.
 
     ``recent`` is the number of succeeded jobs to keep nevertheless; ``None`` keeps all.
     """
 
     def __init__(
-        self, inner: Transport, store: InboundStore, options: Options, recent: int | None
+        self, jobs: Transport, store: InboundStore, options: Options, recent: int | None
     ) -> None:
-        super().__init__(inner)
-        self._store, self._options = store, options
+        self._jobs, self._store, self._options = jobs, store, options
         self._recent = None if recent is None else _RecentSuccesses(recent)
         self._plain_links: dict[int, ServerLink] = {}
         """By database. Used instead of the script once the server has refused that."""
@@ -87,19 +85,20 @@ class ResultWriter(ForwardingTransport):
     def exchange(
         self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
     ) -> Exchange:
+        """Write the results, then settle and reserve in ``jobs``."""
         carried = {
             index: (each, *unpack(each.result))
             for index, each in enumerate(settlements)
             if type(each) is Ack and each.result is not None and each.result.codec == CARRIER
         }
         if not carried:
-            return self.inner.exchange(settlements, reservation)
+            return self._jobs.exchange(settlements, reservation)
         is_written = self._write([record for _, record, _ in carried.values() if record.value])
         sent = list(settlements)
         for index, (ack, record, result) in carried.items():
             is_duplicate = record.is_from_message and (is_written or not record.value)
             sent[index] = self._settlement(ack, result, is_duplicate=is_duplicate)
-        answer = self.inner.exchange(sent, reservation)
+        answer = self._jobs.exchange(sent, reservation)
         if self._recent is not None and (old := self._recent.take_surplus()):
             with suppress(TransportError):  # They also expire.
                 self._store.forget(old)
@@ -156,7 +155,6 @@ class ResultWriter(ForwardingTransport):
     def close(self) -> None:
         for link in self._plain_links.values():
             link.close()
-        self.inner.close()
 
 
 def _set_and_publish(records: Sequence[BackendRecord], connection: DeadlineConnection) -> None:

@@ -13,7 +13,7 @@ from taskmq.errors import StoreFull, TransportError, TransportUnavailable
 from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.states import JobState
-from taskmq.transport import Enqueued, Transport
+from taskmq.transport import Enqueued, Exchange, Reservation, Settlement, Transport
 from taskmq.transports.redis.inbound import InboundStore
 from taskmq.transports.redis.options import Options, parse
 from taskmq.transports.redis.receipts import Receipt, with_receipt
@@ -29,7 +29,7 @@ from .intake import Intake
 from .pushes import identity_of, push_command
 from .result_writer import ResultWriter, recent_successes
 from .settings import list_layout, store_options
-from .unprefixed import with_unprefixed_store
+from .unprefixed import Draining
 
 __all__ = ["RedisWire", "has_declared_queues", "open_if_declared", "open_lists", "open_transport"]
 
@@ -70,10 +70,10 @@ class RedisWire(ForwardingTransport):
     def __init__(self, app: Any, options: Options) -> None:
         self.store = InboundStore(options, SystemClock(), list_layout(app))
         reader = MessageReader(app)
-        self.intake = Intake(app, self.store, reader)
-        jobs = with_unprefixed_store(self.intake, self.store, options)
+        self.intake = Intake(app, self.store, reader, is_prefixed=bool(options.key_prefix))
+        jobs = Draining(self.intake, self.store, options) if options.key_prefix else self.intake
+        super().__init__(jobs)
         self.result_writer = ResultWriter(jobs, self.store, options, recent_successes(app.conf))
-        super().__init__(self.result_writer)
         self.backlog = Backlog(app, self.store, self.inner, reader)
         self._limit = ConnectionLimit(app.conf, options)
         self._conf, self._may_push = app.conf, True
@@ -106,6 +106,11 @@ class RedisWire(ForwardingTransport):
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         return self._limit.publish(lambda: self.inner.enqueue(sealed))
 
+    def exchange(
+        self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
+    ) -> Exchange:
+        return self.result_writer.exchange(settlements, reservation)
+
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
         with self._limit:
             records = self.inner.get(job_ids)
@@ -129,3 +134,7 @@ class RedisWire(ForwardingTransport):
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
     ) -> list[bool]:
         return revocations.revoke(self.inner, job_ids, terminate=terminate, by=by)
+
+    def close(self) -> None:
+        self.result_writer.close()
+        self.inner.close()

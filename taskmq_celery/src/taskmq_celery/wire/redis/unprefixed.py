@@ -12,11 +12,9 @@ from dataclasses import replace
 from functools import cached_property
 
 from taskmq.clock import SystemClock
-from taskmq.envelope import Sealed
 from taskmq.errors import TransportError, TransportUnavailable
 from taskmq.transport import (
     Capabilities,
-    Enqueued,
     Exchange,
     Reservation,
     Settlement,
@@ -28,16 +26,16 @@ from taskmq.transports.redis.transport import RedisTransport
 from taskmq_celery.wire.forwarding import ForwardingTransport
 from taskmq_celery.wire.merged import MergedTransport
 
-__all__ = ["with_unprefixed_store"]
+__all__ = ["Draining", "claim_store"]
 
 logger = logging.getLogger("celery.worker")
 
 META, CLAIMED = "{taskmq}:meta", "claimed"
 
 
-def with_unprefixed_store(own: Transport, server: InboundStore, options: Options) -> Transport:
-    """``own``, with the unprefixed store either claimed or drained."""
-    return _Draining(own, server, options) if options.key_prefix else _Claiming(own, server)
+def claim_store(server: InboundStore) -> None:
+    """Mark the unprefixed store as in use. The scripts for messages do that themselves."""
+    server.command("HSET", META, CLAIMED, "1")
 
 
 def _is_unclaimed(server: InboundStore) -> bool:
@@ -50,22 +48,7 @@ def _is_unclaimed(server: InboundStore) -> bool:
     return version is not None and claimed is None
 
 
-class _Claiming(ForwardingTransport):
-    """Claims the store before its first native job. The scripts for messages claim it too."""
-
-    def __init__(self, inner: Transport, server: InboundStore) -> None:
-        super().__init__(inner)
-        self._server = server
-        self._is_claimed = False
-
-    def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
-        if not self._is_claimed:
-            self._server.command("HSET", META, CLAIMED, "1")
-            self._is_claimed = True
-        return self.inner.enqueue(sealed)
-
-
-class _Draining(ForwardingTransport):
+class Draining(ForwardingTransport):
     """Looks for the unprefixed store on first use, so that opening connects to nothing."""
 
     def __init__(self, own: Transport, server: InboundStore, options: Options) -> None:

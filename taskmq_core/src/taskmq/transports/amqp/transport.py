@@ -10,34 +10,17 @@ from collections.abc import Iterable, Mapping, Sequence
 from taskmq.clock import Clock
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError, TransportError
-from taskmq.model.documents import Document, DocumentChange
-from taskmq.model.scans import JobScan, ScanPage, scan_of
-from taskmq.records import (
-    JobFilter,
-    JobRecord,
-    MaintenanceReport,
-    PausedQueue,
-    PausedWorkflow,
-    QueueStats,
-    Reclaimed,
-    WorkerRecord,
-)
+from taskmq.model.forwarding import ForwardingTransport
 from taskmq.transport import (
     Capabilities,
-    Delivery,
     Enqueued,
     Exchange,
-    LeaseStatus,
     Listener,
-    ReopenSpec,
     Reservation,
-    Settled,
     Settlement,
-    TransactionalDocuments,
     TransactionalProducer,
     Transport,
     known_capabilities,
-    reopen_specs,
 )
 
 from . import fork
@@ -55,7 +38,7 @@ __all__ = ["AmqpTransport"]
 logger = logging.getLogger("taskmq.amqp")
 
 
-class AmqpTransport:
+class AmqpTransport(ForwardingTransport):
     """A `taskmq.transport.Transport` that stores jobs in ``state`` and delivers them by a
     broker.
 
@@ -65,6 +48,7 @@ class AmqpTransport:
     """
 
     def __init__(self, options: Options, state: Transport, clock: Clock) -> None:
+        super().__init__(state)
         self.state = state
         self._options = options
         self._clock = clock
@@ -118,12 +102,6 @@ class AmqpTransport:
             )
         return self.state.enqueue_within(sealed, connection)
 
-    def create_within(self, changes: Sequence[DocumentChange], connection: object) -> None:
-        if isinstance(self.state, TransactionalDocuments):
-            self.state.create_within(changes, connection)
-        else:
-            self.state.write(changes)
-
     def _prepare(self, queues: Iterable[str]) -> bool:
         if self._options.without_broker == "store" and self._publisher.has_failed:
             return False
@@ -157,22 +135,6 @@ class AmqpTransport:
     ) -> Exchange:
         return self.deliveries.exchange(settlements, reservation)
 
-    def reserve(self, reservation: Reservation) -> Sequence[Delivery]:
-        return self.exchange((), reservation).deliveries
-
-    def settle(self, settlements: Sequence[Settlement]) -> Sequence[Settled]:
-        return self.exchange(settlements).settled
-
-    def reopen_specs(self) -> list[ReopenSpec]:
-        """See `taskmq.transport.reopen_specs`."""
-        return reopen_specs(self.state)
-
-    def extend(self, deliveries: Sequence[Delivery], lease: float) -> list[LeaseStatus]:
-        return self.state.extend(deliveries, lease)
-
-    def check(self, deliveries: Sequence[Delivery]) -> list[LeaseStatus]:
-        return self.state.check(deliveries)
-
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
     ) -> Listener:
@@ -201,27 +163,6 @@ class AmqpTransport:
 
     # -- jobs --------------------------------------------------------------------------------
 
-    def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
-        return self.state.get(job_ids)
-
-    def find(self, filter: JobFilter) -> list[JobRecord]:
-        return self.state.find(filter)
-
-    def scan(self, wanted: JobScan) -> ScanPage | None:
-        """See `taskmq.model.scans`."""
-        return scan_of(self.state, wanted)
-
-    def revoke(
-        self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
-    ) -> list[bool]:
-        return self.state.revoke(job_ids, terminate=terminate, by=by)
-
-    def forget(self, job_ids: Sequence[str]) -> int:
-        return self.state.forget(job_ids)
-
-    def stats(self, queues: Sequence[str] | None = None) -> list[QueueStats]:
-        return self.state.stats(queues)
-
     def purge(self, queue: str) -> int:
         """Also deletes the messages, if the broker is reachable. Leftover messages are ignored."""
         purged = self.state.purge(queue)
@@ -239,65 +180,6 @@ class AmqpTransport:
             [Notice(record.id, record.queue, record.priority) for record in records]
         )
         return replayed
-
-    def bury(self, job_ids: Sequence[str]) -> int:
-        return self.state.bury(job_ids)
-
-    # -- workers and leaders -----------------------------------------------------------------
-
-    def register(self, worker: WorkerRecord) -> None:
-        self.state.register(worker)
-
-    def deregister(self, worker_id: str) -> None:
-        self.state.deregister(worker_id)
-
-    def reclaim(self, worker: WorkerRecord) -> Reclaimed:
-        return self.state.reclaim(worker)
-
-    def workers(self) -> list[WorkerRecord]:
-        return self.state.workers()
-
-    def unpark(self, tasks: Sequence[str]) -> int:
-        return self.state.unpark(tasks)
-
-    def acquire(self, name: str, owner: str, ttl: float) -> bool:
-        return self.state.acquire(name, owner, ttl)
-
-    def surrender(self, name: str, owner: str) -> bool:
-        return self.state.surrender(name, owner)
-
-    # -- pauses ------------------------------------------------------------------------------
-
-    def pause(self, queue: str, *, by: str, reason: str = "") -> bool:
-        return self.state.pause(queue, by=by, reason=reason)
-
-    def resume(self, queue: str) -> bool:
-        return self.state.resume(queue)
-
-    def paused(self) -> list[PausedQueue]:
-        return self.state.paused()
-
-    def pause_workflow(self, workflow: str, *, by: str, reason: str = "") -> bool:
-        return self.state.pause_workflow(workflow, by=by, reason=reason)
-
-    def resume_workflow(self, workflow: str) -> bool:
-        return self.state.resume_workflow(workflow)
-
-    def paused_workflows(self) -> list[PausedWorkflow]:
-        return self.state.paused_workflows()
-
-    # -- documents ---------------------------------------------------------------------------
-
-    def documents(self, kind: str, names: Sequence[str] | None = None) -> list[Document]:
-        return self.state.documents(kind, names)
-
-    def write(self, changes: Sequence[DocumentChange]) -> list[bool]:
-        return self.state.write(changes)
-
-    # -- upkeep ------------------------------------------------------------------------------
-
-    def maintain(self, limit: int = 1000) -> MaintenanceReport:
-        return self.state.maintain(limit)
 
     def close(self) -> None:
         self._consumer.close()
