@@ -1,8 +1,8 @@
 """Kombu's serializers as codecs of the engine.
 
-``kombu-json`` is the one in normal use: datetimes, UUIDs, decimals and whatever else an
-application registered with kombu survive as they do in Celery. Another serializer that kombu knows
-can be used where the app accepts it (``accept_content``); nothing is unpickled otherwise.
+``kombu-json`` is the usual one. It preserves datetimes, UUIDs, decimals and any type that an
+application has registered with kombu, as Celery does. Other kombu serializers can be used if
+``accept_content`` allows them; otherwise nothing is unpickled.
 """
 
 from __future__ import annotations
@@ -30,20 +30,20 @@ __all__ = [
 
 PREFIX = "kombu-"
 
-# Made once: `json.dumps(cls=…)` makes one for every call, which costs more than the encoding.
+# Created once: `json.dumps(cls=…)` builds an encoder per call, which costs more than encoding.
 _encode = kombu_json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
 _encode_ascii = kombu_json.JSONEncoder(separators=(",", ":")).encode
-_encode_plain = msgspec.json.Encoder().encode  # the same bytes, in a fifth of the time
+_encode_plain = msgspec.json.Encoder().encode  # same output, five times faster
 _decode_quickly = msgspec.json.Decoder().decode
 _decode_plain = json.JSONDecoder().decode
-_TAG = '"__type__"'
-_WRAP = '{"__json_text__":'
-_KEPT, _VALUE = '{"__children__":', ',"__value__":'
+_TYPE_TAG = '"__type__"'
+_WRAPPER_PREFIX = '{"__json_text__":'
+_CHILDREN_PREFIX, _VALUE_PREFIX = '{"__children__":', ',"__value__":'
 _decode_start = json.JSONDecoder().raw_decode
 
 
 def codec_name(serializer: str) -> str:
-    """The codec's name for a serializer of kombu's."""
+    """The codec name for a kombu serializer."""
     return PREFIX + serializer
 
 
@@ -86,7 +86,7 @@ class JsonCodec:
 
     def encode(self, value: Any) -> bytes:
         if type(value) is StoredResult:
-            head = _KEPT + _encode_ascii(value.children) + _VALUE
+            head = _CHILDREN_PREFIX + _encode_ascii(value.children) + _VALUE_PREFIX
             return head.encode() + self.encode(value.value) + b"}"
         kind = type(value)
         if kind is dict and not value:
@@ -97,7 +97,11 @@ class JsonCodec:
             except ValueError:  # a lone surrogate
                 return _wrapped(value)
         text = _encode(value)
-        if "NaN" in text or "Infinity" in text or text.startswith((_WRAP, _KEPT)):
+        if (
+            "NaN" in text
+            or "Infinity" in text
+            or text.startswith((_WRAPPER_PREFIX, _CHILDREN_PREFIX))
+        ):
             return _wrapped(value)
         try:
             return text.encode()
@@ -116,21 +120,21 @@ class JsonCodec:
         """Decode the value together with its children."""
         text = data.decode()
         children: list[Any] = []
-        if text.startswith(_KEPT):
-            children, end = _decode_start(text, len(_KEPT))
-            text = text[end + len(_VALUE) : -1]
-        if text.startswith(_WRAP):
+        if text.startswith(_CHILDREN_PREFIX):
+            children, end = _decode_start(text, len(_CHILDREN_PREFIX))
+            text = text[end + len(_VALUE_PREFIX) : -1]
+        if text.startswith(_WRAPPER_PREFIX):
             text = _decode_plain(text)["__json_text__"]
-        if _TAG in text:  # a type that JSON does not have
+        if _TYPE_TAG in text:  # a type that JSON does not have
             return StoredResult(kombu_json.loads(text), children)
         try:
             return StoredResult(_decode_quickly(text), children)
-        except ValueError:  # of what Python reads and JSON does not have, or of a number too large
+        except ValueError:  # NaN, infinity, or a number too large for msgspec
             return StoredResult(_decode_plain(text), children)
 
 
 def _wrapped(value: Any) -> bytes:
-    return f"{_WRAP}{json.dumps(_encode_ascii(value))}}}".encode()
+    return f"{_WRAPPER_PREFIX}{json.dumps(_encode_ascii(value))}}}".encode()
 
 
 CHILDREN, VALUE = "__taskmq_children__", "__taskmq_value__"
@@ -139,7 +143,7 @@ CHILDREN, VALUE = "__taskmq_children__", "__taskmq_value__"
 class KombuCodec:
     """Any other serializer by its kombu name, e.g. ``pickle``, ``yaml``, ``msgpack``.
 
-    ``accept`` are the serializers and content types that may be read (``accept_content``).
+    ``accept`` lists the serializers and content types that may be read (``accept_content``).
     """
 
     is_json = False
@@ -166,7 +170,7 @@ class KombuCodec:
                 f"Refusing to deserialize untrusted content of type {self._serializer} "
                 f"({content_type})"
             )
-        encoding = registry._encoders[self._serializer].content_encoding  # kombu has no other way
+        encoding = registry._encoders[self._serializer].content_encoding  # no public accessor
         value = registry.loads(data, content_type, encoding, accept={content_type})
         if type(value) is dict and value.keys() == {CHILDREN, VALUE}:
             return StoredResult(value[VALUE], value[CHILDREN])

@@ -1,8 +1,8 @@
-"""Celery's task messages (protocol 2) as jobs of the engine, and back.
+"""Convert Celery's task messages (protocol 2) to engine jobs, and back.
 
-The headers of a message go into ``Envelope.headers``, less what the envelope says already (id,
-task, eta, expires) and less what is at its default: a plain call stores three short headers.
-`taskmq_celery.execution.request_fields` puts everything back, for ``task.request``.
+A message's headers go into ``Envelope.headers``, except the ones that the envelope already has (id,
+task, eta, expires) and the ones at their default. A plain call stores three short headers.
+`taskmq_celery.execution.request_fields` restores everything for ``task.request``.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ __all__ = [
     "with_id",
 ]
 
-BEST, WORST = 9, -9
+MAX_PRIORITY, MIN_PRIORITY = 9, -9
 
 DEFAULTS: Mapping[str, Any] = {
     "lang": "py",
@@ -57,36 +57,42 @@ DEFAULTS: Mapping[str, Any] = {
     "stamped_headers": None,
     "stamps": {},
 }
-"""Headers of protocol 2 that are left out of an envelope where they have this value."""
+"""The protocol 2 headers that an envelope omits when they have this value."""
 
 KEY = "taskmq_key"
-"""A message property of ours: the idempotency key of the job."""
-NOT_KEPT = frozenset({"correlation_id", "priority", "expiration", KEY})
-"""Message properties that a task's request does not have."""
+"""The message property that carries a job's idempotency key."""
+UNSTORED_PROPERTIES = frozenset({"correlation_id", "priority", "expiration", KEY})
+"""Message properties that are not stored with the job."""
 
 IN_ENVELOPE = frozenset({"id", "task", "eta", "expires", "argsrepr", "kwargsrepr"})
 """Headers that are computed on demand from the envelope or the arguments."""
 
-PROPERTIES, ERRBACKS, RELATIVE, RETRIES, ID, CHILDREN, JOINS, ABOVE, CHORD, REPRS, REQUEUED = (
-    "properties",
-    "taskmq_errbacks",
-    "taskmq_relative",
-    "retries",
-    "id",
-    "taskmq_children",
-    "taskmq_joins",
-    "taskmq_above",
-    "taskmq_chord",
-    "taskmq_reprs",
-    "taskmq_requeued",
-)
-"""Headers of ours: message properties, ``link_error``, delays that count from the end of the job
-before, the number of retries to begin with, an id that is not the job's own, the results of what
-its end starts, whether it waits for a group, the job that this group waits for, name and id of what
-waits for its group, what the caller wants to be shown instead of the arguments (``argsrepr``,
-``kwargsrepr``), and how often the task has given itself back (``Reject(requeue=True)``)."""
+
+# Envelope headers. Their names are stored with jobs, so they must not change.
+PROPERTIES = "properties"
+"""The message properties."""
+ERRBACKS = "taskmq_errbacks"
+"""The ``link_error`` signatures."""
+RELATIVE = "taskmq_relative"
+"""The delays that count from the end of the predecessor."""
+RETRIES = "retries"
+"""The initial retry count."""
+ID = "id"
+"""The task id, if it differs from the job id."""
+CHILDREN = "taskmq_children"
+"""The results of the tasks that this job's success starts."""
+JOINS = "taskmq_joins"
+"""Set if the job waits for a group: `JOIN_SINGLE`, `JOIN_MEMBER` or `JOIN_NESTED`."""
+GROUP_PREDECESSOR = "taskmq_above"
+"""The job that this group, in turn, waits for."""
+CHORD = "taskmq_chord"
+"""The name and id of the chord body that waits for this job's group."""
+REPRS = "taskmq_reprs"
+"""The caller's ``argsrepr`` and ``kwargsrepr``."""
+REQUEUED = "taskmq_requeued"
+"""How many times the task has raised ``Reject(requeue=True)``."""
 LISTED = "taskmq_listed"
-"""The internal header that says that the arguments were given as a list."""
+"""Whether the arguments were given as a list."""
 MESSAGE, BODY = "taskmq_message", "taskmq_body"
 """Headers of a job that came in a Celery message: see `taskmq_celery.wire.messages`."""
 PRIORITY = "taskmq_priority"
@@ -102,16 +108,33 @@ REVOKED_HEADER = "taskmq_revoked"
 ERRBACKS_TASK = "taskmq_celery.errbacks"
 MEMBER_TASK = "taskmq_celery.member"
 SAVED_GROUP = "celery.group"
-"""The kind of document that holds a saved ``GroupResult``."""
+"""The document kind of a saved ``GroupResult``."""
 TOMBSTONE = "taskmq_celery.revoked"
 """The task and queue of a job that stands for a revoked message which is still in Redis."""
 NO_JOB_ID = "taskmq_celery.nobody"
-"""No job has this id. A task that raises `Ignore` leaves its result to that one."""
-JOINED, SPREAD, WITHIN = 1, 2, 3
-"""What a task that waits for a group is: one for all, one of several, or one for all of a group
-that is itself one of several."""
+"""An id that no job has. A task that raises `Ignore` delegates its result to it."""
+
+# The values of the JOINS header.
+JOIN_SINGLE = 1
+"""The job is the only one that waits for the group."""
+JOIN_MEMBER = 2
+"""The job is a member of another group, all of which waits for the group."""
+JOIN_NESTED = 3
+"""The job is the body of a chord that is itself a member of such a waiting group."""
+
 INTERNAL_HEADERS = frozenset(
-    {PROPERTIES, ERRBACKS, RELATIVE, CHILDREN, JOINS, ABOVE, CHORD, REPRS, LISTED, REQUEUED}
+    {
+        PROPERTIES,
+        ERRBACKS,
+        RELATIVE,
+        CHILDREN,
+        JOINS,
+        GROUP_PREDECESSOR,
+        CHORD,
+        REPRS,
+        LISTED,
+        REQUEUED,
+    }
     | {PRIORITY, NEXT, LINKS, TYPED}
 )
 
@@ -129,11 +152,11 @@ class WorkflowAdditions:
     def __init__(self, is_in_workflow: bool = False) -> None:
         self.is_in_workflow = is_in_workflow
         self.trail: list[Any] = []
-        """Results of what its body has called, and of what its success starts."""
+        """The results of the tasks that its body has sent, and that its success starts."""
         self.members: list[Member] = []
-        """What becomes part of the group that the task is in."""
+        """The canvases that it adds to its enclosing group."""
         self.calls: list[taskmq.Call[Any]] = []
-        """The same for a native task (`taskmq.TaskContext.extend`)."""
+        """The calls that a native task adds (`taskmq.TaskContext.extend`)."""
         self.is_over = False
 
     def add(self, member: Member) -> None:
@@ -192,12 +215,12 @@ def call_of(
     workflow: str | None = None,
     result_ttl: float | None = None,
 ) -> taskmq.Call[Any]:
-    """The engine call for a message. ``after`` are its dependencies, ``feeds`` says that other jobs
-    need its result, and ``result_ttl`` overrides how many seconds a success is kept."""
-    headers = _packed(message)
+    """The engine call for a message. ``after`` lists its dependencies, ``feeds`` is true if other
+    jobs need its result, and ``result_ttl`` overrides how many seconds a success is kept."""
+    headers = _envelope_headers(message)
     eta, expires = message.eta, message.expires
     if after:
-        # Celery sends the message when the job before is done, and counts from then.
+        # Celery sends the message when its predecessor finishes, so delays count from then.
         relative = {
             name: value
             for name, value in (("countdown", eta), ("expires", expires))
@@ -232,7 +255,7 @@ def call_of(
     )
 
 
-def _packed(message: Message) -> dict[str, Any]:
+def _envelope_headers(message: Message) -> dict[str, Any]:
     headers = {
         name: value
         for name, value in message.headers.items()
@@ -250,7 +273,7 @@ def _packed(message: Message) -> dict[str, Any]:
     extra = {
         name: value
         for name, value in message.properties.items()
-        if value is not None and name not in NOT_KEPT
+        if value is not None and name not in UNSTORED_PROPERTIES
     }
     if extra:
         headers[PROPERTIES] = extra
@@ -266,7 +289,7 @@ def _is_typed(value: Any) -> bool:
         return False
     try:
         return '"__type__"' in dumps(value)
-    except (TypeError, ValueError):  # not for kombu; the envelope's encoder decides
+    except (TypeError, ValueError):  # kombu cannot encode it; the envelope's encoder may
         return False
 
 
@@ -284,10 +307,10 @@ def limits(pair: Any) -> tuple[float | None, float | None]:
 
 def job_priority(priority: Any) -> int | None:
     """Clamp a Celery priority to the engine's range. Higher runs first."""
-    return None if priority is None else min(BEST, max(WORST, int(priority)))
+    return None if priority is None else min(MAX_PRIORITY, max(MIN_PRIORITY, int(priority)))
 
 
-# -- and back ------------------------------------------------------------------------------------
+# -- reading envelopes ---------------------------------------------------------------------------
 
 
 def task_id_of(envelope: Envelope) -> str:
@@ -306,13 +329,13 @@ def stamps_of(headers: Mapping[str, Any]) -> dict[str, set[Any]]:
     return {name: stamp_values(stamps.get(name)) for name in headers.get("stamped_headers") or ()}
 
 
-# -- running again -------------------------------------------------------------------------------
+# -- retries -------------------------------------------------------------------------------------
 
 
 def retry_envelope(ctx: TaskContext, celery_task: Any, retry: Any) -> Sealed | None:
     """The envelope of the next attempt, from the signature of a ``Retry``.
 
-    ``None`` if nothing but the time changes, which is the usual case: the stored one stays.
+    Returns ``None`` in the usual case that only the time changes, so the stored envelope is reused.
     Raises `taskmq.errors.EncodeError` and `taskmq.MessageTooLarge`.
     """
     changes = getattr(retry.sig, "retry_changes", None)
@@ -324,9 +347,9 @@ def retry_envelope(ctx: TaskContext, celery_task: Any, retry: Any) -> Sealed | N
     headers = dict(envelope.headers)
     if "args" in changes or "kwargs" in changes:
         arguments = (tuple(retry.sig["args"]), retry.sig["kwargs"])
-        fields.update(_encoded(engine, arguments, envelope.codec))
-        # The given arguments are all of them: what dependencies handed over is among them.
-        fields["after"] = tuple(Dependency(one.job) for one in envelope.after)
+        fields.update(_argument_fields(engine, arguments, envelope.codec))
+        # The new arguments already include the dependencies' results, so do not inject them again.
+        fields["after"] = tuple(Dependency(dependency.job) for dependency in envelope.after)
     if changes.get("queue"):
         fields["queue"] = str(getattr(changes["queue"], "name", changes["queue"]))
     if changes.get("priority") is not None:
@@ -340,23 +363,23 @@ def retry_envelope(ctx: TaskContext, celery_task: Any, retry: Any) -> Sealed | N
     for name in ("shadow", "timelimit"):
         if name in changes:
             headers[name] = changes[name]
-    return _changed(engine, envelope, headers=headers, **fields)
+    return _reseal(engine, envelope, headers=headers, **fields)
 
 
 def requeued_envelope(ctx: TaskContext) -> Sealed:
     """The envelope after ``Reject(requeue=True)``. Its next run does not count as a retry."""
     headers = ctx.envelope.headers
-    return _changed(
+    return _reseal(
         ctx.app, ctx.envelope, headers={**headers, REQUEUED: headers.get(REQUEUED, 0) + 1}
     )
 
 
-def _changed(engine: taskmq.App, envelope: Envelope, **fields: Any) -> Sealed:
+def _reseal(engine: taskmq.App, envelope: Envelope, **fields: Any) -> Sealed:
     known = {name: getattr(envelope, name) for name in envelope.__struct_fields__}
     return engine.seal_envelope(type(envelope)(**{**known, **fields}))
 
 
-def _encoded(engine: taskmq.App, arguments: tuple[Any, Any], codec: str) -> dict[str, Any]:
+def _argument_fields(engine: taskmq.App, arguments: tuple[Any, Any], codec: str) -> dict[str, Any]:
     """The fields of an envelope that hold arguments."""
     codec, encoded = engine.codecs.encode_many(arguments, codec)
     is_json = engine.codecs.is_json(codec)
@@ -364,7 +387,7 @@ def _encoded(engine: taskmq.App, arguments: tuple[Any, Any], codec: str) -> dict
     return {"args": args, "kwargs": kwargs, "codec": codec}
 
 
-# -- delays that count from the end of the job before --------------------------------------------
+# -- delays that count from the end of the predecessor -------------------------------------------
 
 
 def remaining_countdown(ctx: TaskContext) -> float | None:
@@ -385,8 +408,8 @@ def remaining_countdown(ctx: TaskContext) -> float | None:
 
 def renamed(call: taskmq.Call[Any], job_id: str) -> taskmq.Call[Any]:
     """Copy a call under a new job id. The task id is kept in a header."""
-    options, own = call.with_, call.id or call.with_.id
-    options = replace(options, id=job_id, headers={ID: own, **(options.headers or {})})
+    options, task_id = call.with_, call.id or call.with_.id
+    options = replace(options, id=job_id, headers={ID: task_id, **(options.headers or {})})
     return msgspec.structs.replace(call, id=job_id, with_=options)
 
 

@@ -29,8 +29,7 @@ default_app: Any = Proxy(lambda: _state.default_app)
 
 
 class AppPickler:
-    """Makes an app again from what it was pickled as (`Celery.Pickler`), for subclasses that
-    pickle more of it."""
+    """Rebuilds a pickled app (`Celery.Pickler`). Subclass it to pickle more state."""
 
     def __call__(self, cls: type[Celery], *args: Any) -> Celery:
         kwargs = self.build_kwargs(*args)
@@ -39,11 +38,11 @@ class AppPickler:
         return app
 
     def prepare(self, app: Celery, **kwargs: Any) -> None:
-        """Called with the new app: what was set on the configuration of the old one is set."""
+        """Apply the old app's configuration changes to the new app."""
         app.conf.update(kwargs["changes"])
 
     def build_kwargs(self, *args: Any) -> dict[str, Any]:
-        """`Celery.__reduce_args__`, as arguments of `construct`."""
+        """Convert `Celery.__reduce_args__` to the keyword arguments of `construct`."""
         return self.build_standard_kwargs(*args)
 
     def build_standard_kwargs(
@@ -60,8 +59,7 @@ class AppPickler:
         config_source: Any = None,
         config_source_silent: bool = False,
     ) -> dict[str, Any]:
-        """These, by the names of the arguments of `Celery`. ``accept_magic_kwargs`` is nothing
-        any more."""
+        """Map these arguments to the keywords of `Celery`. ``accept_magic_kwargs`` is ignored."""
         return {
             "main": main,
             "changes": changes or {},
@@ -77,7 +75,7 @@ class AppPickler:
         }
 
     def construct(self, cls: type[Celery], **kwargs: Any) -> Celery:
-        """The new app. It is not made the current one."""
+        """Create the app, without making it the current one."""
         return cls(**kwargs)
 
 
@@ -85,7 +83,7 @@ Celery.Pickler = AppPickler
 
 
 def push_current_task(obj: Any) -> None:
-    """Make a task the current one of this thread."""
+    """Make a task this thread's current task."""
     _state._task_stack.push(obj)
 
 
@@ -93,36 +91,36 @@ pop_current_task = _state._task_stack.pop
 
 
 def bugreport(app: Celery | None = None) -> str:
-    """Versions and settings, for a report of a bug."""
+    """Versions and settings, for a bug report."""
     return app_or_default(app).bugreport()
 
 
 def shared_task(*args: Any, **kwargs: Any) -> Any:
-    """A task of every app: ``@shared_task`` or ``@shared_task(bind=True)``.
+    """Define a task for every app: ``@shared_task`` or ``@shared_task(bind=True)``.
 
-    For libraries, and modules that are imported before there is an app. The result stands for
-    the task of the app that is current when it is used.
+    Use it in libraries, and in modules that are imported before an app exists. It returns a proxy
+    for the task in whichever app is current at the time of use.
     """
 
     def share(**options: Any) -> Callable[[Callable[..., Any]], Any]:
-        def make(function: Callable[..., Any]) -> Any:
-            if type(function) is Proxy:  # what this gives; the app that it is of is asked later
+        def decorate(function: Callable[..., Any]) -> Any:
+            if type(function) is Proxy:  # isinstance() would resolve the proxy too early
                 raise TypeError("shared_task is applied more than once to one function")
             name = options.get("name")
-            # For apps to come, and for those that are complete already.
+            # Register with future apps, and with the apps that are already finalized.
             _state.connect_on_app_finalize(lambda app: app._task_from_fun(function, **options))
             for app in list(_state._get_active_apps()):
                 if app.finalized:
                     with app._finalize_mutex:
                         app._task_from_fun(function, **options)
 
-            def of_current_app() -> Any:
+            def task_of_current_app() -> Any:
                 app = _state.get_current_app()
                 return app.tasks[name or app.gen_task_name(function.__name__, function.__module__)]
 
-            return Proxy(of_current_app)
+            return Proxy(task_of_current_app)
 
-        return make
+        return decorate
 
     if len(args) == 1 and callable(args[0]):
         return share(**kwargs)(args[0])

@@ -1,6 +1,6 @@
 """Declare queues, and build task messages from the options of a call.
 
-Queues are kombu's `Queue` objects, as ``task_queues`` has them.
+Queues are kombu `Queue` objects, as in ``task_queues``.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ QUEUE_FORMAT = ".> {0.name:<16} exchange={0.exchange.name}({0.exchange.type}) ke
 
 
 class task_message(NamedTuple):  # noqa: N801  # Celery's name
-    """A message; in protocol 2, ``body`` is (args, kwargs, what comes after)."""
+    """A task message. In protocol 2, ``body`` is ``(args, kwargs, embed)``."""
 
     headers: dict[str, Any]
     properties: dict[str, Any]
@@ -55,7 +55,8 @@ class task_message(NamedTuple):  # noqa: N801  # Celery's name
 
 
 class Queues(dict[str, Any]):
-    """The queues of an app, by name. Reading an unknown one declares it, unless that is off."""
+    """An app's queues, by name. Looking up an unknown one creates it, if ``create_missing`` is
+    on."""
 
     def __init__(
         self,
@@ -69,10 +70,10 @@ class Queues(dict[str, Any]):
         default_routing_key: str | None = None,
     ) -> None:
         super().__init__()
-        # What queues lack that are declared without it.
+        # Defaults for queues that are declared without these options.
         self.max_priority = max_priority
         self.default_exchange, self.default_routing_key = default_exchange, default_routing_key
-        # How those are made that nobody declared.
+        # Options for queues that are created on demand.
         self.create_missing = create_missing
         self.autoexchange = autoexchange or Exchange
         self.create_missing_queue_type = create_missing_queue_type
@@ -109,7 +110,7 @@ class Queues(dict[str, Any]):
         super().__setitem__(name, queue)
 
     def new_missing(self, name: str) -> Any:
-        """The queue that is declared for a name nobody declared.
+        """Create the queue for an undeclared name.
 
         Raises ``ValueError`` for a queue type that RabbitMQ does not have.
         """
@@ -132,11 +133,11 @@ class Queues(dict[str, Any]):
         return queue
 
     def add_compat(self, name: str, **options: Any) -> Any:
-        """Declare a queue from the options that ``task_queues`` had before kombu's queues."""
+        """Declare a queue from the old dict format of ``task_queues``."""
         return self.add(_from_options(name, options))
 
     def select(self, include: Iterable[str] | str | None) -> None:
-        """Consume from these queues only. Raises ``KeyError`` for one that may not be declared."""
+        """Consume only from these queues. Raises ``KeyError`` for one that may not be created."""
         names = [include] if isinstance(include, str) else list(include or ())
         if names:
             chosen = [self[name] for name in names]
@@ -148,12 +149,12 @@ class Queues(dict[str, Any]):
         names = [exclude] if isinstance(exclude, str) else list(exclude or ())
         if not names:
             return
-        real = {self.aliases[name].name if name in self.aliases else name for name in names}
+        resolved = {self.aliases[name].name if name in self.aliases else name for name in names}
         if self._consume_from is None:
-            # What was declared later is there for routing: it is not consumed from.
-            self._deselected |= {name for name in self if name in real}
+            # Queues that are added later are only for routing, and are not consumed.
+            self._deselected |= {name for name in self if name in resolved}
         else:
-            for name in real:
+            for name in resolved:
                 self._consume_from.pop(name, None)
 
     def select_add(self, queue: Any, **kwargs: Any) -> Any:
@@ -167,7 +168,7 @@ class Queues(dict[str, Any]):
 
     @property
     def consume_from(self) -> dict[str, Any]:
-        """The queues that a worker of this process takes jobs from."""
+        """The queues that a worker in this process consumes."""
         if self._consume_from is not None:
             return self._consume_from
         if not self._deselected:
@@ -179,7 +180,7 @@ class Queues(dict[str, Any]):
         }
 
     def format(self, indent: int = 0, indent_first: bool = True) -> str:
-        """One line a queue, as in the worker's banner."""
+        """One line per queue, as in the worker's banner."""
         lines = [QUEUE_FORMAT.format(queue) for _, queue in sorted(self.consume_from.items())]
         text = f"\n{' ' * indent}".join(lines)
         return f"{' ' * indent}{text}" if indent_first else text
@@ -210,7 +211,7 @@ class AMQP:
 
     def __init__(self, app: Celery) -> None:
         self.app = app
-        self._routed: routes.Router | None = None
+        self._router: routes.Router | None = None
         self._producer_pool: tuple[int, Any] | None = None
 
     @cached_property
@@ -227,7 +228,8 @@ class AMQP:
         autoexchange: Callable[[str], Any] | None = None,
         max_priority: int | None = None,
     ) -> Queues:
-        """Queues as the settings have them; without any, the default one."""
+        """Build `Queues` with the settings as defaults. Without any queues, it has the default
+        one."""
         conf, either = self.app.conf, self.app.either
         exchange = Exchange(conf.task_default_exchange, type=conf.task_default_exchange_type)
         key = conf.task_default_routing_key
@@ -267,10 +269,10 @@ class AMQP:
 
     @property
     def router(self) -> routes.Router:
-        """The routes of ``task_routes``."""
-        if self._routed is None:
-            self._routed = self.Router()
-        return self._routed
+        """The cached router for ``task_routes``."""
+        if self._router is None:
+            self._router = self.Router()
+        return self._router
 
     @property
     def routes(self) -> list[Any]:
@@ -278,7 +280,7 @@ class AMQP:
 
     def flush_routes(self) -> None:
         """Read ``task_routes`` again."""
-        self._routed = None
+        self._router = None
 
     # -- kombu -------------------------------------------------------------------------------
 
@@ -288,32 +290,32 @@ class AMQP:
         """A consumer of messages from the app's queues, or from these."""
         wanted = self.app.conf.accept_content if accept is None else accept
         chosen = queues or list(self.queues.consume_from.values())
-        make: Any = self.Consumer
-        return make(channel, accept=wanted, queues=chosen, **kw)
+        consumer_cls: Any = self.Consumer
+        return consumer_cls(channel, accept=wanted, queues=chosen, **kw)
 
     @property
     def producer_pool(self) -> Any:
         """Producers on the connections of ``app.pool``. A forked child has its own."""
         if self._producer_pool is None or self._producer_pool[0] != os.getpid():
             connections = self.app.pool
-            made = pools.ProducerPool(connections, limit=connections.limit)
-            self._producer_pool = os.getpid(), made
+            pool = pools.ProducerPool(connections, limit=connections.limit)
+            self._producer_pool = os.getpid(), pool
         return self._producer_pool[1]
 
     publisher_pool = producer_pool
 
     def connection_pool(self, limit: int | None) -> Any:
-        """Connections for publishing, at most so many at once. Of this app alone: kombu's own
-        pools are shared by all apps with one broker, and closed when one of them is."""
+        """A pool of up to ``limit`` connections for publishing. It is private to this app, because
+        kombu's shared pools are closed when any app with that broker is."""
         return self.app.connection_for_write().Pool(limit)
 
     def forget_producers(self) -> None:
-        """Make `producer_pool` anew when it is used next."""
+        """Recreate `producer_pool` on its next use."""
         self._producer_pool = None
 
     @cached_property
     def _event_dispatcher(self) -> Any:
-        """Makes the event ``task-sent``, for whoever has a producer."""
+        """Builds ``task-sent`` events, which are published with the caller's producer."""
         return self.app.events.Dispatcher(enabled=False)
 
     # -- messages ----------------------------------------------------------------------------
@@ -342,7 +344,7 @@ class AMQP:
         shadow: str | None = None,
         chain: Any = None,
         now: datetime.datetime | None = None,
-        timezone: Any = None,  # accepted: times are sent with their zone
+        timezone: Any = None,  # ignored: times carry their own zone
         origin: str | None = None,
         ignore_result: bool | None = False,
         argsrepr: str | None = None,
@@ -351,7 +353,7 @@ class AMQP:
         replaced_task_nesting: int = 0,
         **options: Any,
     ) -> task_message:
-        """A message of protocol 2. Raises ``TypeError`` for arguments that are no list and dict."""
+        """A protocol 2 message. Raises ``TypeError`` unless the arguments are a list and a dict."""
         args, kwargs = arguments_of(args, kwargs)
         if argsrepr is None:
             argsrepr = self._repr(args, self.argsrepr_maxsize)
@@ -425,7 +427,7 @@ class AMQP:
         timezone: Any = None,
         **compat_kwargs: Any,
     ) -> task_message:
-        """A message of protocol 1, which has everything in its body. For old workers only."""
+        """A protocol 1 message, which has everything in its body. Only for old workers."""
         args, kwargs = arguments_of(args, kwargs)
         _in_range(countdown, "countdown")
         now = now or self.app.now()
@@ -458,22 +460,23 @@ class AMQP:
         properties = {"correlation_id": task_id, "reply_to": reply_to or ""}
         return task_message({}, properties, body, sent_event if create_sent_event else None)
 
-    def _repr(self, value: Any, longest: int) -> str:
-        return saferepr(value, longest, self.app.conf.task_repr_maxlevels or sys.maxsize)
+    def _repr(self, value: Any, max_length: int) -> str:
+        return saferepr(value, max_length, self.app.conf.task_repr_maxlevels or sys.maxsize)
 
     @property
     def task_protocols(self) -> dict[int, Callable[..., task_message]]:
-        """What makes messages, by version of the protocol."""
+        """The message builders, by protocol version."""
         return {1: self.as_task_v1, 2: self.as_task_v2}
 
     @property
     def create_task_message(self) -> Callable[..., task_message]:
-        """What makes messages of the protocol that ``task_protocol`` says."""
+        """The message builder for ``task_protocol``."""
         return self.as_task_v1 if self.app.conf.task_protocol == 1 else self.as_task_v2
 
     @cached_property
     def utc(self) -> bool:
-        """Whether times are told in UTC: as ``enable_utc`` says, unless a program sets it."""
+        """Whether times are sent in UTC. Follows ``enable_utc``, unless an application assigns
+        it."""
         return bool(self.app.conf.enable_utc)
 
     def send_task_message(
@@ -496,7 +499,7 @@ class AMQP:
         return now + float(moment)
 
     def moment(self, when: Any) -> Any:
-        """Seconds from now as they are; anything else as an aware datetime. Naive is UTC."""
+        """Normalize an ``eta`` or ``expires`` to seconds or an aware datetime. Naive means UTC."""
         if isinstance(when, str):
             when = maybe_iso8601(when)
         if isinstance(when, datetime.datetime) and when.tzinfo is None:
@@ -505,23 +508,23 @@ class AMQP:
 
     @property
     def makes_usual_messages(self) -> bool:
-        """Whether `as_task_v2` is that of this class."""
+        """Whether `as_task_v2` is neither overridden nor patched."""
         return getattr(self.as_task_v2, "__func__", None) is AS_TASK_V2
 
     @property
     def sends_usual_messages(self) -> bool:
-        """Whether this class is used as it is, with its own `send_task_message`."""
+        """Whether this class is not subclassed, and `send_task_message` is not patched."""
         return type(self) is AMQP and getattr(self.send_task_message, "__func__", None) is SEND
 
     def publish(self, name: str, args: Any, kwargs: Any, options: dict[str, Any]) -> Sent:
-        """Send one task, with everything that is to run after it, in one round trip. The options
-        are those of `Celery.send_task`, all of them."""
+        """Send one task and its successors in one round trip. ``options`` has all the options of
+        `Celery.send_task`."""
         return publish(self.app, name, args, kwargs, options)
 
 
-def _in_range(seconds: float | None, what: str) -> None:
+def _in_range(seconds: float | None, name: str) -> None:
     if seconds is not None and seconds < INT_MIN:
-        raise ValueError(f"{what} is out of range: {seconds!r}")
+        raise ValueError(f"{name} is out of range: {seconds!r}")
 
 
 AS_TASK_V2, SEND = AMQP.as_task_v2, AMQP.send_task_message
@@ -529,14 +532,14 @@ AMQP.header_options = frozenset(inspect.signature(AMQP.as_task_v2).parameters)
 
 
 def _iso(now: datetime.datetime, when: Any) -> str | None:
-    """An instant as text; a number is seconds from ``now``."""
+    """Format a time in ISO 8601. A number is seconds from ``now``."""
     if isinstance(when, (int, float)):
-        # In UTC: a zone's clock may be changed in between.
+        # Add in UTC, so that a daylight-saving change does not shift the result.
         utc = now.astimezone(datetime.timezone.utc) + datetime.timedelta(seconds=when)
         when = utc.astimezone(now.tzinfo)
     return when.isoformat() if when is not None else None
 
 
 def utf8dict(d: Mapping[Any, Any], encoding: str = "utf-8") -> dict[str, Any]:
-    """A mapping with text keys, where some may be bytes."""
+    """A copy of a mapping with its bytes keys decoded."""
     return {key.decode(encoding) if isinstance(key, bytes) else key: d[key] for key in d}

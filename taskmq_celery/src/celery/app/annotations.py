@@ -25,18 +25,18 @@ class MapAnnotation(dict[str, Any]):
 
 
 def prepare(annotations: Any) -> list[Any]:
-    """Objects with ``annotate(task)`` and ``annotate_any()``, made from what the setting holds."""
+    """Convert the setting to objects with ``annotate(task)`` and ``annotate_any()``."""
 
-    def made(each: Any) -> Any:
+    def to_annotation(each: Any) -> Any:
         if isinstance(each, Mapping):
             return MapAnnotation(each)
         return instantiate(each) if isinstance(each, str) else each
 
-    return [made(each) for each in maybe_list(annotations) or ()]
+    return [to_annotation(each) for each in maybe_list(annotations) or ()]
 
 
 def resolve_all(anno: list[Any], task: Any) -> list[dict[str, Any]]:
-    """What is to be set on a task, the general before the particular."""
+    """The annotations for a task, with the general ones first."""
     found = [each.annotate_any() for each in anno if hasattr(each, "annotate_any")]
     found += [each.annotate(task) for each in anno]
     return [each for each in found if each]

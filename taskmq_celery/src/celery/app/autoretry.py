@@ -1,4 +1,4 @@
-"""``autoretry_for``: tasks that retry by themselves on some exceptions."""
+"""``autoretry_for``: retry a task automatically on certain exceptions."""
 
 from __future__ import annotations
 
@@ -16,14 +16,16 @@ if TYPE_CHECKING:
 
 __all__ = ("add_autoretry_behaviour",)
 
+DEFAULT_BACKOFF_MAX = 600
+
 
 def add_autoretry_behaviour(task: Task, **options: Any) -> None:
     """Wrap ``task.run`` so that an exception named in ``autoretry_for`` becomes a retry.
 
     ``retry_backoff`` (true, or the first delay in seconds) doubles the delay with every retry, up
-    to ``retry_backoff_max``; ``retry_jitter`` makes it a random time up to that. Without backoff
-    the delay is ``default_retry_delay``, or what ``retry_kwargs`` says. ``dont_autoretry_for``
-    takes exceptions out again.
+    to ``retry_backoff_max``. ``retry_jitter`` picks a random time up to that delay. Without
+    backoff, the delay comes from ``retry_kwargs`` or ``default_retry_delay``.
+    ``dont_autoretry_for`` lists exceptions to exclude.
     """
 
     def option(name: str, default: Any) -> Any:
@@ -37,27 +39,27 @@ def add_autoretry_behaviour(task: Task, **options: Any) -> None:
     retry_kwargs = dict(option("retry_kwargs", {}))
     backoff = option("retry_backoff", False)
     factor = int(max(1.0, float(backoff))) if backoff else 0
-    longest = int(option("retry_backoff_max", 600))
+    max_delay = int(option("retry_backoff_max", DEFAULT_BACKOFF_MAX))
     jitter = option("retry_jitter", True)
     original = task.run
 
     @contextmanager
-    def retrying(how: dict[str, Any]) -> Iterator[None]:
+    def retrying(retry_options: dict[str, Any]) -> Iterator[None]:
         try:
             yield
         except excepted:
             raise
         except retried as error:
             if factor:
-                how["countdown"] = get_exponential_backoff_interval(
+                retry_options["countdown"] = get_exponential_backoff_interval(
                     factor=factor,
                     retries=task.request.retries,
-                    maximum=longest,
+                    maximum=max_delay,
                     full_jitter=jitter,
                 )
-            # A ceiling that the body gave to its own retry() holds for this one too.
-            how.setdefault("max_retries", task.request.get("override_max_retries"))
-            raise task.retry(exc=error, **how) from error
+            # A max_retries that the body passed to retry() applies to automatic retries too.
+            retry_options.setdefault("max_retries", task.request.get("override_max_retries"))
+            raise task.retry(exc=error, **retry_options) from error
 
     @wraps(original)
     async def run_async(*args: Any, **kwargs: Any) -> Any:
@@ -70,5 +72,5 @@ def add_autoretry_behaviour(task: Task, **options: Any) -> None:
             return original(*args, **kwargs)
 
     run = run_async if iscoroutinefunction(original) else run_sync
-    task._orig_run = original  # type: ignore[attr-defined]  # where Celery's users find it
-    task.run = run  # type: ignore[method-assign]  # that is what it is for
+    task._orig_run = original  # type: ignore[attr-defined]  # Celery's attribute name
+    task.run = run  # type: ignore[method-assign]  # wrapping run is the purpose

@@ -1,8 +1,8 @@
-"""From the ``result_backend`` setting to a backend.
+"""Resolve the ``result_backend`` setting to a backend.
 
-A backend is named by an alias (``redis``), a path (``proj.backends:Mine``) or the URL of one:
-``redis://host/1``, ``db+postgresql://…``, ``proj.backends.Mine+scheme://…``. Other distributions
-give their own names through the entry points ``celery.result_backends``.
+A backend is named by an alias (``redis``), a path (``proj.backends:Mine``) or a URL:
+``redis://host/1``, ``db+postgresql://…``, ``proj.backends.Mine+scheme://…``. Other packages add
+names through the ``celery.result_backends`` entry points.
 """
 
 from __future__ import annotations
@@ -61,16 +61,17 @@ def by_name(
     loader: BaseLoader | None = None,
     extension_namespace: str = "celery.result_backends",
 ) -> Any:
-    """The backend class of a name; a class as it is.
+    """Resolve a name to a backend class. A class is returned unchanged.
 
-    Raises `ImproperlyConfigured` for what is no backend, ``ImportError`` for what is not there.
+    Raises `ImproperlyConfigured` if it does not name a backend, and ``ImportError`` if its module
+    is missing.
     """
     backend = backend or "disabled"
     loader = loader or current_app.loader
     aliases = {
         **BACKEND_ALIASES,
         **loader.override_backends,
-        **{one.name: one.value for one in entry_points(group=extension_namespace)},
+        **{entry.name: entry.value for entry in entry_points(group=extension_namespace)},
     }
     try:
         found = symbol_by_name(backend, aliases)
@@ -84,7 +85,7 @@ def by_name(
 
 
 def by_url(backend: Any = None, loader: BaseLoader | None = None) -> tuple[Any, str | None]:
-    """The backend class of a URL or a name, and the URL that the class is to be given."""
+    """The backend class for a URL or name, and the URL to pass to it."""
     url = None
     if isinstance(backend, str) and "://" in backend:
         url = backend
@@ -96,9 +97,10 @@ def by_url(backend: Any = None, loader: BaseLoader | None = None) -> tuple[Any, 
 
 
 def backend_for(app: Celery, spec: Any) -> Backend:
-    """The backend that a setting means, made for ``app``. Raises as `by_name` does.
+    """Create the backend for a setting. Raises like `by_name`.
 
-    The engine's own URLs (``sqlite:///…``, ``memory://``, ``postgresql://…``) mean its records.
+    An engine URL (``sqlite:///…``, ``memory://``, ``postgresql://…``) selects the engine's own
+    records.
     """
     with properly_configured():
         wanted = is_wanted(spec)
@@ -108,14 +110,14 @@ def backend_for(app: Celery, spec: Any) -> Backend:
     if isinstance(spec, str) and is_native(spec):
         from celery.backends.native import NativeBackend
 
-        kind, url = NativeBackend, spec
+        backend_cls, url = NativeBackend, spec
     else:
         try:
-            kind, url = by_url(spec, app.loader)
+            backend_cls, url = by_url(spec, app.loader)
         except ImportError as error:
             known = ", ".join(sorted(BACKEND_ALIASES))
             raise ImproperlyConfigured(
                 f"result backend {spec!r} cannot be loaded: {error} (available: {known})"
             ) from error
-    made: Backend = kind(app=app, url=url)
-    return made
+    instance: Backend = backend_cls(app=app, url=url)
+    return instance

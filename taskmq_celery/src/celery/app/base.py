@@ -38,7 +38,7 @@ from celery.local import PromiseProxy, Subscriptable
 from celery.utils.dispatch import Signal
 from celery.utils.time import timezone, to_utc
 
-from . import builtins  # noqa: F401  # the tasks of every app
+from . import builtins  # noqa: F401  # registers the built-in tasks
 from .utils import DEPRECATED, Settings, appstr
 
 if TYPE_CHECKING:
@@ -69,9 +69,9 @@ class Celery(Configured, Connected, Declared, Subscriptable):
     >>> @app.task(bind=True, autoretry_for=(OSError,), retry_backoff=True)
     ... def fetch(self, url): ...
 
-    Every setting may be given as a keyword argument. Tasks are made when the app is finalized,
-    which happens when they are first needed; with ``autofinalize=False`` using them before
-    ``finalize()`` is a ``RuntimeError``.
+    Any setting may be given as a keyword argument. Tasks are created when the app is finalized,
+    which happens on first use. With ``autofinalize=False``, using them before ``finalize()`` raises
+    ``RuntimeError``.
     """
 
     backend_cls: Any = None
@@ -80,10 +80,10 @@ class Celery(Configured, Connected, Declared, Subscriptable):
     loader_cls: Any = None
     log_cls = "celery.app.log:Logging"
     Pickler: Any
-    """What makes it again from ``__reduce_v1__``."""
+    """Rebuilds an app from ``__reduce_v1__``."""
 
     use_fast_trace_task = False
-    """Whether `Request.execute_using_pool` takes the app of the process, not of the message."""
+    """Whether `Request.execute_using_pool` uses `fast_trace_task`, and so the process's app."""
 
     builtin_fixups: ClassVar[set[str]] = {DJANGO_FIXUP}
 
@@ -136,8 +136,8 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         self._engine: Any = None
         self._on_rejected: Callable[[Any, Exception], None] | None = None
         """Set by a worker: called with each broker message that is not a valid task."""
-        self._eventers: dict[str, Any] = {}  # what tells of the tasks of a worker, by its name
-        self._pool_callers: dict[str, Any] = {}  # each worker's `pool_caller`, by its name
+        self._eventers: dict[str, Any] = {}  # each worker's event sender, by hostname
+        self._pool_callers: dict[str, Any] = {}  # each worker's `pool_caller`, by hostname
         self._timezone: tzinfo | None = None
         self._pool = None
         self._backend: Any = None
@@ -149,7 +149,8 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         self._namespace = namespace
         self.conf.update(kwargs)
 
-        if not hasattr(type(self), "on_configure"):  # it was a method once, which programs replace
+        # Subclasses may define it as a method, as in old Celery versions.
+        if not hasattr(type(self), "on_configure"):
             self.on_configure = Signal(name="app.on_configure")
         self.on_after_configure = Signal(name="app.on_after_configure", providing_args={"source"})
         self.on_after_finalize = Signal(name="app.on_after_finalize")
@@ -161,7 +162,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         _register_app(self)
 
     @cached_property
-    def conf(self) -> Settings:  # type: ignore[override]  # a part of the app only names it
+    def conf(self) -> Settings:  # type: ignore[override]  # the mixins only declare it
         """The configuration, whose source is read when a setting is first needed."""
         return Settings.reading(
             self._load_config,
@@ -173,7 +174,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
 
     def _install_fixups(self) -> list[Any]:
         if self.fixups == {DJANGO_FIXUP} and not os.environ.get("DJANGO_SETTINGS_MODULE"):
-            return []  # without importing it
+            return []  # avoid importing the fixup
         return [found for found in (symbol_by_name(each)(self) for each in self.fixups) if found]
 
     def on_init(self) -> None:
@@ -182,7 +183,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
     def _default_loader(self) -> Any:
         return os.environ.get("CELERY_LOADER") or self.loader_cls or "celery.loaders.app:AppLoader"
 
-    # -- this app among others ---------------------------------------------------------------
+    # -- current and default app -------------------------------------------------------------
 
     def set_current(self) -> None:
         """Make this the current app of the thread."""
@@ -193,7 +194,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         set_default_app(self)
 
     def close(self) -> None:
-        """Release the connections to store and broker; the next use opens them again."""
+        """Release the store and broker connections. They reopen on the next use."""
         if self._engine is not None:
             from celery._bridge.engine import close_engine
 
@@ -202,7 +203,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         backend = vars(self._backends).pop("backend", None)
         if backend is not None:
             vars(self._backends).clear()
-            getattr(backend, "close", bool)()  # third parties need not have it
+            getattr(backend, "close", bool)()  # third-party backends may lack it
         _deregister_app(self)
 
     def __enter__(self) -> Celery:
@@ -218,11 +219,11 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         return _unpickle_app_v2, (type(self), self.__reduce_keys__())
 
     def __reduce_v1__(self) -> tuple[Any, ...]:
-        """How it was pickled before Celery 3.1: `Pickler` makes it again."""
+        """The pickle format from before Celery 3.1, which `Pickler` rebuilds."""
         return _unpickle_app, (type(self), self.Pickler, *self.__reduce_args__())
 
     def __reduce_keys__(self) -> dict[str, Any]:
-        """What a pickled app is made from: arguments of the class. Subclasses add their own."""
+        """The constructor keywords of a pickled app. Subclasses add their own."""
         changes = self.conf.changes
         del changes[DEPRECATED]
         return {
@@ -266,9 +267,9 @@ class Celery(Configured, Connected, Declared, Subscriptable):
                 default_map={"app": self},
             )
         except Exception as error:
-            if not hasattr(error, "exit_code"):  # not one of click's
+            if not hasattr(error, "exit_code"):  # not a click exception
                 raise
-            error.show()  # type: ignore[attr-defined]  # click's have it
+            error.show()  # type: ignore[attr-defined]  # a click exception
             raise SystemExit(error.exit_code) from None
 
     def worker_main(self, argv: list[str] | None = None) -> None:
@@ -301,27 +302,27 @@ class Celery(Configured, Connected, Declared, Subscriptable):
     def task(self, *args: Any, **opts: Any) -> Any:
         """Make a function a task: ``@app.task`` or ``@app.task(bind=True, queue="email")``.
 
-        Options become attributes of the task. The task is made when it is first used, or when the
-        app is finalized; until then a proxy stands for it.
+        Options become attributes of the task. The task is created on first use or when the app is
+        finalized; until then, the decorator's result is a proxy.
         """
         lazy = opts.pop("lazy", True)
         shared = opts.pop("shared", True)
-        keep = opts.pop("filter", None) or (lambda task: task)
+        apply_filter = opts.pop("filter", None) or (lambda task: task)
 
-        def make(function: Callable[..., Any]) -> Any:
+        def decorate(function: Callable[..., Any]) -> Any:
             if shared:
                 connect_on_app_finalize(_shared_with(self, function, opts))
             if not lazy or self.finalized:
-                return keep(self._task_from_fun(function, **opts))
+                return apply_filter(self._task_from_fun(function, **opts))
             promise = PromiseProxy(self._task_from_fun, (function,), opts)
             self._pending.append(promise)
-            return keep(promise)
+            return apply_filter(promise)
 
         if not args:
-            return make
+            return decorate
         if len(args) == 1:
             if callable(args[0]):
-                return make(*args)
+                return decorate(*args)
             raise TypeError("argument 1 to @task() must be a callable")
         raise TypeError(f"@task() takes exactly 1 argument ({len(args) + len(opts)} given)")
 
@@ -333,9 +334,9 @@ class Celery(Configured, Connected, Declared, Subscriptable):
 
     @property
     def timezone(self) -> tzinfo:
-        """The ``timezone`` setting; without it UTC, or local time if ``enable_utc`` is off.
+        """The ``timezone`` setting. It defaults to UTC, or to local time if ``enable_utc`` is off.
 
-        One that is assigned stays, until it is deleted.
+        An assigned value overrides the setting until it is deleted.
         """
         if self._timezone is not None:
             return self._timezone
@@ -391,12 +392,13 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         replaced_task_nesting: int = 0,
         **options: Any,
     ) -> AsyncResult:
-        """Call a task by name; it need not be known here. Takes what `Task.apply_async` takes."""
+        """Send a task by name; it need not be registered here. Takes the options of
+        `Task.apply_async`."""
         if task_type is None and self.conf.task_always_eager:
             warnings.warn(
                 AlwaysEagerIgnored("task_always_eager has no effect on send_task"), stacklevel=2
             )
-        options.setdefault("ignore_result", None)  # whoever runs it knows
+        options.setdefault("ignore_result", None)  # the worker's task decides
         parent = get_current_worker_task()
         if parent is not None:
             request = parent.request
@@ -407,7 +409,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         task_id = task_id or uuid()
         if connection:
             producer = self.amqp.Producer(connection, auto_declare=False)
-        # Before anything is stored: it tells of a wrong setting of the backend.
+        # Create the result first, so that a bad backend setting fails before anything is sent.
         result: AsyncResult = (result_cls or self.AsyncResult)(task_id)
         backend = self.backend
         if is_awaited := getattr(backend, "_caller_waits", False) is True:
@@ -445,7 +447,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         result.ignored = sent.ignored
         if sent.is_message:
             result._checked_at = time.monotonic()
-        if sent.id != task_id:  # a header says so
+        if sent.id != task_id:  # a header has overridden the id
             result.id = sent.id
         if add_to_parent and parent is not None:
             parent.add_trail(result)
@@ -475,8 +477,8 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         kwargs["app"] = self
         from celery.canvas import signature
 
-        made: Signature = signature(*args, **kwargs)
-        return made
+        instance: Signature = signature(*args, **kwargs)
+        return instance
 
     @cached_property
     def AsyncResult(self) -> Any:  # noqa: N802  # Celery's name
@@ -485,12 +487,12 @@ class Celery(Configured, Connected, Declared, Subscriptable):
 
     @cached_property
     def ResultSet(self) -> Any:  # noqa: N802  # Celery's name
-        """The class of several results, bound to this app."""
+        """The result set class, bound to this app."""
         return self.subclass_with_self("celery.result:ResultSet")
 
     @cached_property
     def GroupResult(self) -> Any:  # noqa: N802  # Celery's name
-        """The class of a group's result, bound to this app."""
+        """The group result class, bound to this app."""
         return self.subclass_with_self("celery.result:GroupResult")
 
     @cached_property
@@ -500,38 +502,39 @@ class Celery(Configured, Connected, Declared, Subscriptable):
 
     @cached_property
     def events(self) -> Any:
-        """What workers tell while they work: see `celery.events`."""
+        """Monitoring events: see `celery.events`."""
         return symbol_by_name(self.events_cls)(app=self)
 
     @property
     def backend(self) -> Backend:
-        """The result backend: see `celery.app.backends`. One that is assigned stays."""
+        """The result backend: see `celery.app.backends`. An assigned backend overrides the
+        setting."""
         if self._backend is not None:
-            return self._backend  # type: ignore[no-any-return]  # somebody put it there
-        kept, conf = self._backends, self.conf
+            return self._backend  # type: ignore[no-any-return]  # assigned by the application
+        local, conf = self._backends, self.conf
         seen = os.getpid(), self.backend_cls, conf.revision
-        if conf.is_live or getattr(kept, "seen", None) != seen:
-            kept.found, kept.seen = self._find_backend(), seen
-        return kept.found  # type: ignore[no-any-return]  # put there above
+        if conf.is_live or getattr(local, "seen", None) != seen:
+            local.found, local.seen = self._find_backend(), seen
+        return local.found  # type: ignore[no-any-return]  # set just above
 
     @backend.setter
     def backend(self, value: Any) -> None:
         self._backend = value
 
     def _find_backend(self) -> Any:
-        """The one of the settings, made anew if they mean another one."""
-        # One for each thread, as with Celery: what third parties write need not share.
+        """The backend for the current settings, recreated when they change."""
+        # One per thread, as in Celery: third-party backends may not be thread-safe.
         spec = self.backend_cls or self.conf.result_backend
         shared = self.conf.get("result_backend_thread_safe", False)
         if self._is_green_worker and str(spec).startswith(("redis://", "rediss://")):
             shared = True  # or each task would build a client and connect
-        made: Any = self._shared_backend if shared else self._backends
-        if getattr(made, "key", None) != (os.getpid(), spec):
+        holder: Any = self._shared_backend if shared else self._backends
+        if getattr(holder, "key", None) != (os.getpid(), spec):
             from celery.app.backends import backend_for
 
-            made.backend = backend_for(self, spec)
-            made.key = os.getpid(), spec
-        return made.backend
+            holder.backend = backend_for(self, spec)
+            holder.key = os.getpid(), spec
+        return holder.backend
 
     @property
     def current_task(self) -> tasks_module.Task | None:
@@ -555,7 +558,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
 
     @cached_property
     def log(self) -> Any:
-        """How a program logs: see `celery.app.log`."""
+        """Logging setup: see `celery.app.log`."""
         return symbol_by_name(self.log_cls)(app=self)
 
     def setup_security(
@@ -568,7 +571,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         digest: str = "sha256",
         serializer: str = "json",
     ) -> None:
-        """Sign messages, and refuse those that are not signed: see `celery.security`."""
+        """Sign messages, and refuse unsigned ones: see `celery.security`."""
         from celery.security import setup_security
 
         setup_security(
@@ -580,7 +583,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         self.amqp.queues.select(queues)
 
     def bugreport(self) -> str:
-        """Versions and settings, for a report of a bug; without passwords and keys."""
+        """Versions and settings for a bug report, without passwords and keys."""
         from celery._bridge.app.report import bugreport
 
         report: str = bugreport(self)
@@ -597,7 +600,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         name: str | None = None,
         **opts: Any,
     ) -> str:
-        """Put a signature on the schedule (``beat_schedule``); gives the name of the entry."""
+        """Add a signature to ``beat_schedule``, and return the entry's name."""
         sig = sig.clone(args, dict(kwargs or {})) if args or kwargs else sig
         entry = {
             "schedule": schedule,
@@ -638,14 +641,14 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         return type(name or base.__name__, (base,), attributes)
 
 
-App = Celery  # its name in old programs
-PendingConfiguration = Settings  # for Celery, what `conf` is until it has been read
+App = Celery  # an old name
+PendingConfiguration = Settings  # Celery's class for `conf` before it is loaded
 
 
 def _shared_with(
     owner: Celery, function: Callable[..., Any], options: dict[str, Any]
 ) -> Callable[[Celery], Any]:
-    """What gives the task of one app to every app that is finalized later."""
+    """A finalize callback that adds one app's task to every other app."""
 
     def share(app: Celery) -> Any:
         return None if app is owner else app._task_from_fun(function, **options)
@@ -654,8 +657,8 @@ def _shared_with(
 
 
 def _unpickle_app(cls: type[Celery], pickler: Any, *args: Any) -> Celery:
-    made: Celery = pickler()(cls, *args)
-    return made
+    instance: Celery = pickler()(cls, *args)
+    return instance
 
 
 def _unpickle_app_v2(cls: type[Celery], kwargs: dict[str, Any]) -> Celery:

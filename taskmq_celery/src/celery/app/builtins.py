@@ -117,8 +117,8 @@ def add_chord_task(app: Celery) -> Any:
     def chord(self: Any, header: Any, body: Any, partial_args: Any = (), **options: Any) -> Any:
         from celery.canvas import chord
 
-        made = chord(header, body, app=app)
-        return made.apply_async(partial_args)
+        canvas = chord(header, body, app=app)
+        return canvas.apply_async(partial_args)
 
     return chord
 
@@ -126,4 +126,4 @@ def add_chord_task(app: Celery) -> Any:
 def _task_of(app: Celery, task: Any) -> Any:
     from celery.canvas import signature
 
-    return signature(task, app=app).type  # a task is one as well
+    return signature(task, app=app).type  # a task is also accepted

@@ -1,7 +1,7 @@
 """Remote control: inspect workers and send them commands.
 
-Questions and orders go through kombu, as Celery's do, so tools that speak with workers of Celery
-speak with these. What the store can do by itself, such as revoking, needs no worker to listen.
+Commands go through kombu in Celery's format, so Celery's tools work with these workers. Operations
+that the store performs itself, such as revoking, need no running worker.
 """
 
 from __future__ import annotations
@@ -29,16 +29,16 @@ if TYPE_CHECKING:
 __all__ = ("Control", "Inspect", "flatten_reply")
 
 TERM_SIGNAME = "SIGTERM"
-"""What a task is ended with, unless told otherwise."""
+"""The default signal for terminating a task."""
 
-NO_WAY = "%s:// cannot broadcast, so the remote control command %r reaches no worker"
+NO_BROADCAST = "%s:// cannot broadcast, so the remote control command %r reaches no worker"
 
 logger = logging.getLogger(__name__)
 
 W_DUPNODE = """Received multiple replies from node {}: {}.
 Each worker needs a name of its own: give it one with the option -n."""
 
-matches: Callable[[str, str, str | None], Any] = match  # type: ignore[assignment]  # not bytes
+matches: Callable[[str, str, str | None], Any] = match  # type: ignore[assignment]  # takes str only
 
 Replies = list[dict[str, Any]]
 
@@ -52,25 +52,26 @@ def _check_queues(conf: Any) -> None:
 
 
 def flatten_reply(reply: Iterable[Mapping[str, Any]]) -> dict[str, Any]:
-    """The replies of several workers as one dict, by name. Two of one name are warned of."""
+    """Merge several workers' replies into one dict by node name, with a warning for duplicate
+    names."""
     nodes: dict[str, Any] = {}
-    twice: set[str] = set()
+    duplicates: set[str] = set()
     for each in reply:
-        twice.update(name for name in each if name in nodes)
+        duplicates.update(name for name in each if name in nodes)
         nodes.update(each)
-    if twice:
-        names = W_DUPNODE.format(pluralize(len(twice), "name"), ", ".join(sorted(twice)))
+    if duplicates:
+        names = W_DUPNODE.format(pluralize(len(duplicates), "name"), ", ".join(sorted(duplicates)))
         warnings.warn(DuplicateNodenameWarning(names), stacklevel=2)
     return nodes
 
 
 class Mailbox(pidbox.Mailbox):
-    """kombu's, publishing through the app's pool: that of a forked child is another one."""
+    """kombu's mailbox, publishing through the app's pool, which is recreated after a fork."""
 
     def __init__(self, app: Celery) -> None:
         conf = app.conf
         _check_queues(conf)
-        super().__init__(  # type: ignore[no-untyped-call]  # kombu's have no types
+        super().__init__(  # type: ignore[no-untyped-call]  # kombu is untyped
             conf.control_exchange,
             type="fanout",
             clock=app.clock,
@@ -107,11 +108,11 @@ class Mailbox(pidbox.Mailbox):
 
 
 class Inspect:
-    """``app.control.inspect()``: questions, each answered by a dict from worker to answer, or by
-    ``None`` if no worker answers in ``timeout`` seconds.
+    """``app.control.inspect()``. Each method returns a dict of replies by worker, or ``None`` if no
+    worker replies within ``timeout`` seconds.
 
-    ``destination`` are the names of the workers that are asked (all), or ``pattern`` says it with
-    ``matcher`` (``glob``, ``pcre``); ``limit`` is how many answers are enough.
+    By default all workers are queried. ``destination`` selects them by name, and ``pattern`` by a
+    ``matcher`` (``glob`` or ``pcre``). ``limit`` is the number of replies to wait for.
     """
 
     app: Any = None
@@ -144,8 +145,8 @@ class Inspect:
             return by_node.get(self.destination)
         if self.pattern:
             return {
-                node: answer
-                for node, answer in by_node.items()
+                node: node_reply
+                for node, node_reply in by_node.items()
                 if matches(node, self.pattern, self.matcher)
             }
         return by_node
@@ -175,43 +176,43 @@ class Inspect:
         return self._request("clock")
 
     def active(self, safe: bool | None = None) -> Any:
-        """The tasks that run; ``safe``: arguments as text."""
+        """The running tasks. With ``safe``, arguments are strings."""
         return self._request("active", safe=safe)
 
     def scheduled(self, safe: bool | None = None) -> Any:
-        """The tasks in the worker's queues that wait for their time."""
-        return self._request("scheduled", **_given(safe=safe))
+        """The tasks whose ETA is in the future."""
+        return self._request("scheduled", **_without_none(safe=safe))
 
     def reserved(self, safe: bool | None = None) -> Any:
         """The tasks that a worker holds and has not started."""
-        return self._request("reserved", **_given(safe=safe))
+        return self._request("reserved", **_without_none(safe=safe))
 
     def stats(self) -> Any:
-        """The process, its pool and its broker, in figures."""
+        """Statistics of the process, its pool and its broker."""
         return self._request("stats")
 
     def revoked(self) -> Any:
-        """Ids of tasks that were taken out."""
+        """The ids of revoked tasks."""
         return self._request("revoked")
 
     def registered(self, *taskinfoitems: str) -> Any:
-        """Names of the tasks that a worker knows, with these attributes of each."""
+        """The names of the registered tasks, each with the requested attributes."""
         return self._request("registered", taskinfoitems=taskinfoitems)
 
     registered_tasks = registered
 
     def ping(self, destination: Any = None) -> Any:
-        """``{"ok": "pong"}``."""
+        """Check that workers respond. Each replies ``{"ok": "pong"}``."""
         if destination:
             self.destination = destination
         return self._request("ping")
 
     def active_queues(self) -> Any:
-        """The queues that a worker takes jobs from."""
+        """The queues that each worker consumes."""
         return self._request("active_queues")
 
     def query_task(self, *ids: Any) -> Any:
-        """What a worker knows of these tasks: (state, information) by id."""
+        """The ``(state, details)`` of these tasks, by id."""
         several = len(ids) == 1 and isinstance(ids[0], (list, tuple))
         return self._request("query_task", ids=ids[0] if several else ids)
 
@@ -220,27 +221,27 @@ class Inspect:
         return self._request("conf", with_defaults=with_defaults)
 
     def hello(self, from_node: str, revoked: Any = None) -> Any:
-        """Introduce a worker to the others, with what it knows to be revoked."""
+        """Exchange revoked ids between ``from_node`` and the other workers."""
         return self._request("hello", from_node=from_node, revoked=revoked)
 
     def memsample(self) -> Any:
-        """Take note of the memory in use; needs psutil at the worker."""
+        """Record each worker's memory use. Needs psutil on the worker."""
         return self._request("memsample")
 
     def memdump(self, samples: int = 10) -> Any:
-        """What `memsample` has noted."""
+        """The samples that `memsample` has recorded."""
         return self._request("memdump", samples=samples)
 
     def objgraph(self, type: str = "Request", n: int = 200, max_depth: int = 10) -> Any:
-        """A picture of objects; no worker of this version draws one."""
+        """Draw the references to objects of a type. Needs objgraph on the worker."""
         return self._request("objgraph", num=n, max_depth=max_depth, type=type)
 
 
 class Control:
-    """``app.control``. Unless ``reply=True`` nobody waits for an answer.
+    """``app.control``. Methods wait for replies only with ``reply=True``.
 
-    Every method takes the keywords of `broadcast`. Where the broker cannot broadcast, what asks or
-    tells workers logs a warning and gets no reply; `purge` and the revoking methods work.
+    Every method takes the keywords of `broadcast`. If the broker cannot broadcast, commands for
+    workers log a warning and get no reply; `purge` and the revoke methods still work.
     """
 
     Mailbox = Mailbox
@@ -252,7 +253,7 @@ class Control:
 
     @cached_property
     def mailbox(self) -> Any:
-        """kombu's end of the line; ``mailbox(connection)`` is bound to a connection."""
+        """The kombu mailbox. ``mailbox(connection)`` binds it to a connection."""
         return self.Mailbox(self.app)
 
     @cached_property
@@ -260,10 +261,10 @@ class Control:
         """`Inspect`, bound to the app."""
         return self.app.subclass_with_self(Inspect, reverse="control.inspect")
 
-    # -- what the store does -----------------------------------------------------------------
+    # -- operations on the store -------------------------------------------------------------
 
     def purge(self, connection: Any = None) -> int:
-        """Delete what waits in the queues of the app; how many jobs there were."""
+        """Delete the waiting jobs in the app's queues, and return their number."""
         with properly_configured():
             return purge(self.app, list(self.app.amqp.queues.consume_from))
 
@@ -277,21 +278,21 @@ class Control:
         signal: str = TERM_SIGNAME,
         **kwargs: Any,
     ) -> Any:
-        """Take tasks out, so that no worker runs them; ``terminate``: even if they run already.
+        """Revoke tasks, so that no worker runs them. With ``terminate``, also stop running ones.
 
-        It is stored when this returns, and holds for every worker. They are asked for a ``reply``,
-        and told of tasks that are not there (yet): where the broker can broadcast, workers that
-        run now do not let them start, for three hours. With a ``destination``, only those
-        workers are told, and nothing is stored here.
+        The revocation is stored before this returns, and applies to every worker. It is also
+        broadcast, if possible, so that running workers can ``reply`` and can refuse tasks with
+        these ids that are sent in the next three hours. With a ``destination``, only those workers
+        are notified, and nothing is stored here.
         """
         is_single = isinstance(task_id, str) or not isinstance(task_id, Iterable)
         ids = [str(task_id)] if is_single else [str(each) for each in task_id]
         if self._is_for_all(destination, kwargs):
             with properly_configured():
                 revoke(self.app, ids, **termination(terminate, signal))
-        asked = ids[0] if is_single else ids
-        order = {"task_id": asked, "terminate": terminate, "signal": signal}
-        return self._tell("revoke", order, destination, kwargs)
+        task_ids = ids[0] if is_single else ids
+        payload = {"task_id": task_ids, "terminate": terminate, "signal": signal}
+        return self._broadcast_revocation("revoke", payload, destination, kwargs)
 
     def revoke_by_stamped_headers(
         self,
@@ -301,15 +302,15 @@ class Control:
         signal: str = TERM_SIGNAME,
         **kwargs: Any,
     ) -> Any:
-        """Take out the tasks with one of these stamps that are not finished now.
+        """Revoke the unfinished tasks that carry one of these stamps.
 
-        Where the broker can broadcast, workers that run now start none that comes later, either.
+        If the broker can broadcast, running workers also refuse such tasks that are sent later.
         """
         if self._is_for_all(destination, kwargs):
             with properly_configured():
                 revoke_stamped(self.app, headers, **termination(terminate, signal))
-        order = {"headers": headers, "terminate": terminate, "signal": signal}
-        return self._tell("revoke_by_stamped_headers", order, destination, kwargs)
+        payload = {"headers": headers, "terminate": terminate, "signal": signal}
+        return self._broadcast_revocation("revoke_by_stamped_headers", payload, destination, kwargs)
 
     def terminate(
         self,
@@ -318,7 +319,7 @@ class Control:
         signal: str = TERM_SIGNAME,
         **kw: Any,
     ) -> Any:
-        """Take tasks out, even if they run already."""
+        """Revoke tasks, and stop them if they are running."""
         return self.revoke(task_id, destination=destination, terminate=True, signal=signal, **kw)
 
     def _is_for_all(self, destination: Any, options: Mapping[str, Any]) -> bool:
@@ -326,36 +327,38 @@ class Control:
         is_directed = destination or options.get("pattern")
         return not (is_directed and carries_control(self.app.conf.broker_write_url))
 
-    def _tell(
+    def _broadcast_revocation(
         self,
         command: str,
-        order: dict[str, Any],
+        payload: dict[str, Any],
         destination: Any,
         options: dict[str, Any],
     ) -> Any:
-        """Tell the workers of a revocation, if the broker can broadcast."""
+        """Broadcast a revocation, if the broker supports that."""
         if not carries_control(self.app.conf.broker_write_url):
             return None
-        return self.broadcast(command, arguments=order, destination=destination, **options)
+        return self.broadcast(command, arguments=payload, destination=destination, **options)
 
-    # -- what workers do ---------------------------------------------------------------------
+    # -- commands for workers ----------------------------------------------------------------
 
     def ping(self, destination: Any = None, timeout: float = 1.0, **kwargs: Any) -> Any:
-        """The answers of all workers: ``[{name: {"ok": "pong"}}, …]``."""
+        """Ping all workers, and return ``[{name: {"ok": "pong"}}, …]``."""
         options = {"reply": True, "timeout": timeout, **kwargs}
         return self.broadcast("ping", arguments={}, destination=destination, **options)
 
     def election(self, id: str, topic: str, action: Any = None, connection: Any = None) -> Any:
-        """Let one worker be chosen to do something. No worker of this version takes part."""
-        order = {"id": id, "topic": topic, "action": action}
-        return self.broadcast("election", arguments=order, destination=None, connection=connection)
+        """Elect one worker to perform an action."""
+        payload = {"id": id, "topic": topic, "action": action}
+        return self.broadcast(
+            "election", arguments=payload, destination=None, connection=connection
+        )
 
     def rate_limit(
         self, task_name: str, rate_limit: Any, destination: Any = None, **kwargs: Any
     ) -> Any:
-        """Let a task start so often at most, in each worker."""
-        order = {"task_name": task_name, "rate_limit": rate_limit}
-        return self.broadcast("rate_limit", arguments=order, destination=destination, **kwargs)
+        """Set a task's rate limit in each worker."""
+        payload = {"task_name": task_name, "rate_limit": rate_limit}
+        return self.broadcast("rate_limit", arguments=payload, destination=destination, **kwargs)
 
     def time_limit(
         self,
@@ -365,9 +368,9 @@ class Control:
         destination: Any = None,
         **kwargs: Any,
     ) -> Any:
-        """Let a task take so many seconds at most."""
-        order = {"task_name": task_name, "soft": soft, "hard": hard}
-        return self.broadcast("time_limit", arguments=order, destination=destination, **kwargs)
+        """Set a task's time limits, in seconds."""
+        payload = {"task_name": task_name, "soft": soft, "hard": hard}
+        return self.broadcast("time_limit", arguments=payload, destination=destination, **kwargs)
 
     def add_consumer(
         self,
@@ -379,28 +382,28 @@ class Control:
         destination: Any = None,
         **kwargs: Any,
     ) -> Any:
-        """Take jobs from another queue too."""
-        order = {
+        """Make workers consume from another queue."""
+        payload = {
             "queue": queue,
             "exchange": exchange,
             "exchange_type": exchange_type,
             "routing_key": routing_key,
             **(options or {}),
         }
-        return self.broadcast("add_consumer", arguments=order, destination=destination, **kwargs)
+        return self.broadcast("add_consumer", arguments=payload, destination=destination, **kwargs)
 
     def cancel_consumer(self, queue: str, destination: Any = None, **kwargs: Any) -> Any:
-        """Take no more jobs from a queue."""
+        """Make workers stop consuming from a queue."""
         return self.broadcast(
             "cancel_consumer", arguments={"queue": queue}, destination=destination, **kwargs
         )
 
     def pool_grow(self, n: int = 1, destination: Any = None, **kwargs: Any) -> Any:
-        """Run so many tasks more at once."""
+        """Add ``n`` slots to each pool."""
         return self.broadcast("pool_grow", arguments={"n": n}, destination=destination, **kwargs)
 
     def pool_shrink(self, n: int = 1, destination: Any = None, **kwargs: Any) -> Any:
-        """Run so many tasks less at once."""
+        """Remove ``n`` slots from each pool."""
         return self.broadcast("pool_shrink", arguments={"n": n}, destination=destination, **kwargs)
 
     def pool_restart(
@@ -411,30 +414,30 @@ class Control:
         destination: Any = None,
         **kwargs: Any,
     ) -> Any:
-        """Make the processes of the pool anew."""
-        order = {"modules": modules, "reload": reload, "reloader": reloader}
-        return self.broadcast("pool_restart", arguments=order, destination=destination, **kwargs)
+        """Replace each pool's child processes."""
+        payload = {"modules": modules, "reload": reload, "reloader": reloader}
+        return self.broadcast("pool_restart", arguments=payload, destination=destination, **kwargs)
 
     def autoscale(self, max: int, min: int, destination: Any = None, **kwargs: Any) -> Any:
-        """Let the pool have between ``min`` and ``max`` processes."""
+        """Set each autoscaler's bounds."""
         return self.broadcast(
             "autoscale", arguments={"max": max, "min": min}, destination=destination, **kwargs
         )
 
     def shutdown(self, destination: Any = None, **kwargs: Any) -> Any:
-        """Let workers finish what they run, and stop."""
+        """Make workers finish their running tasks and stop."""
         return self.broadcast("shutdown", arguments={}, destination=destination, **kwargs)
 
     def heartbeat(self, destination: Any = None, **kwargs: Any) -> Any:
-        """Let workers send the event that says they live."""
+        """Request a heartbeat event from the workers."""
         return self.broadcast("heartbeat", arguments={}, destination=destination, **kwargs)
 
     def enable_events(self, destination: Any = None, **kwargs: Any) -> Any:
-        """Let workers send events."""
+        """Make workers send task events."""
         return self.broadcast("enable_events", arguments={}, destination=destination, **kwargs)
 
     def disable_events(self, destination: Any = None, **kwargs: Any) -> Any:
-        """Let workers send no events."""
+        """Make workers stop sending task events."""
         return self.broadcast("disable_events", arguments={}, destination=destination, **kwargs)
 
     def broadcast(
@@ -452,16 +455,16 @@ class Control:
         matcher: str | None = None,
         **extra_kwargs: Any,
     ) -> Any:
-        """Send a command to all workers, to those in ``destination``, or to those whose name the
-        ``pattern`` matches.
+        """Send a command to all workers, or to the ones that ``destination`` or ``pattern``
+        selects.
 
-        With ``reply`` the answers, ``[{name: answer}, …]``: all that come within ``timeout``
-        seconds of one another, or the first ``limit``. ``callback`` is called with each.
+        With ``reply``, returns ``[{name: reply}, …]``. Collecting stops after ``limit`` replies, or
+        after ``timeout`` seconds without one. ``callback`` is called with each reply.
         """
         url = self.app.conf.broker_write_url
         if not carries_control(url):
             scheme = str(url if isinstance(url, str) else url[0]).partition(":")[0]
-            logger.warning(NO_WAY, scheme, command)
+            logger.warning(NO_BROADCAST, scheme, command)
             return [] if reply else None
         with self.app.connection_or_acquire(connection) as open_connection:
             mailbox = self.mailbox(open_connection)
@@ -476,7 +479,7 @@ class Control:
                 limit,
                 callback,
                 channel=channel,
-                **_given(pattern=pattern, matcher=matcher),
+                **_without_none(pattern=pattern, matcher=matcher),
             )
 
 
@@ -486,5 +489,5 @@ def termination(terminate: Any, signal: Any) -> dict[str, Any]:
     return {"terminate": bool(terminate), "signum": signum}
 
 
-def _given(**options: Any) -> dict[str, Any]:
+def _without_none(**options: Any) -> dict[str, Any]:
     return {name: value for name, value in options.items() if value is not None}

@@ -29,8 +29,8 @@ TYPES: dict[str, Any] = {
 
 
 class Option:
-    """One setting: ``type`` is the name of its kind, ``old`` its former names, ``alt`` the
-    setting to use instead, ``deprecate_by`` and ``remove_by`` versions."""
+    """One setting. ``type`` names its type, ``old`` lists its former names, and ``alt`` is its
+    replacement. ``deprecate_by`` and ``remove_by`` are versions."""
 
     typemap = TYPES
     alt: Any = None
@@ -45,7 +45,7 @@ class Option:
             setattr(self, name, value)
 
     def to_python(self, value: Any) -> Any:
-        """A value given as text, as what the setting wants."""
+        """Convert a text value to the setting's type."""
         return TYPES[self.type](value)
 
     def __repr__(self) -> str:
@@ -96,10 +96,10 @@ def flatten(
     root: str = "",
     keyfilter: Callable[[str, str, Any], Iterable[Any]] = _named,
 ) -> Iterator[Any]:
-    """Every option of sections such as `NAMESPACES`, with the name of its setting.
+    """Yield ``(name, option)`` for every option in nested sections such as `NAMESPACES`.
 
-    ``keyfilter`` gives what is said of an option instead, for the sections it is in, each with an
-    underscore behind it and ``root`` before them, its key and itself.
+    ``keyfilter(prefix, key, option)`` returns the items to yield instead. The prefix is ``root``
+    followed by the enclosing sections, each with a trailing underscore.
     """
     for key, option in d.items():
         if isinstance(option, Mapping):

@@ -48,8 +48,8 @@ class Events:
         enabled: bool = True,
         buffer_while_offline: bool = False,
     ) -> Iterator[Any]:
-        """A dispatcher on a connection of the app's pool, given back at the end of the ``with``
-        statement. With a broker that carries no events it sends none."""
+        """Yield a dispatcher on a pooled connection. It is disabled if the broker carries no
+        events."""
         if not carries_control(self.app.conf.broker_write_url):
             yield self.Dispatcher(None, hostname, False)
             return

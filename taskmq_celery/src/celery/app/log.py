@@ -1,7 +1,7 @@
 """Logging of a worker: one format for the process, one for its tasks, and redirected prints.
 
-A program that wants to configure logging itself connects to ``signals.setup_logging`` (then
-nothing is done here) or adds to it through ``after_setup_logger`` and ``after_setup_task_logger``.
+An application can take over logging by connecting to ``signals.setup_logging``, or extend it
+through ``after_setup_logger`` and ``after_setup_task_logger``.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ __all__ = ("Logging", "TaskFormatter")
 
 
 class TaskFormatter(ColorFormatter):
-    """Lets a format name the task that is running: ``%(task_name)s`` and ``%(task_id)s``."""
+    """Adds the running task's ``%(task_name)s`` and ``%(task_id)s`` to the format fields."""
 
     def format(self, record: logging.LogRecord) -> str:
         task = get_current_task()
@@ -51,7 +51,7 @@ class Logging:
     """``app.log``. A subclass is given to the app as ``Celery(log=...)``."""
 
     _setup: ClassVar[bool] = False
-    """Logging belongs to the process: it is configured once, whichever app does it."""
+    """Logging is process-wide, so it is configured once, by the first app."""
 
     def __init__(self, app: Celery) -> None:
         conf = app.conf
@@ -72,9 +72,9 @@ class Logging:
         colorize: bool | None = None,
         hostname: str | None = None,
     ) -> Any:
-        """Configure the process: log handlers, and on request what is printed.
+        """Configure the log handlers, and optionally redirect the standard streams.
 
-        Gives what `setup_logging_subsystem` gives.
+        Returns the result of `setup_logging_subsystem`.
         """
         level = mlevel(loglevel)
         handled = self.setup_logging_subsystem(level, logfile, colorize=colorize, hostname=hostname)
@@ -88,7 +88,7 @@ class Logging:
     def redirect_stdouts(
         self, loglevel: int | str | None = None, name: str = "celery.redirected"
     ) -> None:
-        """Turn what is printed into log records of the logger ``name``."""
+        """Redirect stdout and stderr to the logger ``name``."""
         self.redirect_stdouts_to_logger(get_logger(name), loglevel=loglevel)
         os.environ.update(CELERY_LOG_REDIRECT="1", CELERY_LOG_REDIRECT_LEVEL=str(loglevel or ""))
 
@@ -102,24 +102,25 @@ class Logging:
         datefmt: str | None = None,
         **kwargs: Any,
     ) -> Any:
-        """Add handlers to the root logger and to ``celery.task``; once in a process.
+        """Add handlers to the root logger and to ``celery.task``, once per process.
 
-        Gives the answers of the receivers of ``signals.setup_logging``: where there are any, the
-        program has configured logging and nothing else was done. ``None`` if it was done before.
+        Returns the responses of the ``signals.setup_logging`` receivers. If there are any, the
+        application has configured logging and nothing else is done. Returns ``None`` on later
+        calls.
         """
         if self.already_setup:
             return None
         if logfile and hostname:
             logfile = node_format(logfile, hostname)
-        _configured(True)
+        _set_configured(True)
         level = mlevel(loglevel or self.loglevel)
         format = format or self.format
         colorize = self.supports_color(colorize, logfile)
-        told = {"loglevel": level, "logfile": logfile, "colorize": colorize}
-        handled = signals.setup_logging.send(sender=None, format=format, **told)
+        signal_args = {"loglevel": level, "logfile": logfile, "colorize": colorize}
+        handled = signals.setup_logging.send(sender=None, format=format, **signal_args)
         for _, response in handled:
             if isinstance(response, Exception):  # a worker must not run without logs
-                _configured(False)
+                _set_configured(False)
                 raise response
         if handled:
             return handled
@@ -133,7 +134,7 @@ class Logging:
         processes = get_multiprocessing_logger()
         threshold = level if os.environ.get("MP_LOG") else logging.ERROR
         self._configure_logger(processes, logfile, threshold, format, colorize, datefmt=datefmt)
-        signals.after_setup_logger.send(sender=None, logger=root, format=format, **told)
+        signals.after_setup_logger.send(sender=None, logger=root, format=format, **signal_args)
         self.setup_task_loggers(level, logfile, colorize=colorize)
         return handled
 
@@ -194,7 +195,7 @@ class Logging:
         stdout: bool = True,
         stderr: bool = True,
     ) -> LoggingProxy:
-        """Put a `LoggingProxy` in the place of ``sys.stdout`` and ``sys.stderr``."""
+        """Replace ``sys.stdout`` and ``sys.stderr`` with a `LoggingProxy`."""
         proxy = LoggingProxy(logger, loglevel)
         if stderr:
             sys.stderr = proxy
@@ -222,8 +223,8 @@ class Logging:
         datefmt: str | None = None,
         **kwargs: Any,
     ) -> logging.Logger:
-        """Give ``logger`` a handler, unless the program gave it one. Further arguments are for
-        those who override this."""
+        """Add a handler to ``logger``, unless the application has added one. Extra arguments are
+        for subclasses."""
         if not self._is_configured(logger):
             handler = self._detect_handler(logfile)
             handler.setFormatter(formatter(format, use_color=bool(colorize), datefmt=datefmt))
@@ -238,7 +239,7 @@ class Logging:
         return WatchedFileHandler(target, encoding="utf-8")
 
     def _has_handler(self, logger: logging.Logger) -> bool:
-        return any(not isinstance(one, logging.NullHandler) for one in logger.handlers)
+        return any(not isinstance(handler, logging.NullHandler) for handler in logger.handlers)
 
     def _is_configured(self, logger: logging.Logger) -> bool:
         return self._has_handler(logger) and not getattr(logger, "_rudimentary_setup", False)
@@ -246,9 +247,9 @@ class Logging:
     def get_default_logger(self, name: str = "celery", **kwargs: Any) -> logging.Logger:
         return get_logger(name)
 
-    already_setup = class_property(lambda cls: cls._setup, lambda cls, done: _configured(done))
+    already_setup = class_property(lambda cls: cls._setup, lambda cls, done: _set_configured(done))
     """Whether logging is configured in this process. Set it to false to do it again."""
 
 
-def _configured(done: bool) -> None:
+def _set_configured(done: bool) -> None:
     Logging._setup = done

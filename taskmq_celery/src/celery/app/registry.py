@@ -16,7 +16,7 @@ __all__ = ("TaskRegistry",)
 
 
 class TaskRegistry(dict[str, Any]):
-    """``app.tasks``. `on_register` is told of every task that comes in."""
+    """``app.tasks``. `on_register` is called with every new task."""
 
     NotRegistered = NotRegistered
     on_register: Callable[[Any], None] | None = None
@@ -37,7 +37,7 @@ class TaskRegistry(dict[str, Any]):
             self.on_register(task)
 
     def unregister(self, name: Any) -> None:
-        """Take a task, or the one of that name, out. Raises `NotRegistered`."""
+        """Remove a task, given as an object or a name. Raises `NotRegistered`."""
         try:
             self.pop(getattr(name, "name", name))
         except KeyError:
@@ -58,12 +58,12 @@ def _kind(task: Any) -> str:
 
 
 def _unpickle_task(name: str) -> Any:
-    """The task of the current app: what a task was pickled as by Celery before 3.0."""
+    """Look up a task that Celery before 3.0 pickled, in the current app."""
     return get_current_app().tasks[name]
 
 
 def _unpickle_task_v2(name: str, module: str | None = None) -> Any:
-    """The task of the current app, once the module that makes it is imported."""
+    """Import a pickled task's module, and look the task up in the current app."""
     if module is not None:
         importlib.import_module(module)
     return get_current_app().tasks[name]

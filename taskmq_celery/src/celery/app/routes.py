@@ -2,9 +2,9 @@
 
 >>> app.conf.task_routes = {"feeds.*": {"queue": "feeds"}, re.compile("^video"): "video"}
 
-A route is a mapping of names, glob patterns or compiled patterns; a list of pairs; a function
-``(name, args, kwargs, options, task=None, **kw)``; or the name of one. The first that answers
-decides. Options of the call go before those of the route.
+A router is a mapping or list of pairs keyed by names, globs or compiled patterns; a function
+``(name, args, kwargs, options, task=None, **kw)``; or the import path of one. The first router that
+returns a route wins. The call's own options override the route's.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
     from .amqp import Queues
 
-PLACES = ("exchange", "routing_key")
-"""Options that say where a message goes, as ``queue`` does."""
+DESTINATION_OPTIONS = ("exchange", "routing_key")
+"""The options other than ``queue`` that give a destination."""
 
 __all__ = ("MapRoute", "Router", "expand_router_string", "prepare")
 
@@ -76,23 +76,25 @@ class Router:
         kwargs: Any = None,
         task_type: Any = None,
     ) -> dict[str, Any]:
-        """``options`` with what the route of the task adds; ``queue`` becomes a kombu queue.
+        """``options`` merged with the task's route, with ``queue`` resolved to a kombu queue.
 
-        Raises `QueueNotFound` for a queue that is not declared if none are made on demand.
+        Raises `QueueNotFound` for an undeclared queue, unless queues are created on demand.
         """
         found = dict(options)
         if self.routes:
             routed = self.query_router_for(name, args, kwargs, found, task_type)
             given = {key: value for key, value in found.items() if value is not None}
             found = {**found, **routed, **given}
-        if self.app is not None and not any(found.get(key) for key in ("queue", *PLACES)):
+        if self.app is not None and not any(
+            found.get(key) for key in ("queue", *DESTINATION_OPTIONS)
+        ):
             found["queue"] = self.app.conf.task_default_queue
         return self.expand_destination(found)
 
     def query_router_for(
         self, name: str, args: Any, kwargs: Any, options: Any, task_type: Any
     ) -> dict[str, Any]:
-        """What the first route that answers says."""
+        """The first matching route, or an empty dict."""
         return self.lookup_route(name, args, kwargs, options, task_type) or {}
 
     def lookup_route(
@@ -103,24 +105,24 @@ class Router:
         options: Any = None,
         task_type: Any = None,
     ) -> dict[str, Any] | None:
-        """What the first route that answers says; ``None`` if none does."""
+        """The first matching route, or ``None``."""
         for router in self.routes:
-            answer = self.query_router(router, name, args, kwargs or {}, options, task_type)
-            if answer is not None:
-                return _as_options(answer)
+            route = self.query_router(router, name, args, kwargs or {}, options, task_type)
+            if route is not None:
+                return _as_options(route)
         return None
 
     def query_router(
         self, router: Any, task: str, args: Any, kwargs: Any, options: Any, task_type: Any
     ) -> Any:
-        """What one router says: a function, or an object with ``route_for_task``."""
+        """Query one router: a function, or an object with ``route_for_task``."""
         router = maybe_evaluate(router)
-        if hasattr(router, "route_for_task"):  # as routers were before Celery 4
+        if hasattr(router, "route_for_task"):  # the interface before Celery 4
             return router.route_for_task(task, args, kwargs)
         return router(task, args, kwargs, options, task=task_type)
 
     def expand_destination(self, route: Any) -> dict[str, Any]:
-        """A route with its queue as a kombu queue, and what that queue was declared with."""
+        """Resolve a route's queue name to a kombu queue."""
         found = _as_options(route)
         queue = found.pop("queue", None)
         if not queue:
@@ -142,13 +144,13 @@ def _as_options(route: Any) -> dict[str, Any]:
 
 
 def expand_router_string(router: Any) -> Any:
-    """A router from its name; of a class, an instance."""
+    """Import a router by its path. A class is instantiated."""
     found = symbol_by_name(router)
     return found() if isinstance(found, type) else found
 
 
 def prepare(routes: Any) -> list[Any]:
-    """Functions, from everything that ``task_routes`` may hold."""
+    """Convert any form of ``task_routes`` to a list of routers."""
     if routes is None:
         return []
     if isinstance(routes, Mapping):
@@ -156,8 +158,8 @@ def prepare(routes: Any) -> list[Any]:
     if _are_pairs(routes):
         return [MapRoute(routes)]
     if not isinstance(routes, (list, tuple)):
-        return [_prepared(routes)]
-    return [_prepared(each) for each in routes]
+        return [_as_router(routes)]
+    return [_as_router(each) for each in routes]
 
 
 def _are_pairs(routes: Any) -> bool:
@@ -168,7 +170,7 @@ def _are_pairs(routes: Any) -> bool:
     )
 
 
-def _prepared(route: Any) -> Any:
+def _as_router(route: Any) -> Any:
     if isinstance(route, str):
         return expand_router_string(route)
     if isinstance(route, Mapping) or _are_pairs(route):

@@ -1,4 +1,4 @@
-"""Tasks: what ``@app.task`` makes, and the base of class-based tasks."""
+"""The base class of tasks, whether made by ``@app.task`` or by subclassing."""
 
 from __future__ import annotations
 
@@ -53,16 +53,16 @@ EXEC_OPTIONS = (
 )
 """Attributes of a task that are options of every call of it."""
 
-SHOWN_BOUND = "<@task: {0.name} of {app}{flags}>"
-SHOWN_UNBOUND = "<unbound {0.__class__.__name__}{flags}>"
-SHOWN_CLASS = "<class {0.__name__} of {app}{flags}>"
+REPR_BOUND = "<@task: {0.name} of {app}{flags}>"
+REPR_UNBOUND = "<unbound {0.__class__.__name__}{flags}>"
+REPR_CLASS = "<class {0.__name__} of {app}{flags}>"
 
 
 class Task(Subscriptable):
     """A task. ``run`` is its body; ``@app.task`` makes a subclass with a function as ``run``.
 
-    One instance serves every run of the task in a process, from several threads at once: what is
-    particular to a run is in ``self.request``.
+    One instance serves every run of the task in a process, in several threads at once. Per-run
+    state is in ``self.request``.
     """
 
     __trace__: Any = None
@@ -132,8 +132,8 @@ class Task(Subscriptable):
 
     @classmethod
     def bind(cls, app: Celery) -> Celery:
-        """Make this a task of ``app`` and take what it leaves open from the settings."""
-        already = "__bound__" in vars(cls) and cls.__bound__ and cls._app is app
+        """Bind the task to ``app``, and fill in its unset options from the settings."""
+        was_bound = "__bound__" in vars(cls) and cls.__bound__ and cls._app is app
         cls._app = app
         cls._exec_options = None
         conf = app.conf
@@ -144,7 +144,7 @@ class Task(Subscriptable):
                 setattr(cls, attribute, conf[setting])
         if cls.acks_late is None and conf.value_set_for("task_acks_late"):
             cls.acks_late = conf.task_acks_late
-        if not already:
+        if not was_bound:
             cls.__bound__ = True
             cls.request_stack = LocalStack()
             cls.annotate()
@@ -157,7 +157,7 @@ class Task(Subscriptable):
 
     @classmethod
     def annotate(cls) -> None:
-        """Apply what ``task_annotations`` says of this task. ``"@name"`` wraps a method."""
+        """Apply ``task_annotations`` to this task. A key ``"@name"`` wraps that method."""
         if cls.name is None:
             return
         for annotation in resolve_all_annotations(cls._app.annotations, cls):
@@ -189,7 +189,7 @@ class Task(Subscriptable):
 
     @property
     def backend(self) -> Any:
-        """Where results are."""
+        """The task's result backend."""
         return self.app.backend if self._backend is None else self._backend
 
     @backend.setter
@@ -205,7 +205,8 @@ class Task(Subscriptable):
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         current = self.request_stack.top
         if current is not None and not current.called_directly and not current._protected:
-            # From a __call__ of a subclass, within a run by the tracer: that run goes on.
+            # A subclass's __call__ was invoked by the tracer: continue that run instead of starting
+            # one.
             current._protected = True
             return self.run(*args, **kwargs)
         _task_stack.push(self)
@@ -225,12 +226,12 @@ class Task(Subscriptable):
     def on_retry(
         self, exc: BaseException, task_id: str, args: Any, kwargs: Any, einfo: ExceptionInfo
     ) -> None:
-        """Called when the task is to be run again."""
+        """Called when the task will be retried."""
 
     def on_failure(
         self, exc: BaseException, task_id: str, args: Any, kwargs: Any, einfo: ExceptionInfo
     ) -> None:
-        """Called when the task failed for good."""
+        """Called when the task has failed and will not be retried."""
 
     def after_return(
         self, status: str, retval: Any, task_id: str, args: Any, kwargs: Any, einfo: Any
@@ -241,7 +242,7 @@ class Task(Subscriptable):
 
     @property
     def request(self) -> Any:
-        """The run that is going on in this thread; an empty one if there is none."""
+        """The request that this thread is running, or an empty one."""
         return self._get_request()
 
     def _get_request(self) -> Any:
@@ -253,13 +254,12 @@ class Task(Subscriptable):
         return found
 
     def push_request(self, *args: Any, **kwargs: Any) -> None:
-        """Make a request the current one: as given or, made from keywords, one that has all else
-        from the request before it."""
+        """Push a request: a given `Context`, or the current request updated with these fields."""
         if len(args) == 1 and not kwargs and isinstance(args[0], Context):
             self.request_stack.push(args[0])
             return
-        before = self.request_stack.top
-        known = {} if before is None else vars(before)
+        previous = self.request_stack.top
+        known = {} if previous is None else vars(previous)
         self.request_stack.push(Context({**known, **dict(*args, **kwargs)}))
 
     def pop_request(self) -> None:
@@ -268,13 +268,13 @@ class Task(Subscriptable):
     def update_state(
         self, task_id: str | None = None, state: str | None = None, meta: Any = None, **kwargs: Any
     ) -> None:
-        """Give the running task a state of its own making."""
+        """Store a custom state for the running task."""
         self.backend.store_result(
             task_id or self.request.id, meta, state, request=self.request, **kwargs
         )
 
     def add_trail(self, result: Any) -> Any:
-        """Remember the result of a task that this one called."""
+        """Record the result of a task that this task has sent."""
         if self.trail:
             self.request.children.append(result)
         return result
@@ -284,12 +284,12 @@ class Task(Subscriptable):
     ) -> None:
         """Send an event about the task that runs: ``self.send_event("task-progress", percent=30)``.
 
-        In a worker nobody waits for the broker, and nothing is raised.
+        In a worker, the event is sent in the background and errors are not raised.
         """
         request = self.request
         eventer = self.app._eventers.get(request.hostname)
         if eventer is not None:
-            eventer.tell(type_, uuid=request.id, **fields)
+            eventer.emit(type_, uuid=request.id, **fields)
             return
         policy = self.app.conf.task_publish_retry_policy if retry_policy is None else retry_policy
         with self.app.events.default_dispatcher(hostname=request.hostname) as dispatcher:
@@ -298,7 +298,7 @@ class Task(Subscriptable):
     # -- calling -----------------------------------------------------------------------------
 
     def delay(self, *args: Any, **kwargs: Any) -> AsyncResult:
-        """Call the task with these arguments, some time, in a worker."""
+        """Send the task to a worker with these arguments."""
         return self.apply_async(args, kwargs)
 
     def apply_async(
@@ -312,15 +312,15 @@ class Task(Subscriptable):
         shadow: str | None = None,
         **options: Any,
     ) -> AsyncResult:
-        """Call the task in a worker.
+        """Send the task to a worker.
 
         Options: ``countdown`` (seconds) or ``eta`` (datetime), ``expires`` (seconds or datetime),
         ``queue``, ``priority`` (on Redis, 0 first), ``task_id``, ``headers``, ``serializer``,
         ``link`` and ``link_error`` (signatures that run after success and failure),
         ``ignore_result``, ``shadow`` (the name in logs). Others travel as message properties.
 
-        Raises ``TypeError`` for arguments that do not fit, `kombu.exceptions.EncodeError` for
-        ones that cannot be sent, `OperationalError` if the store cannot be reached.
+        Raises ``TypeError`` if the arguments do not match the task, `kombu.exceptions.EncodeError`
+        if they cannot be serialized, and `OperationalError` if the broker is unreachable.
         """
         if self.typing:
             check = getattr(self, "__header__", None)
@@ -361,7 +361,7 @@ class Task(Subscriptable):
     def _dump_pydantic_arguments(
         self, args: Any, kwargs: Any, options: Mapping[str, Any]
     ) -> tuple[Any, Any]:
-        """Models as plain values, unless the serializer can send them as they are."""
+        """Convert pydantic models to plain values, unless the serializer is pickle."""
         serializer = options.get("serializer") or self.serializer
         if serializer in ("pickle", "application/x-python-serialize"):
             return args, kwargs
@@ -371,7 +371,8 @@ class Task(Subscriptable):
         return sent
 
     def _as_sent(self, args: Any, kwargs: Any, options: Mapping[str, Any]) -> tuple[Any, Any]:
-        """Arguments as a worker would get them: what cannot be sent fails in eager mode too."""
+        """Serialize and deserialize the arguments, so that eager mode fails where a worker
+        would."""
         serializer = options.get("serializer") or self.serializer or "json"
         kind, encoding, data = dumps((args, kwargs), serializer)
         received = loads(data, kind, encoding, accept=[kind])
@@ -400,10 +401,10 @@ class Task(Subscriptable):
         headers: Mapping[str, Any] | None = None,
         **options: Any,
     ) -> Any:
-        """Run the task here and now; gives an `EagerResult`.
+        """Run the task in this process, and return an `EagerResult`.
 
-        ``throw`` raises what the task raises; unset, ``task_eager_propagates`` decides. A retry
-        runs at once.
+        With ``throw``, the task's exception is raised; it defaults to ``task_eager_propagates``. A
+        retry runs immediately.
         """
         app = self._get_app()
         args, kwargs = args or (), kwargs or {}
@@ -412,13 +413,14 @@ class Task(Subscriptable):
         request = eager_request(self, task_id, args, kwargs, options, _task_stack.top)
         request.update(
             retries=retries or 0,
-            callbacks=_listed(link),
-            errbacks=_listed(link_error),
+            callbacks=_as_list(link),
+            errbacks=_as_list(link_error),
             logfile=logfile,
             loglevel=loglevel or 0,
             **({} if headers is None else {"headers": copy(headers)}),
         )
-        from celery.app.trace import build_tracer  # at each use, since libraries replace it
+        # Looked up on each use, because libraries patch it.
+        from celery.app.trace import build_tracer
 
         tracer = build_tracer(self.name, self, eager=True, propagate=throw, app=app)
         ended = tracer(task_id, args, kwargs, request)
@@ -434,7 +436,7 @@ class Task(Subscriptable):
 
         return EagerResult(task_id, retval, state, traceback=traceback, name=self.name)
 
-    # -- running again -----------------------------------------------------------------------
+    # -- retrying and replacing --------------------------------------------------------------
 
     def retry(
         self,
@@ -451,25 +453,25 @@ class Task(Subscriptable):
 
         >>> raise self.retry(exc=error, countdown=10)
 
-        Raises `Retry`, or returns it with ``throw=False``. After ``max_retries`` retries it
-        raises ``exc``, or `MaxRetriesExceededError`; ``None`` in the task's ``max_retries`` means
-        no end. ``args``, ``kwargs``, ``queue``, ``priority``, ``headers`` and ``expires`` replace
-        those of this run. Called outside a worker it raises ``exc``.
+        Raises `Retry`, or returns it with ``throw=False``. After ``max_retries`` retries it raises
+        ``exc`` or `MaxRetriesExceededError`; a task's ``max_retries`` of ``None`` means no limit.
+        ``args``, ``kwargs``, ``queue``, ``priority``, ``headers`` and ``expires`` override this
+        run's values. If the task was called directly, it raises ``exc``.
         """
         request = self.request
         if request.called_directly:
             raise_from_handled(exc or Retry("Task can be retried", None))
         if max_retries is None:
-            ceiling = self.max_retries
+            retry_limit = self.max_retries
         else:
-            ceiling = request.override_max_retries = max_retries
+            retry_limit = request.override_max_retries = max_retries
         if not eta and countdown is None:
             countdown = self.default_retry_delay
         retries = request.retries + 1
         signature = self.signature_from_request(
             request, args, kwargs, countdown=countdown, eta=eta, retries=retries, **options
         )
-        if ceiling is not None and retries > ceiling:
+        if retry_limit is not None and retries > retry_limit:
             if exc:
                 raise_from_handled(exc)
             raise self.MaxRetriesExceededError(
@@ -505,10 +507,11 @@ class Task(Subscriptable):
     subtask_from_request = signature_from_request
 
     def replace(self, sig: Any, **options: Any) -> Any:
-        """Let ``sig``, a task or a canvas, take this task's place: it gets its id and gives its
-        result, and whatever waits for this task waits for that. Ends the task, at once.
+        """Replace this task with ``sig``, a task or a canvas, and end this run immediately.
 
-        It is stored in the step that settles this task. ``visitor``, the only option, stamps it.
+        The replacement inherits the task's id, supplies its result, and is awaited by its
+        successors. It is stored atomically with this task's settlement. ``visitor``, the only
+        option, stamps it.
         """
         visitor = options.pop("visitor", None)
         if options:
@@ -521,16 +524,16 @@ class Task(Subscriptable):
         return self.on_replace(sig)
 
     def on_replace(self, sig: Any) -> Any:
-        """Called by `replace` with what will run: the last chance to change it."""
+        """Called by `replace` with the replacement, which an override may still change."""
         from celery._bridge.execution.replacing import start_replacement
 
         return start_replacement(self, sig)
 
     def add_to_chord(self, sig: Any, lazy: bool = False) -> Any:
-        """Add a task or a canvas to the header of the chord that this task is in: the body gets
-        its result too, at the end of the list. With ``lazy`` it is given back, not called.
+        """Add a task or a canvas to the header of this task's chord. Its result is appended to the
+        body's list. With ``lazy``, the signature is returned instead of sent.
 
-        It is stored in the step that settles this task. Raises ``ValueError`` if there is no
+        It is stored atomically with this task's settlement. Raises ``ValueError`` if there is no
         chord.
         """
         from celery._bridge.execution.replacing import add_member
@@ -551,8 +554,8 @@ class Task(Subscriptable):
         starkwargs.setdefault("app", self.app)
         from celery.canvas import signature
 
-        made: Signature = signature(self, args, *starargs, **starkwargs)
-        return made
+        sig: Signature = signature(self, args, *starargs, **starkwargs)
+        return sig
 
     subtask = signature
 
@@ -561,31 +564,31 @@ class Task(Subscriptable):
         return self.signature(args, kwargs)
 
     def si(self, *args: Any, **kwargs: Any) -> Signature:
-        """A signature with these arguments, which takes no others: an immutable one."""
+        """An immutable signature with these arguments: it ignores any others."""
         return self.signature(args, kwargs, immutable=True)
 
     def map(self, it: Any) -> Signature:
         """A signature that calls this task with every item of ``it``, as one task."""
         from celery.canvas import xmap
 
-        made: Signature = xmap(self.s(), it, app=self.app)
-        return made
+        sig: Signature = xmap(self.s(), it, app=self.app)
+        return sig
 
     def starmap(self, it: Any) -> Signature:
-        """`map` for items that are several arguments each."""
+        """Like `map`, but each item is a tuple of arguments."""
         from celery.canvas import xstarmap
 
-        made: Signature = xstarmap(self.s(), it, app=self.app)
-        return made
+        sig: Signature = xstarmap(self.s(), it, app=self.app)
+        return sig
 
     def chunks(self, it: Any, n: int) -> Signature:
         """A signature of a group of starmaps, of ``n`` items each."""
         from celery.canvas import chunks
 
-        made: Signature = chunks(self.s(), it, n, app=self.app)
-        return made
+        sig: Signature = chunks(self.s(), it, n, app=self.app)
+        return sig
 
-    # -- as an object ------------------------------------------------------------------------
+    # -- representation and pickling ---------------------------------------------------------
 
     @property
     def __name__(self) -> str:
@@ -594,21 +597,21 @@ class Task(Subscriptable):
 
     def __repr__(self) -> str:
         flags = ["v2 compatible"] if self.__v2_compat__ else None
-        return _reprtask(self, SHOWN_BOUND if self.__bound__ else SHOWN_UNBOUND, flags)
+        return _reprtask(self, REPR_BOUND if self.__bound__ else REPR_UNBOUND, flags)
 
     def start_strategy(self, app: Celery, consumer: Any, **kwargs: Any) -> Any:
-        """What ``Strategy`` gives: the function for the messages of this task."""
+        """Call ``Strategy``, and return the handler for this task's messages."""
         return instantiate(self.Strategy, self, app, consumer, **kwargs)
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _unpickle_task_v2, (self.name, type(self).__module__)
 
 
-BaseTask = Task  # its name in old programs
+BaseTask = Task  # an old name
 
 
 class Header:
-    """``task.__header__``: checks the arguments of a call. Made when it is first needed."""
+    """``task.__header__``, which checks the arguments of a call. It is built on first use."""
 
     def __init__(self, function: Callable[..., Any], *, bound: bool) -> None:
         self.function = function
@@ -623,17 +626,16 @@ class Header:
 
     def __get__(self, task: Any, owner: type) -> Callable[..., Any]:
         check = self._check()
-        setattr(owner, "__header__", staticmethod(check))  # noqa: B010  # mangled otherwise
+        setattr(owner, "__header__", staticmethod(check))  # noqa: B010  # setattr avoids name mangling
         return check
 
 
-def _listed(value: Any) -> list[Any] | None:
+def _as_list(value: Any) -> list[Any] | None:
     return value if value is None or isinstance(value, list) else [value]
 
 
 def _reprtask(task: Any, fmt: str | None = None, flags: Iterable[str] | None = None) -> str:
-    """A task, or a class of tasks, as text. ``fmt`` may use it as ``{0}``, ``{app}`` and
-    ``{flags}``."""
-    shown = appstr(task._app) if task._app is not None else "no app"
-    noted = f" ({', '.join(flags)})" if flags else ""
-    return (fmt or SHOWN_CLASS).format(task, app=shown, flags=noted)
+    """Format a task or task class. ``fmt`` may use ``{0}``, ``{app}`` and ``{flags}``."""
+    app_name = appstr(task._app) if task._app is not None else "no app"
+    suffix = f" ({', '.join(flags)})" if flags else ""
+    return (fmt or REPR_CLASS).format(task, app=app_name, flags=suffix)

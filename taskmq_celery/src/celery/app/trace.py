@@ -1,9 +1,8 @@
 """The tracer: run one task with Celery's hooks, signals, logging and result storage.
 
-`build_tracer` gives the function that does it, for workers and for ``Task.apply`` alike. Its users
-are told apart from its makers on purpose: libraries replace ``celery.app.trace.build_tracer``, so
-everybody looks it up here at the time of use, and what it gives takes exactly four positional
-arguments, ``(uuid, args, kwargs, request)``.
+`build_tracer` returns the function that does this, for workers and for ``Task.apply``. Libraries
+patch ``celery.app.trace.build_tracer``, so callers look it up here on each use, and the tracer
+takes exactly four positional arguments: ``(uuid, args, kwargs, request)``.
 
 Around the body, in this order: ``task_prerun``, ``before_start``; the body; then
 
@@ -12,8 +11,8 @@ Around the body, in this order: ``task_prerun``, ``before_start``; the body; the
 * retry: ``on_retry``, ``task_retry``, the log line;
 * `Ignore` and `Reject`: the log line;
 
-and ``task_postrun`` last of all. What the tracer gives back becomes one settlement in the engine
-(`celery._bridge.execution.run_job`). A result backend that is not the engine's own store is written
+and ``task_postrun`` last. The tracer's result becomes one settlement in the engine
+(`celery._bridge.execution.run_job`). A result backend other than the engine's store is written
 before that settlement, from here or in a batch (`celery._bridge.execution.batched_results`).
 """
 
@@ -117,17 +116,17 @@ send_success = signals.task_success.send
 
 
 def get_task_name(request: Any, default: str) -> str:
-    """What logs call the task: its ``shadow`` name if the caller gave one."""
+    """The task's name for logs: its ``shadow`` name, if the caller gave one."""
     return getattr(request, "shadow", None) or default
 
 
 def info(fmt: str, context: Mapping[str, Any]) -> None:
-    """Log a line at INFO; ``record.data`` has what it is made of."""
+    """Log a line at INFO, with its fields in ``record.data``."""
     logger.info(fmt, context, extra={"data": context})
 
 
 class TraceInfo:
-    """How a task that did not simply succeed ended: its state, and the exception as ``retval``."""
+    """The outcome of a task that did not succeed: its state, and the exception as ``retval``."""
 
     __slots__ = ("retval", "state")
 
@@ -138,7 +137,8 @@ class TraceInfo:
     def handle_error_state(
         self, task: Any, req: Any, eager: bool = False, call_errbacks: bool = True
     ) -> Any:
-        """Tell hooks, signals and the log; gives the ``ExceptionInfo``."""
+        """Run the hooks, signals and logging of a retry or failure, and return the
+        ``ExceptionInfo``."""
         store = stores_errors(task, req, eager=eager)
         handle = self.handle_retry if self.state == RETRY else self.handle_failure
         return handle(task, req, store_errors=store, call_errbacks=call_errbacks)
@@ -162,7 +162,7 @@ class TraceInfo:
             info(LOG_RETRY, {"id": req.id, "name": name, "exc": str(self.retval)})
             return einfo
         finally:
-            del trace  # a frame that refers to its own traceback lives on
+            del trace  # break the cycle between the frame and its traceback
 
     def handle_failure(
         self, task: Any, req: Any, store_errors: bool = True, call_errbacks: bool = True
@@ -213,13 +213,13 @@ class TraceInfo:
 
 
 def _keep_children(task: Any, req: Any) -> None:
-    """Let the engine's record tell of the tasks that this one has called."""
+    """Store the tasks that this task has sent, beside the engine's record."""
     if not (req.called_directly or req.is_eager) and hasattr(task.backend, "keep_children"):
         record(task.backend, "keep_children", req.id, req)
 
 
 def _unwrapped(einfo: Any) -> Any:
-    """An ExceptionInfo that has the exception itself, for those who read it after the signals."""
+    """Unwrap the exception in an ``ExceptionInfo``, for code that reads it after the signals."""
     if isinstance(einfo.exception, ExceptionWithTraceback):
         einfo.exception = einfo.exception.exc
     return einfo
@@ -233,15 +233,13 @@ def _repr(value: Any) -> str:
 
 
 def task_has_custom(task: Any, attr: str) -> bool:
-    """Whether ``attr`` of a task is not simply what Celery's own `Task` has: a class of the user
-    overrides it, or somebody has patched it there."""
-    kind, own = task.__class__, BaseTask.__module__  # not type(): a task may be a proxy
-    return mro_lookup(kind, attr, stop={BaseTask, object}, monkey_patched=[own]) is not None
+    """Whether a task's ``attr`` is overridden by a subclass or patched on `Task`."""
+    kind, base_module = task.__class__, BaseTask.__module__  # not type(): a task may be a proxy
+    return mro_lookup(kind, attr, stop={BaseTask, object}, monkey_patched=[base_module]) is not None
 
 
 def traceback_clear(exc: Any = None) -> None:
-    """Let go of the local variables that the traceback of an exception holds, or else that of the
-    one that is being handled."""
+    """Clear the local variables in the traceback of ``exc``, or of the exception being handled."""
     trace = getattr(exc, "__traceback__", None) or sys.exc_info()[2]
     traceback.clear_frames(trace)
 
@@ -260,28 +258,28 @@ def build_tracer(
     trace_ok_t: Any = trace_ok_t,
     IGNORE_STATES: frozenset[str] = IGNORE_STATES,  # noqa: N803  # Celery's parameter
 ) -> Callable[..., Any]:
-    """The function that runs ``task`` once: ``tracer(uuid, args, kwargs, request)``.
+    """Build the function that runs ``task`` once: ``tracer(uuid, args, kwargs, request)``.
 
-    It gives a `trace_ok_t`: ``info`` is ``None`` after a success and has the state otherwise. An
-    exception of the task is raised only with ``propagate``; one that came from elsewhere (a hook,
-    a bad message) is reported, and raised if ``eager``.
+    The tracer returns a `trace_ok_t`, whose ``info`` is ``None`` after a success and has the state
+    otherwise. The task's exception is raised only with ``propagate``. An error outside the body (a
+    hook, a bad message) is reported, and raised if ``eager``.
 
-    ``request`` is the mapping that becomes ``task.request``. ``store_errors`` and ``hostname``
-    are accepted: the engine stores every outcome, and the request has the worker's name.
+    ``request`` is the mapping that becomes ``task.request``. ``store_errors`` and ``hostname`` are
+    ignored: the engine stores every outcome, and the request has the worker's name.
     """
     app = app or task.app
-    made = _Tracer(name, task, app, loader or app.loader)
-    made.outcome_type, made.answer_type, made.ignored = Info, trace_ok_t, IGNORE_STATES
-    made.eager, made.propagate, made.monotonic = eager, propagate, monotonic
-    return made.trace_task
+    tracer = _Tracer(name, task, app, loader or app.loader)
+    tracer.outcome_type, tracer.result_type, tracer.ignored = Info, trace_ok_t, IGNORE_STATES
+    tracer.eager, tracer.propagate, tracer.monotonic = eager, propagate, monotonic
+    return tracer.trace_task
 
 
 class _Tracer:
-    """What `build_tracer` makes. Which hooks a task has is looked up once; its body each time,
-    since libraries replace ``run`` on the instance whenever they like."""
+    """The state of one tracer. The task's hooks are looked up once, but its body on every run,
+    because libraries replace ``run`` on the instance at any time."""
 
     outcome_type: type[TraceInfo]
-    answer_type: Any
+    result_type: Any
     ignored: frozenset[str]
     eager: bool
     propagate: bool
@@ -306,10 +304,10 @@ class _Tracer:
                 raise InvalidTaskError("Task keyword arguments is not a mapping")
             context = Context(request or {}, args=args, called_directly=False, kwargs=kwargs)
             if self.deduplicates and (done := self._done_before(context, uuid)):
-                context.get("_done_before", []).append(done[0])  # whoever settles it stores that
-                return self.answer_type(None, None, 0.0, None)
-            outcome, returned, runtime, text = self._current(context, uuid, args, kwargs)
-        except (MemoryError, Reject):  # a task cannot fail by these; hooks and duplicates can
+                context.get("_done_before", []).append(done[0])  # stored at settlement
+                return self.result_type(None, None, 0.0, None)
+            outcome, returned, runtime, text = self._run_as_current(context, uuid, args, kwargs)
+        except (MemoryError, Reject):  # raised by hooks and deduplication, not by the task
             raise
         except Exception as exc:
             if self.propagate:
@@ -318,13 +316,14 @@ class _Tracer:
             if self.eager:
                 raise
             returned = report_internal_error(self.task, exc)
-        return self.answer_type(returned, outcome, runtime, text)
+        return self.result_type(returned, outcome, runtime, text)
 
     def _done_before(self, context: Any, uuid: str) -> tuple[Any] | None:
-        """The result of a task whose message has come again although it has succeeded.
+        """The stored result, as a 1-tuple, if a redelivered task has already succeeded.
 
-        If that was in another process, perhaps at its end, what follows the task is sent unless
-        the record says that it was. Raises `Reject` where that fails: the message stays.
+        If it succeeded in another process, that process may have died before sending the
+        successors. They are sent now, unless the record lists them. Raises `Reject` if that fails,
+        so that the message is kept.
         """
         if not (context.delivery_info or {}).get("redelivered"):
             return None
@@ -338,13 +337,13 @@ class _Tracer:
         try:
             meta = found._get_task_meta()
             if not known and not meta.get("children"):
-                self._follow_up(context, uuid, meta["result"])
+                self._send_successors(context, uuid, meta["result"])
             if context.chord and is_from_message(context):  # it may not have been counted
                 record_success(self.task.backend, context, uuid, meta["result"], store=False)
         except MemoryError:
             raise
         except Exception as exc:
-            logger.error(  # noqa: G201  # not an error of the task, whose traceback one looks for
+            logger.error(  # noqa: G201  # not the task's error
                 "Cannot send the successors of the deduplicated task %s[%s]: its message stays "
                 "unacknowledged",
                 self.name,
@@ -355,40 +354,42 @@ class _Tracer:
         successful_requests.add(uuid)
         return (meta["result"],)
 
-    def _follow_up(self, context: Any, uuid: str, retval: Any) -> None:
+    def _send_successors(self, context: Any, uuid: str, retval: Any) -> None:
         follow_up(self.app, context, retval, uuid)
 
-    def _current(self, context: Any, uuid: str, args: Any, kwargs: Any) -> Any:
-        """Run it as the current task, between ``task_prerun`` and ``task_postrun``."""
+    def _run_as_current(self, context: Any, uuid: str, args: Any, kwargs: Any) -> Any:
+        """Run the task as the current task, between ``task_prerun`` and ``task_postrun``."""
         task = self.task
         retval = state = None
         _task_stack.push(task)
         task.push_request(context)
-        told = {"task_id": uuid, "task": task, "args": args, "kwargs": kwargs}
+        signal_args = {"task_id": uuid, "task": task, "args": args, "kwargs": kwargs}
         try:
             if signals.task_prerun.receivers:
-                send_prerun(sender=task, **told)
+                send_prerun(sender=task, **signal_args)
             self.loader.on_task_init(uuid, task)
             if task.track_started and self._stores(context) and not self.eager:
                 fields = {"pid": os.getpid(), "hostname": context.hostname}
                 record(task.backend, "store_result", uuid, fields, STARTED, request=context)
-            outcome, returned, runtime, text = self._outcome(context, uuid, args, kwargs)
+            outcome, returned, runtime, text = self._run_body(context, uuid, args, kwargs)
             state, retval = (outcome.state, outcome.retval) if outcome else (SUCCESS, returned)
             if self.has_after_return and state not in self.ignored:
-                self._guard(context, "after_return", state, retval, uuid, args, kwargs, None)
+                self._call_hook_safely(
+                    context, "after_return", state, retval, uuid, args, kwargs, None
+                )
             return outcome, returned, runtime, text
         finally:
             try:
                 if signals.task_postrun.receivers:
                     with deferring_exit(context):
-                        send_postrun(sender=task, retval=retval, state=state, **told)
+                        send_postrun(sender=task, retval=retval, state=state, **signal_args)
             finally:
                 _task_stack.pop()
                 task.pop_request()
                 self._clean_up()
 
     def _clean_up(self) -> None:
-        """Tell the loader that the task is over; whatever it does, the outcome stands."""
+        """Run the backend's and the loader's cleanup. An error does not change the outcome."""
         if self.eager:
             return
         try:
@@ -399,18 +400,18 @@ class _Tracer:
         except MemoryError:
             raise
         except Exception as exc:
-            logger.error(  # noqa: G201  # not an error of the task, whose traceback one looks for
+            logger.error(  # noqa: G201  # not the task's error
                 "Process cleanup failed: %r", exc, exc_info=True
             )
 
-    def _outcome(self, context: Any, uuid: str, args: Any, kwargs: Any) -> Any:
+    def _run_body(self, context: Any, uuid: str, args: Any, kwargs: Any) -> Any:
         """Run the body and report how it ended: (outcome, returned, runtime, text)."""
         task = self.task
         started = self.monotonic()
         try:
             if self.has_before_start:
                 task.before_start(uuid, args, kwargs)
-            # A __call__ of the user's that goes on to Task.__call__ is still this run, not another.
+            # A custom __call__ that delegates to Task.__call__ continues this run.
             context._protected = not self.has_call
             body = task if self.has_call else task.run
             retval = body(*args, **kwargs)
@@ -419,7 +420,7 @@ class _Tracer:
             runtime = self.monotonic() - started
             check = context.get("_check_result")
             encoded = None if check is None else check(retval)
-            self._follow_up(context, uuid, retval)
+            self._send_successors(context, uuid, retval)
             if is_reported(task.backend, context):
                 self._record_success(context, uuid, retval, encoded)
             elif context.get("_children"):
@@ -428,7 +429,7 @@ class _Tracer:
             leave_successors(context)
             outcome = self.outcome_type(REJECTED, exc)
             einfo = outcome.handle_reject(task, context)
-            if not exc.requeue and not self.eager:  # it has failed, for others
+            if not exc.requeue and not self.eager:  # a failure for its successors
                 if is_reported(task.backend, context):
                     stored = self._stores(context)
                     record_failure(task.backend, context, exc, einfo.traceback, store=stored)
@@ -443,7 +444,7 @@ class _Tracer:
         except Exception as exc:
             return self._on_error(context, FAILURE, exc)
         if self.has_on_success:
-            self._guard(context, "on_success", retval, uuid, args, kwargs)
+            self._call_hook_safely(context, "on_success", retval, uuid, args, kwargs)
         if signals.task_success.receivers:
             with deferring_exit(context):
                 send_success(sender=task, result=retval, runtime=runtime)
@@ -482,7 +483,7 @@ class _Tracer:
         return self._cleared(exc, outcome, einfo)
 
     def _cleared(self, exc: BaseException, outcome: TraceInfo, einfo: Any) -> Any:
-        """The outcome; what the frames of the body held is let go."""
+        """Clear the body's frames, and return the outcome."""
         traceback_clear(exc)
         return outcome, einfo, None, None
 
@@ -506,9 +507,9 @@ class _Tracer:
             info(LOG_SUCCESS, fields)
         return text
 
-    def _guard(self, context: Any, hook: str, *args: Any) -> None:
-        """Call a hook that comes after the outcome is decided: its failure is logged, no more.
-        Whoever calls a task eagerly is there to see it."""
+    def _call_hook_safely(self, context: Any, hook: str, *args: Any) -> None:
+        """Call a hook that runs after the outcome is decided. Its error is only logged, except in
+        eager mode."""
         try:
             with deferring_exit(context):
                 getattr(self.task, hook)(*args)
@@ -535,7 +536,7 @@ def trace_task(
 ) -> Any:
     """Run a task through its tracer, which is built once and kept as ``task.__trace__``.
 
-    Gives a `trace_ok_t`, also where something around the body failed.
+    Returns a `trace_ok_t`, even after an error outside the body.
     """
     given = {} if request is None else request
     try:
@@ -550,7 +551,7 @@ def trace_task(
 
 
 _localized: list[Any] = []
-"""Of this process's worker: its tasks, the content types that it accepts, and its name."""
+"""The tasks, accepted content types and hostname of this process's worker."""
 
 
 def fast_trace_task(
@@ -565,7 +566,7 @@ def fast_trace_task(
     hostname: str | None = None,
     **_: Any,
 ) -> tuple[int, Any, float | None]:
-    """`trace_task_ret` for the app whose worker this process is."""
+    """`trace_task_ret` for the app of this process's worker."""
     known = _localized if _loc is None else _loc
     if not known:
         raise RuntimeError(
@@ -588,11 +589,11 @@ def trace_task_ret(
     app: Celery | None = None,
     **extra_request: Any,
 ) -> tuple[int, Any, float | None]:
-    """Run the task of one message, whose body is ``(args, kwargs, embed)``; encoded, unless its
+    """Run the task of one message. The body is ``(args, kwargs, embed)``, and is encoded unless its
     content type is empty.
 
-    Gives ``(0, the result as text, seconds)``, or ``(1, its ExceptionInfo, ...)`` if the task did
-    not simply succeed.
+    Returns ``(0, result repr, runtime)`` after a success, and ``(1, ExceptionInfo, runtime)``
+    otherwise.
     """
     app = app or get_current_app()
     accept = prepare_accept_content(app.conf.accept_content)
@@ -621,7 +622,7 @@ def _trace_message(
 
 
 def report_internal_error(task: Any, exc: BaseException) -> Any:
-    """Warn of an exception that came not from the task's body; gives its ``ExceptionInfo``."""
+    """Warn of an exception raised outside the task's body, and return its ``ExceptionInfo``."""
     kind, value, trace = sys.exc_info()
     try:
         einfo = ExceptionInfo((kind, value, trace), internal=True)
@@ -654,7 +655,7 @@ def _signal_internal_error(
 
 
 def setup_worker_optimizations(app: Celery, hostname: str | None = None) -> None:
-    """Make ``app`` the one of the whole process. A worker calls it when it starts."""
+    """Make ``app`` the process-wide app. A worker calls this when it starts."""
     app.set_current()
     app.set_default()
     app.finalize(auto=True)
@@ -663,5 +664,5 @@ def setup_worker_optimizations(app: Celery, hostname: str | None = None) -> None
 
 
 def reset_worker_optimizations(app: Celery | None = None) -> None:
-    """Undo what `setup_worker_optimizations` left behind, apart from the current app."""
+    """Undo `setup_worker_optimizations`, except for the current and default app."""
     _localized.clear()

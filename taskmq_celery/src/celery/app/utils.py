@@ -1,8 +1,8 @@
-"""The configuration of an app, and small things about apps.
+"""An app's configuration, and helpers for apps.
 
-`Settings` reads, in this order: what was set on it (or given to ``Celery(...)``), the
-configuration source, the defaults. A name is understood in its new spelling, its old upper-case
-one and, where the source has a namespace, with that prefix.
+`Settings` looks a name up in this order: the values set on it or given to ``Celery(...)``, the
+configuration source, the defaults. It accepts new names, old upper-case names, and names with the
+source's namespace prefix.
 """
 
 from __future__ import annotations
@@ -39,8 +39,8 @@ NOT_SETTINGS = (types.ModuleType, types.FunctionType, types.BuiltinFunctionType,
 
 
 class Source:
-    """Where settings come from: a mapping, or any object with attributes. Read when asked, so
-    that a change in the source is seen."""
+    """A source of settings: a mapping, or any object with attributes. It is read on every lookup,
+    so changes to it are seen."""
 
     def __init__(self, source: Any, namespace: str | None = None) -> None:
         self.source = source
@@ -48,7 +48,7 @@ class Source:
         self._is_mapping = isinstance(source, Mapping)
 
     def spellings(self, name: str) -> list[str]:
-        """How a setting may be written here."""
+        """The names under which this source may have a setting."""
         setting = SETTINGS.get(name)
         written = [name] if not self.prefix else []
         if self.prefix:
@@ -67,7 +67,7 @@ class Source:
         return missing
 
     def names(self) -> Iterator[str]:
-        """The settings that are written here, by their new names."""
+        """The settings in this source, by their new names."""
         for written in self._written():
             if written in NEW_NAMES:
                 yield NEW_NAMES[written]
@@ -84,7 +84,7 @@ class Source:
     def _written(self) -> Iterable[str]:
         if self._is_mapping:
             return list(self.source)
-        if self.prefix:  # the other attributes are somebody else's: they are not even looked at
+        if self.prefix:  # never touch attributes outside the namespace
             return [
                 name
                 for name in dir(self.source)
@@ -100,27 +100,27 @@ class Source:
 class Settings(MutableMapping[str, Any]):
     """``app.conf``: settings as attributes and as items.
 
-    Made of what is set: mappings, the first of which goes first, and single settings by name.
-    ``deprecated_settings`` are those of which `maybe_warn_deprecated_settings` warns.
-    ``revision`` is raised by every change.
+    The constructor takes mappings, of which earlier ones win, and single settings as keywords.
+    ``deprecated_settings`` lists the ones that `maybe_warn_deprecated_settings` warns about. Every
+    change increments ``revision``.
     """
 
     def __init__(
         self, *args: Any, deprecated_settings: set[str] | None = None, **kwargs: Any
     ) -> None:
-        own = vars(self)
-        own["_changes"] = {}
-        own["_known"] = {}
-        own["_defaults"] = {}
-        own["_extra_defaults"] = []
-        own["_load"] = None
-        own["_loaded"] = own["_changed"] = lambda *told: None
-        own["_source"] = None
-        own["_loading"] = False
-        own["_told"] = set()
-        own["deprecated_settings"] = set(deprecated_settings or ())
-        own["namespace"] = None
-        own["revision"] = 0
+        attributes = vars(self)
+        attributes["_changes"] = {}
+        attributes["_known"] = {}
+        attributes["_defaults"] = {}
+        attributes["_extra_defaults"] = []
+        attributes["_load"] = None
+        attributes["_loaded"] = attributes["_changed"] = lambda *_args: None
+        attributes["_source"] = None
+        attributes["_loading"] = False
+        attributes["_warned"] = set()
+        attributes["deprecated_settings"] = set(deprecated_settings or ())
+        attributes["namespace"] = None
+        attributes["revision"] = 0
         for changes in (*reversed(args), kwargs):
             for name, value in (changes or {}).items():
                 self[name] = value
@@ -135,14 +135,17 @@ class Settings(MutableMapping[str, Any]):
         loaded: Callable[[], Any],
         changed: Callable[[str | None], Any],
     ) -> Settings:
-        """What was set, and a source that ``load`` gives when the first setting is read; writing
-        does not need it. ``loaded`` is called then, and ``changed`` after every change here, with
-        the name of the setting, or ``None`` if it may be any."""
-        made = cls()
-        own = vars(made)
-        own.update(_load=load, _loaded=loaded, _changed=changed, namespace=namespace)
-        made.update(changes)
-        return made
+        """Create settings with ``changes`` and a lazy source.
+
+        ``load`` is called for the source when the first setting is read, and ``loaded`` after that.
+        ``changed`` is called after every change, with the setting's name, or ``None`` if any may
+        have changed.
+        """
+        settings = cls()
+        attributes = vars(settings)
+        attributes.update(_load=load, _loaded=loaded, _changed=changed, namespace=namespace)
+        settings.update(changes)
+        return settings
 
     # -- names -------------------------------------------------------------------------------
 
@@ -160,7 +163,7 @@ class Settings(MutableMapping[str, Any]):
     # -- reading and writing -----------------------------------------------------------------
 
     def __getitem__(self, name: str) -> Any:
-        known = self._known  # this one: a change in another thread begins with an empty one
+        known = self._known  # keep this dict: a change in another thread replaces it
         if name in known:
             value = known[name]
         else:
@@ -188,7 +191,7 @@ class Settings(MutableMapping[str, Any]):
         if name not in SETTINGS:
             return missing
         default = SETTINGS[name].default
-        if isinstance(default, (dict, list, set)):  # may be changed in place: each app has its own
+        if isinstance(default, (dict, list, set)):  # mutable, so each app gets a copy
             default = self._defaults[name] = copy.copy(default)
         return default
 
@@ -205,21 +208,22 @@ class Settings(MutableMapping[str, Any]):
         self.touch(name)
 
     def clear(self) -> None:
-        """Forget what was set here; the configuration source stays."""
+        """Discard the values set here. The configuration source stays."""
         self._changes.clear()
         self.touch()
 
     def setdefault(self, key: str, default: Any = None) -> Any:
-        """Set a value where none was set, whatever the setting's own default is; the value."""
+        """Set a value unless one was set explicitly, ignoring the built-in default, and return the
+        setting."""
         if not self.value_set_for(key):
             self[key] = default
         return self[key]
 
     def touch(self, name: str | None = None) -> None:
-        """Say that a setting changed, or any, so that what was built from it is built anew."""
-        own = vars(self)
-        own["revision"] += 1
-        own["_known"] = {}
+        """Record that a setting (or any) has changed, so that dependent objects are rebuilt."""
+        attributes = vars(self)
+        attributes["revision"] += 1
+        attributes["_known"] = {}
         self._changed(name)
 
     def __contains__(self, name: object) -> bool:
@@ -274,11 +278,11 @@ class Settings(MutableMapping[str, Any]):
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (dict(self.without_defaults()),)
 
-    # -- settings that are more than a value --------------------------------------------------
+    # -- derived settings --------------------------------------------------------------------
 
     @property
     def broker_url(self) -> str | None:
-        """The environment variable ``CELERY_BROKER_URL`` goes first."""
+        """The environment variable ``CELERY_BROKER_URL`` takes precedence."""
         return os.environ.get("CELERY_BROKER_URL") or self["broker_url"] or self["broker_host"]
 
     @property
@@ -293,7 +297,7 @@ class Settings(MutableMapping[str, Any]):
 
     @property
     def result_backend(self) -> Any:
-        """The environment variable ``CELERY_RESULT_BACKEND`` goes first."""
+        """The environment variable ``CELERY_RESULT_BACKEND`` takes precedence."""
         return os.environ.get("CELERY_RESULT_BACKEND") or self["result_backend"]
 
     @property
@@ -306,14 +310,14 @@ class Settings(MutableMapping[str, Any]):
 
     @property
     def timezone(self) -> Any:
-        """The name of a time zone, or one; Django's ``TIME_ZONE`` where there is no other."""
+        """A time zone or its name. Falls back to Django's ``TIME_ZONE``."""
         return self.first("timezone", "TIME_ZONE")
 
     @property
     def changes(self) -> dict[str, Any]:
-        """What was set here, or given to ``Celery(...)``: a copy. To set it replaces all that.
+        """A copy of the values set here or given to ``Celery(...)``. Assigning replaces them all.
 
-        It has ``deprecated_settings`` as well, which pytest-celery takes out.
+        It includes ``deprecated_settings``, because pytest-celery pops that key.
         """
         return {**self._changes, DEPRECATED: set(self.deprecated_settings)}
 
@@ -325,16 +329,16 @@ class Settings(MutableMapping[str, Any]):
     # -- the source --------------------------------------------------------------------------
 
     def load(self) -> None:
-        """Read the configuration source, unless that was done. May raise what importing it does."""
+        """Read the configuration source, once. Errors from importing it propagate."""
         if self._load is None or self._loading:
             return
-        own = vars(self)
-        own["_loading"] = True
+        attributes = vars(self)
+        attributes["_loading"] = True
         try:
-            own["_source"] = self._load()
-            own["_load"] = None
+            attributes["_source"] = self._load()
+            attributes["_load"] = None
         finally:
-            own["_loading"] = False
+            attributes["_loading"] = False
         self.touch()
         self._warn_of_unknown([*self._changes, *(self._source.names() if self._source else ())])
         self._loaded()
@@ -345,43 +349,45 @@ class Settings(MutableMapping[str, Any]):
 
     @property
     def is_live(self) -> bool:
-        """Whether a setting may change without a new ``revision``: there is a source, which is
-        read when asked, or there will be one."""
+        """Whether a setting may change without a new ``revision``, because there is or will be a
+        source."""
         return self._source is not None or self._load is not None
 
     def set_source(self, load: Callable[[], Source | None], namespace: str | None = None) -> None:
-        """Take settings from another source from now on; what was set here stays."""
-        own = vars(self)
-        own["_load"] = load
-        own["_source"] = None
+        """Switch to another source. The values set here stay."""
+        attributes = vars(self)
+        attributes["_load"] = load
+        attributes["_source"] = None
         if namespace is not None:
-            own["namespace"] = namespace
+            attributes["namespace"] = namespace
         self.touch()
 
     def set_namespace(self, namespace: str | None) -> None:
-        """Understand names with this prefix from now on."""
+        """Accept names with this prefix from now on."""
         vars(self)["namespace"] = namespace
         if self._source is not None:
             vars(self)["_source"] = Source(self._source.source, namespace)
         self.touch()
 
     def add_defaults(self, d: Mapping[str, Any]) -> None:
-        """Defaults of an extension; they go before Celery's own."""
+        """Add an extension's defaults, which override Celery's."""
         self._extra_defaults.insert(0, {self._name(name): d[name] for name in d})
         self.touch()
 
     def _warn_of_unknown(self, names: Iterable[str]) -> None:
-        """Name settings that look misspelled. Others may belong to an extension: kept silently."""
+        """Warn about names that look misspelled. Other unknown names may belong to an extension."""
         for name in names:
             if name in SETTINGS or name in WITHOUT_DEFAULT or not name.islower():
                 continue
-            if name in self._told:
+            if name in self._warned:
                 continue
-            self._told.add(name)
-            near = difflib.get_close_matches(name, SETTINGS, n=1, cutoff=0.85)
-            if near:
+            self._warned.add(name)
+            matches = difflib.get_close_matches(name, SETTINGS, n=1, cutoff=0.85)
+            if matches:
                 logger.warning(
-                    "unknown setting %r is kept but has no effect; did you mean %r?", name, near[0]
+                    "unknown setting %r is kept but has no effect; did you mean %r?",
+                    name,
+                    matches[0],
                 )
 
     # -- looking things up -------------------------------------------------------------------
@@ -392,7 +398,7 @@ class Settings(MutableMapping[str, Any]):
         return name if self._source is None else self._source.spellings(name)[0]
 
     def value_set_for(self, key: str) -> bool:
-        """Whether somebody wrote this setting: it is not just the default."""
+        """Whether the setting was set explicitly, rather than left at its default."""
         name = self._name(key)
         if name in self._changes:
             return True
@@ -400,13 +406,13 @@ class Settings(MutableMapping[str, Any]):
         return self._source is not None and self._source.get(name, _MISSING) is not _MISSING
 
     def without_defaults(self) -> dict[str, Any]:
-        """Only what somebody wrote, by new names."""
+        """The explicitly set values, by their new names."""
         self.load()
         written = dict.fromkeys(self._source.names()) if self._source is not None else {}
         return {name: self[name] for name in {**written, **self._changes}}
 
     def first(self, *names: str) -> Any:
-        """The value of the first of these settings that has one."""
+        """The first value among these settings that is not ``None``."""
         return next((value for value in map(self.get, names) if value is not None), None)
 
     def find_option(self, name: str, namespace: str = "") -> searchresult:
@@ -423,7 +429,7 @@ class Settings(MutableMapping[str, Any]):
         return self["_".join(part for part in parts if part)]
 
     def finalize(self) -> None:
-        """Accepted for Celery's sake."""
+        """Do nothing. Kept for compatibility."""
 
     def table(self, with_defaults: bool = False, censored: bool = True) -> dict[str, Any]:
         """The settings as a dict; passwords and keys are hidden."""
@@ -436,13 +442,13 @@ class Settings(MutableMapping[str, Any]):
         return filter_hidden_settings(found) if censored else found
 
     def humanize(self, with_defaults: bool = False, censored: bool = True) -> str:
-        """The settings as text, one a line."""
+        """The settings as text, one per line."""
         table = self.table(with_defaults, censored)
         return "\n".join(f"{name}: {value}" for name, value in table.items())
 
 
 _MISSING = object()
-# Of the names in `Settings.changes` the one that is no setting.
+# The one key in `Settings.changes` that is not a setting.
 DEPRECATED = "deprecated_settings"
 
 
@@ -476,7 +482,7 @@ def _new_key_to_old(key: str) -> str | None:
 
 
 def bugreport(app: Celery) -> str:
-    """Versions and settings, for a report of a bug."""
+    """Versions and settings, for a bug report."""
     from celery._bridge.app.report import bugreport
 
     report: str = bugreport(app)
@@ -484,7 +490,7 @@ def bugreport(app: Celery) -> str:
 
 
 def find_app(app: str, *args: Any, **kwargs: Any) -> Any:
-    """The app that the text after ``-A`` means: see `celery._bridge.app.lookup.find_app`."""
+    """Find the app that ``-A`` names: see `celery._bridge.app.lookup.find_app`."""
     from celery._bridge.app.lookup import find_app
 
     return find_app(app, *args, **kwargs)

@@ -1,4 +1,4 @@
-"""``celery amqp``: talk to the broker by hand, through kombu."""
+"""``celery amqp``: send AMQP commands to the broker interactively, through kombu."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class AMQPContext:
 
     @property
     def channel(self) -> Any:
-        """Connected when it is first needed."""
+        """The channel, which connects on first use."""
         if self._channel is None:
             self.cli_context.echo(f"-> connecting to {self.connection.as_uri()}.")
             self._channel = self.connection.channel()
@@ -42,15 +42,16 @@ class AMQPContext:
         self.connection.close()
 
     @contextmanager
-    def doing(self, what: str) -> Iterator[Any]:
-        """The channel. What it refuses is one line and exit code 69, else there is an ``OK``."""
+    def running(self, operation: str) -> Iterator[Any]:
+        """Yield the channel, and print ``OK`` afterwards. An error becomes one line and exit code
+        69."""
         try:
             yield self.channel
         except Exception as error:
-            # A channel that has refused something is closed.
+            # The broker closes a channel after an error.
             self._channel = None
             reason = " ".join(str(error).split()) or repr(error)
-            raise CeleryCommandException(f"{what}: {reason}", EX_UNAVAILABLE) from error
+            raise CeleryCommandException(f"{operation}: {reason}", EX_UNAVAILABLE) from error
         self.cli_context.secho(self.cli_context.OK)
 
 
@@ -58,9 +59,9 @@ class AMQPContext:
 @click.pass_context
 @handle_preload_options
 def amqp(ctx: click.Context) -> None:
-    """Talk to the broker by hand; without a command, one after the other.
+    """Run AMQP commands, interactively if none is given.
 
-    The exchanges and queues of brokers other than RabbitMQ are kombu's imitations.
+    On brokers other than RabbitMQ, kombu emulates the exchanges and queues.
     """
     if not isinstance(ctx.obj, AMQPContext):
         ctx.obj = AMQPContext(ctx.obj)
@@ -70,7 +71,7 @@ def amqp(ctx: click.Context) -> None:
 
 
 def command(name: str) -> Callable[[Callable[..., Any]], click.Command]:
-    """One of the commands, with the context as its first argument."""
+    """Register a subcommand that takes the context as its first argument."""
 
     def decorate(function: Callable[..., Any]) -> click.Command:
         return amqp.command(name=name)(click.pass_obj(function))
@@ -92,8 +93,8 @@ def exchange_declare(
     durable: bool,
     auto_delete: bool,
 ) -> None:
-    """Make an exchange."""
-    with amqp_context.doing("exchange.declare") as channel:
+    """Declare an exchange."""
+    with amqp_context.running("exchange.declare") as channel:
         channel.exchange_declare(
             exchange=exchange, type=type, passive=passive, durable=durable, auto_delete=auto_delete
         )
@@ -104,7 +105,7 @@ def exchange_declare(
 @click.argument("if_unused", type=bool, default=False)
 def exchange_delete(amqp_context: AMQPContext, exchange: str, if_unused: bool) -> None:
     """Delete an exchange."""
-    with amqp_context.doing("exchange.delete") as channel:
+    with amqp_context.running("exchange.delete") as channel:
         channel.exchange_delete(exchange=exchange, if_unused=if_unused)
 
 
@@ -113,8 +114,8 @@ def exchange_delete(amqp_context: AMQPContext, exchange: str, if_unused: bool) -
 @click.argument("exchange")
 @click.argument("routing_key")
 def queue_bind(amqp_context: AMQPContext, queue: str, exchange: str, routing_key: str) -> None:
-    """Let a queue get what an exchange has for a routing key."""
-    with amqp_context.doing("queue.bind") as channel:
+    """Bind a queue to an exchange with a routing key."""
+    with amqp_context.running("queue.bind") as channel:
         channel.queue_bind(queue=queue, exchange=exchange, routing_key=routing_key)
 
 
@@ -126,8 +127,8 @@ def queue_bind(amqp_context: AMQPContext, queue: str, exchange: str, routing_key
 def queue_declare(
     amqp_context: AMQPContext, queue: str, passive: bool, durable: bool, auto_delete: bool
 ) -> None:
-    """Make a queue, and tell how much waits in it."""
-    with amqp_context.doing("queue.declare") as channel:
+    """Declare a queue, and print its message count."""
+    with amqp_context.running("queue.declare") as channel:
         found = channel.queue_declare(
             queue=queue, passive=passive, durable=durable, auto_delete=auto_delete
         )
@@ -141,43 +142,43 @@ def queue_declare(
 @click.argument("if_unused", type=bool, default=False)
 @click.argument("if_empty", type=bool, default=False)
 def queue_delete(amqp_context: AMQPContext, queue: str, if_unused: bool, if_empty: bool) -> None:
-    """Delete a queue with what waits in it."""
-    with amqp_context.doing("queue.delete") as channel:
-        gone = channel.queue_delete(queue=queue, if_unused=if_unused, if_empty=if_empty)
-        amqp_context.cli_context.echo(f"{gone or 0} messages deleted.")
+    """Delete a queue and its messages."""
+    with amqp_context.running("queue.delete") as channel:
+        deleted = channel.queue_delete(queue=queue, if_unused=if_unused, if_empty=if_empty)
+        amqp_context.cli_context.echo(f"{deleted or 0} messages deleted.")
 
 
 @command("queue.purge")
 @click.argument("queue")
 def queue_purge(amqp_context: AMQPContext, queue: str) -> None:
-    """Delete what waits in a queue."""
-    with amqp_context.doing("queue.purge") as channel:
-        gone = channel.queue_purge(queue=queue)
-        amqp_context.cli_context.echo(f"{gone} messages deleted.")
+    """Delete the messages in a queue."""
+    with amqp_context.running("queue.purge") as channel:
+        deleted = channel.queue_purge(queue=queue)
+        amqp_context.cli_context.echo(f"{deleted} messages deleted.")
 
 
 @command("basic.get")
 @click.argument("queue")
 @click.argument("no_ack", type=bool, default=False)
 def basic_get(amqp_context: AMQPContext, queue: str, no_ack: bool) -> None:
-    """Get one message; `basic.ack` takes it out."""
-    with amqp_context.doing("basic.get") as channel:
+    """Get one message. Acknowledge it with `basic.ack`."""
+    with amqp_context.running("basic.get") as channel:
         message = channel.basic_get(queue, no_ack=no_ack)
         if message is None:
             amqp_context.cli_context.echo("No messages in queue. basic.publish something.")
         else:
-            amqp_context.cli_context.echo(_shown(message))
+            amqp_context.cli_context.echo(_format_message(message))
 
 
-def _shown(message: Any) -> str:
-    told = {
+def _format_message(message: Any) -> str:
+    fields = {
         "body": message.body,
         "properties": message.properties,
         "delivery_info": message.delivery_info,
         "delivery_tag": message.delivery_tag,
         "headers": getattr(message, "headers", {}),
     }
-    return pprint.pformat(told)
+    return pprint.pformat(fields)
 
 
 @command("basic.publish")
@@ -196,8 +197,8 @@ def basic_publish(
     immediate: bool,
     headers: dict[str, Any],
 ) -> None:
-    """Send a text."""
-    with amqp_context.doing("basic.publish") as channel:
+    """Publish a text message."""
+    with amqp_context.running("basic.publish") as channel:
         message = channel.prepare_message(msg, content_type="text/plain", headers=headers)
         channel.basic_publish(
             message,
@@ -211,16 +212,16 @@ def basic_publish(
 @command("basic.ack")
 @click.argument("delivery_tag")
 def basic_ack(amqp_context: AMQPContext, delivery_tag: str) -> None:
-    """Take out a message that `basic.get` gave."""
+    """Acknowledge a message from `basic.get`."""
     tag = int(delivery_tag) if delivery_tag.isdecimal() else delivery_tag
-    with amqp_context.doing("basic.ack") as channel:
+    with amqp_context.running("basic.ack") as channel:
         channel.basic_ack(tag)
 
 
 @amqp.command(name="repl")
 @click.pass_context
 def repl(ctx: click.Context) -> None:
-    """Take one command after the other."""
-    from click_repl import repl as take_commands  # slow, and used here only
+    """Start an interactive prompt."""
+    from click_repl import repl as take_commands  # slow to import
 
     take_commands(ctx)

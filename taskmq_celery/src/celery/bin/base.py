@@ -57,11 +57,11 @@ __all__ = [
     "JsonObject",
     "LogLevel",
     "ParamType",
-    "asking_workers",
     "handle_preload_options",
     "handle_remote_command_error",
     "handles_preload_options",
     "option",
+    "remote_errors",
     "with_preload_options",
 ]
 
@@ -69,7 +69,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class CLIContext:
-    """``ctx.obj``: the app, and how to print."""
+    """``ctx.obj``: the app, and the output methods."""
 
     def __init__(self, app: Any, no_color: bool, workdir: str | None, quiet: bool = False) -> None:
         self.app = app or get_current_app()
@@ -104,7 +104,7 @@ class CLIContext:
         self.secho(message, fg="red", **kwargs)
 
     def pretty(self, n: Any) -> tuple[str, str]:
-        """A worker's answer: whether it is one or an error, and as text."""
+        """Format a worker's reply as its status and its text."""
         if isinstance(n, (list, tuple)):
             return self.OK, self.pretty_list(n)
         if isinstance(n, dict):
@@ -114,7 +114,7 @@ class CLIContext:
         return self.OK, n if isinstance(n, str) else repr(n)
 
     def pretty_list(self, n: Any) -> str:
-        """One line for each."""
+        """Format a list with one item per line."""
         return "\n".join(f"* {each}" for each in n) or "- empty -"
 
     def pretty_dict_ok_error(self, n: dict[str, Any]) -> tuple[str, str]:
@@ -124,8 +124,8 @@ class CLIContext:
         return self.ERROR, indent(self.pretty(n["error"])[1], 4)
 
     def say_chat(self, direction: str, title: str, body: str = "", show_body: bool = False) -> None:
-        """A line of talk with a worker, and what it said. With ``--quiet`` the questions (``<-``)
-        are left out, and the arrows."""
+        """Print a request to a worker, or a reply. ``--quiet`` omits the requests (``<-``) and the
+        arrows."""
         if direction == "<-" and self.quiet:
             return
         arrow = "" if self.quiet else f"{self.style(direction, fg='white', bold=True)} "
@@ -135,20 +135,20 @@ class CLIContext:
 
 
 def handle_remote_command_error(command_name: str, exc: Exception) -> NoReturn:
-    """Raise for people what went wrong when workers were asked: one line, and exit code 69."""
+    """Raise a failed remote command as a one-line error with exit code 69."""
     if isinstance(exc, click.ClickException):
         raise exc
     reason = " ".join(str(exc).split())
     if isinstance(exc, OperationalError):
-        told = f"Could not connect to the message broker. Reason: {reason}"
+        message = f"Could not connect to the message broker. Reason: {reason}"
     else:
-        told = f"Unable to run the `{command_name}` command. Reason: {reason}"
-    raise CeleryCommandException(told, EX_UNAVAILABLE) from exc
+        message = f"Unable to run the `{command_name}` command. Reason: {reason}"
+    raise CeleryCommandException(message, EX_UNAVAILABLE) from exc
 
 
 @contextmanager
-def asking_workers(command_name: str) -> Iterator[None]:
-    """What goes wrong inside is told by `handle_remote_command_error`."""
+def remote_errors(command_name: str) -> Iterator[None]:
+    """Pass errors in the block to `handle_remote_command_error`."""
     try:
         yield
     except Exception as error:
@@ -156,10 +156,10 @@ def asking_workers(command_name: str) -> Iterator[None]:
 
 
 def handle_preload_options(f: Callable[..., Any]) -> Callable[..., Any]:
-    """Lets a command take the options that an app adds to every one (``user_options``).
+    """Let a command accept the app's preload options (``user_options``).
 
-    They are sent with the signal ``user_preload_options``; the command is given those that it has
-    parameters for. ``f`` is called with the context first.
+    They are sent with the ``user_preload_options`` signal, and the command gets the ones that it
+    has parameters for. ``f`` takes the context as its first argument.
     """
     if handles_preload_options(f):
         return f
@@ -171,7 +171,7 @@ def handle_preload_options(f: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def with_preload_options(callback: Callable[..., Any]) -> Callable[..., Any]:
-    """The same for the callback of a command that knows nothing of it, such as a plugin's."""
+    """Like `handle_preload_options`, for an unaware callback such as a plugin's."""
 
     def caller(*args: Any, **kwargs: Any) -> Any:
         app = click.get_current_context().obj.app
@@ -181,25 +181,26 @@ def with_preload_options(callback: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def handles_preload_options(f: Any) -> bool:
-    """Whether a command or its callback takes the options that an app adds to every one."""
+    """Whether a command or its callback accepts the preload options."""
     return getattr(f, "_handles_preload_options", False)
 
 
 def _marked(caller: Callable[..., Any], f: Callable[..., Any]) -> Callable[..., Any]:
     update_wrapper(caller, f)
-    caller._handles_preload_options = True  # type: ignore[attr-defined]  # found by its copies too
+    caller._handles_preload_options = True  # type: ignore[attr-defined]  # wrappers inherit it
     return caller
 
 
 def _preloaded(f: Callable[..., Any], app: Any, given: dict[str, Any]) -> dict[str, Any]:
-    """Send the signal; ``given`` without what ``f`` has no parameter for."""
+    """Send the preload signal, and return ``given`` without the options that ``f`` does not
+    take."""
     names = [option.name for option in app.user_options.get("preload", ())]
     preload = {name: given[name] for name in names if name in given}
     if not preload:
         return given
     user_preload_options.send(sender=f, app=app, options=preload)
     known = signature(f).parameters
-    if any(one.kind is Parameter.VAR_KEYWORD for one in known.values()):
+    if any(parameter.kind is Parameter.VAR_KEYWORD for parameter in known.values()):
         return given
     return {name: value for name, value in given.items() if name in known or name not in preload}
 
@@ -210,8 +211,8 @@ def option(*names: str, group: str, **settings: Any) -> Callable[[F], F]:
 
 
 class CeleryOption(click.Option):
-    """An option that belongs to a group in ``--help``, and may take its default from the app:
-    ``default_value_from_context`` is looked up in ``ctx.obj``, dots and all."""
+    """An option with a ``--help`` group. Its default may come from the ``ctx.obj`` attribute that
+    ``default_value_from_context`` names."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self.help_group: str | None = kwargs.pop("help_group", None)

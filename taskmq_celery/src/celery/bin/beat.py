@@ -9,7 +9,7 @@ import click
 from kombu.utils.imports import symbol_by_name
 
 from celery.bin.base import LOG_LEVEL, CeleryDaemonCommand, handle_preload_options, option
-from celery.bin.daemons import apply_extra_settings, become, daemonize, writable
+from celery.bin.daemons import apply_extra_settings, apply_identity, daemonize, writable
 from celery.exceptions import CeleryCommandException
 from celery.platforms import EX_FAILURE
 from celery.utils.imports import load_extension_class_names
@@ -63,20 +63,20 @@ def beat(
     app, obj = ctx.obj.app, ctx.obj
     apply_extra_settings(app, ctx)
     daemon = {name: kwargs.pop(name, None) for name in ("uid", "gid", "umask", "executable")}
-    become(daemon)
+    apply_identity(daemon)
     logfile = logfile and host_format(logfile)
     if detach:
         daemonize(daemon, logfile, pidfile)
     elif logfile:
         writable(logfile)
     app.loader.init_worker()  # sets up Django, whose models a scheduler may import
-    _look_up(kwargs.get("scheduler") or app.conf.beat_scheduler)
-    make = partial(app.Beat, logfile=logfile, pidfile=pidfile, no_color=obj.no_color)
-    return make(quiet=obj.quiet, hostname=hostname and host_format(hostname), **kwargs).run()
+    _check_scheduler(kwargs.get("scheduler") or app.conf.beat_scheduler)
+    create_beat = partial(app.Beat, logfile=logfile, pidfile=pidfile, no_color=obj.no_color)
+    return create_beat(quiet=obj.quiet, hostname=hostname and host_format(hostname), **kwargs).run()
 
 
-def _look_up(scheduler: Any) -> None:
-    """Raises `CeleryCommandException` for a scheduler that cannot be imported."""
+def _check_scheduler(scheduler: Any) -> None:
+    """Raise `CeleryCommandException` if the scheduler cannot be imported."""
     aliases = dict(load_extension_class_names("celery.beat_schedulers"))
     try:
         symbol_by_name(scheduler, aliases=aliases)

@@ -44,7 +44,7 @@ def call(
     eta: datetime.datetime | None,
     **options: Any,
 ) -> None:
-    """Call a task by name. Prints the id of the call."""
+    """Send a task by name, and print its id."""
     given = {option: value for option, value in options.items() if value is not None}
     sent = ctx.obj.app.send_task(name, args=args, kwargs=kwargs, eta=eta, **given)
     ctx.obj.echo(sent.id)

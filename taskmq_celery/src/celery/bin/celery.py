@@ -68,7 +68,7 @@ celery {option} celeryapp {command} <...>"""
 
 
 class CeleryGroup(DYMGroup):  # type: ignore[misc]  # click-didyoumean carries no types
-    """Turns what a user can put right into one line and an exit code."""
+    """Reports errors that the user can fix as one line and an exit code."""
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
@@ -81,7 +81,7 @@ class CeleryGroup(DYMGroup):  # type: ignore[misc]  # click-didyoumean carries n
                 click.echo(text, err=True)
             raise
         except click.ClickException:
-            raise  # it says what is wrong
+            raise  # click reports it
         except LockFailed as error:
             raise CeleryCommandException(
                 f"cannot create the pid file: {error}", EX_CANTCREAT
@@ -89,7 +89,7 @@ class CeleryGroup(DYMGroup):  # type: ignore[misc]  # click-didyoumean carries n
         except ImproperlyConfigured as error:
             raise CeleryCommandException(_one_line(error), os.EX_CONFIG) from None
         except Exception as error:
-            # Loaded when it is needed: `celery --help` needs no engine.
+            # Imported here, so that `celery --help` does not load the engine.
             from taskmq_celery.configuration.errors import explain
 
             problem = explain(error)
@@ -103,7 +103,7 @@ def _one_line(error: BaseException) -> str:
 
 
 class AppPath(ParamType):
-    """The text after ``-A``. A program that calls ``app.start()`` gives the app itself."""
+    """The value of ``-A``: a path, or the app itself under ``app.start()``."""
 
     name = "text"
 
@@ -111,7 +111,7 @@ class AppPath(ParamType):
         return value
 
 
-def _change_folder(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
+def _change_directory(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
     if value:
         os.chdir(value)
     return value
@@ -134,7 +134,7 @@ def _show_version(ctx: click.Context, param: click.Parameter, value: bool) -> No
     "--workdir",
     type=click.Path(exists=True, file_okay=False, path_type=pathlib.Path),
     is_eager=True,
-    callback=_change_folder,
+    callback=_change_directory,
     group=GLOBAL,
 )
 @option(
@@ -185,7 +185,7 @@ ENVIRONMENT = {
 
 
 def _load(app: Any, ctx: click.Context) -> Any:
-    """The app. Raises ``UsageError`` with one line that says why there is none."""
+    """Load the app. Raises ``UsageError`` with a one-line reason."""
     if isinstance(app, Celery):
         return app
     try:
@@ -195,13 +195,13 @@ def _load(app: Any, ctx: click.Context) -> Any:
             app == error.name or app.startswith((f"{error.name}.", f"{error.name}:"))
         ):
             raise UsageError(UNABLE_TO_LOAD_APP_MODULE_NOT_FOUND.format(app), ctx) from None
-        raise UsageError(_while_loading(app, error), ctx) from None
+        raise UsageError(_load_error_message(app, error), ctx) from None
     except AttributeError as error:
-        if error.__traceback__ is not None and _is_ours(error):
+        if error.__traceback__ is not None and _raised_by_lookup(error):
             raise UsageError(UNABLE_TO_LOAD_APP_APP_MISSING.format(error), ctx) from None
-        raise UsageError(_while_loading(app, error), ctx) from None
+        raise UsageError(_load_error_message(app, error), ctx) from None
     except Exception as error:
-        raise UsageError(_while_loading(app, error), ctx) from None
+        raise UsageError(_load_error_message(app, error), ctx) from None
     if not isinstance(found, Celery) and native_app.take_over(ctx, found, app):
         return Celery(set_as_current=False, fixups=[])  # Supplies the options' defaults.
     if not isinstance(found, Celery):
@@ -210,48 +210,51 @@ def _load(app: Any, ctx: click.Context) -> Any:
     return found
 
 
-def _is_ours(error: BaseException) -> bool:
+def _raised_by_lookup(error: BaseException) -> bool:
     """Whether the lookup itself raised, not the program that was being imported."""
     innermost = traceback.extract_tb(error.__traceback__)[-1]
     return pathlib.Path(innermost.filename).name == "lookup.py"
 
 
-def _while_loading(app: str, error: BaseException) -> str:
-    """One line with the place: the last one that belongs to the program."""
-    where = ""
+def _load_error_message(app: str, error: BaseException) -> str:
+    """A one-line message with the error's innermost location in the application."""
+    location = ""
     if isinstance(error, SyntaxError) and error.filename:
-        where = f" ({error.filename}, line {error.lineno})"
+        location = f" ({error.filename}, line {error.lineno})"
     else:
         frames = [f for f in traceback.extract_tb(error.__traceback__) if f.filename[0] != "<"]
-        here = str(pathlib.Path.cwd())
-        own = [frame for frame in frames if frame.filename.startswith(here)] or frames
-        where = f" ({own[-1].filename}, line {own[-1].lineno})" if own else ""
+        cwd = str(pathlib.Path.cwd())
+        app_frames = [frame for frame in frames if frame.filename.startswith(cwd)] or frames
+        location = (
+            f" ({app_frames[-1].filename}, line {app_frames[-1].lineno})" if app_frames else ""
+        )
     text = error.msg if isinstance(error, SyntaxError) else _one_line(error)
-    said = f"{type(error).__name__}: {text}{where}"
-    return UNABLE_TO_LOAD_APP_ERROR_OCCURRED.format(app, said)
+    description = f"{type(error).__name__}: {text}{location}"
+    return UNABLE_TO_LOAD_APP_ERROR_OCCURRED.format(app, description)
 
 
-def _check(what: str, name: str | None, load: Callable[[str], Any]) -> None:
-    """Raises ``UsageError`` if what the user named cannot be found."""
+def _check(label: str, name: str | None, load: Callable[[str], Any]) -> None:
+    """Raise ``UsageError`` if the named module or class cannot be found."""
     if name is None:
         return
     try:
         load(name)
     except ModuleNotFoundError as error:
         if error.name and name.startswith(error.name):
-            raise UsageError(f"The {what} {name} was not found.") from None
+            raise UsageError(f"The {label} {name} was not found.") from None
         raise
     except AttributeError as error:
-        raise UsageError(f"The {what} {name} was not found: {error}") from None
+        raise UsageError(f"The {label} {name} was not found: {error}") from None
 
 
 def _add_user_options(app: Any) -> None:
-    """Options that an app adds: ``app.user_options["worker"]``, and ``"preload"`` for all."""
+    """Add the app's own options: ``app.user_options["worker"]``, and ``"preload"`` for every
+    command."""
     extra = {name: list(app.user_options.get(name, ())) for name in ("beat", "events", "worker")}
     preload = list(app.user_options.get("preload", ()))
     for name, command in celery.commands.items():
         wanted = [*preload, *extra.get(name, ())]
-        command.params.extend(one for one in wanted if one not in command.params)
+        command.params.extend(parameter for parameter in wanted if parameter not in command.params)
         if preload and command.callback and not handles_preload_options(command.callback):
             command.callback = with_preload_options(command.callback)  # a plugin's
 
@@ -260,7 +263,7 @@ def _add_user_options(app: Any) -> None:
 @click.pass_context
 @handle_preload_options
 def report(ctx: click.Context) -> None:
-    """Print versions and settings, for a report of a bug; without passwords and keys."""
+    """Print versions and settings for a bug report, without passwords and keys."""
     ctx.obj.echo(ctx.obj.app.bugreport())
 
 
@@ -289,10 +292,9 @@ for _command in (
 
 
 def main() -> int:
-    """Run the command line of this process. Does not return: it exits."""
-    # A console script starts elsewhere: modules in the working directory must be found all the
-    # same, by child processes too.
-    here = str(pathlib.Path.cwd())
-    if here not in sys.path:
-        sys.path.insert(0, here)
+    """Run the command line, and exit."""
+    # A console script does not have the working directory on sys.path. Child processes need it too.
+    cwd = str(pathlib.Path.cwd())
+    if cwd not in sys.path:
+        sys.path.insert(0, cwd)
     return int(celery(auto_envvar_prefix="CELERY") or 0)

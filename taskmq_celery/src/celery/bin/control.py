@@ -1,6 +1,7 @@
 """``celery status``, ``celery inspect`` and ``celery control``.
 
-A command is one of the worker's (`celery.worker.control`), a program's own included.
+The commands are the worker's (`celery.worker.control`), including any that the application
+registers.
 """
 
 from __future__ import annotations
@@ -15,9 +16,9 @@ from celery.bin.base import (
     COMMA_SEPARATED_LIST,
     CeleryCommand,
     CLIContext,
-    asking_workers,
     handle_preload_options,
     option,
+    remote_errors,
 )
 from celery.exceptions import CeleryCommandException
 from celery.platforms import EX_UNAVAILABLE
@@ -27,14 +28,14 @@ __all__ = ["control", "inspect", "status"]
 
 REMOTE = "Remote Control Options"
 NO_REPLY = "No nodes replied within time constraint"
-SILENT = ("hello",)
-"""Questions that workers ask one another."""
+INTERNAL_COMMANDS = ("hello",)
+"""Commands that only workers send to each other."""
 
 F = TypeVar("F", bound=Callable[..., Any])
 
 
 def remote_options(function: F) -> F:
-    """What the three commands share."""
+    """Add the options that the three commands share."""
     for decorate in (
         option("-j", "--json", "as_json", group=REMOTE, is_flag=True, help="Answer in JSON."),
         option(
@@ -88,12 +89,12 @@ def _commands(kind: str) -> Iterator[tuple[str, Any]]:
     from celery.worker.control import Panel  # --help needs no worker
 
     for name, meta in sorted(Panel.meta.items()):
-        if meta.type == kind and meta.visible and name not in SILENT:
+        if meta.type == kind and meta.visible and name not in INTERNAL_COMMANDS:
             yield name, meta
 
 
-def _known(kind: str, command: str) -> Any:
-    """What is known of a command. Raises ``UsageError`` if it is none of this kind."""
+def _command_meta(kind: str, command: str) -> Any:
+    """A command's metadata. Raises ``UsageError`` if there is no such command of this kind."""
     known = dict(_commands(kind))
     if command not in known:
         names = ", ".join(known)
@@ -104,10 +105,10 @@ def _known(kind: str, command: str) -> Any:
 
 
 def _arguments(meta: Any, command: str, given: Sequence[str]) -> dict[str, Any]:
-    """The words behind a command by the names of its arguments.
+    """Map a command's positional arguments to their names.
 
-    Raises ``UsageError`` if there are too many, or one is not of its type. Too few are left to the
-    worker, which knows the defaults.
+    Raises ``UsageError`` for too many, or for a wrong type. Missing ones are left to the worker,
+    which knows the defaults.
     """
     values = list(given)
     named: dict[str, Any] = {}
@@ -126,44 +127,44 @@ def _arguments(meta: Any, command: str, given: Sequence[str]) -> dict[str, Any]:
     return named
 
 
-def _say_reply(context: CLIContext, reply: dict[str, Any], *, body: bool = True) -> None:
-    """One worker's answer."""
-    for node, answer in reply.items():
-        state, text = context.pretty(answer)
+def _print_reply(context: CLIContext, reply: dict[str, Any], *, body: bool = True) -> None:
+    """Print one worker's reply."""
+    for node, node_reply in reply.items():
+        state, text = context.pretty(node_reply)
         context.say_chat("->", f"{node}: {state}", indent(text, 4) if body else "", show_body=body)
 
 
-def _online(context: CLIContext, count: int) -> None:
+def _print_node_count(context: CLIContext, count: int) -> None:
     context.echo(f"\n{count} {pluralize(count, 'node')} online.")
 
 
-def _unless_silent(replies: Any) -> Any:
+def _require_replies(replies: Any) -> Any:
     if not replies:
         raise CeleryCommandException(NO_REPLY, EX_UNAVAILABLE)
     return replies
 
 
-def _asked(
+def _send_command(
     context: CLIContext,
     kind: str,
     command: str,
     given: Sequence[str],
-    ask: Callable[..., Any],
+    send: Callable[..., Any],
     timeout: float | None,
     destination: list[str] | None,
     as_json: bool,
 ) -> Any:
-    """What workers answer to a command of this kind; each is said as it comes, if not in JSON."""
-    meta = _known(kind, command)
+    """Send a command and return the replies. Without JSON, each is printed as it arrives."""
+    meta = _command_meta(kind, command)
     arguments = _arguments(meta, command, given)
-    with asking_workers(f"{kind} {command}"):
-        replies = ask(
+    with remote_errors(f"{kind} {command}"):
+        replies = send(
             arguments,
             timeout=meta.default_timeout if timeout is None else timeout,
             destination=destination,
-            callback=None if as_json else lambda reply: _say_reply(context, reply),
+            callback=None if as_json else lambda reply: _print_reply(context, reply),
         )
-    return _unless_silent(replies)
+    return _require_replies(replies)
 
 
 @click.command(cls=CeleryCommand)
@@ -175,16 +176,16 @@ def status(
 ) -> None:
     """Show which workers are online."""
     context: CLIContext = ctx.obj
-    with asking_workers("status"):
+    with remote_errors("status"):
         replies = context.app.control.inspect(
             timeout=1.0 if timeout is None else timeout,
             destination=destination,
-            callback=None if as_json else lambda reply: _say_reply(context, reply, body=False),
+            callback=None if as_json else lambda reply: _print_reply(context, reply, body=False),
         ).ping()
-    _unless_silent(replies)
+    _require_replies(replies)
     if as_json:
         context.echo(dumps(replies))
-    _online(context, len(replies))
+    _print_node_count(context, len(replies))
 
 
 @click.command(cls=CeleryCommand, context_settings={"ignore_unknown_options": True})
@@ -199,20 +200,20 @@ def inspect(
     destination: list[str] | None,
     as_json: bool,
 ) -> None:
-    """Ask workers: ``celery inspect active``.
+    """Query workers: ``celery inspect active``.
 
-    The broker must be able to broadcast: RabbitMQ and Redis are.
+    The broker must support broadcasts, as RabbitMQ and Redis do.
     """
     context: CLIContext = ctx.obj
 
-    def ask(arguments: dict[str, Any], **how: Any) -> Any:
-        return context.app.control.inspect(**how)._request(command, **arguments)
+    def send(arguments: dict[str, Any], **options: Any) -> Any:
+        return context.app.control.inspect(**options)._request(command, **arguments)
 
-    replies = _asked(context, "inspect", command, args, ask, timeout, destination, as_json)
+    replies = _send_command(context, "inspect", command, args, send, timeout, destination, as_json)
     if as_json:
         context.echo(dumps(replies))
     elif not context.quiet:
-        _online(context, len(replies))
+        _print_node_count(context, len(replies))
 
 
 @click.command(cls=CeleryCommand, context_settings={"ignore_unknown_options": True})
@@ -227,15 +228,15 @@ def control(
     destination: list[str] | None,
     as_json: bool,
 ) -> None:
-    """Tell workers what to do: ``celery control rate_limit proj.add 10/m``.
+    """Send workers a command: ``celery control rate_limit proj.add 10/m``.
 
-    The broker must be able to broadcast: RabbitMQ and Redis are.
+    The broker must support broadcasts, as RabbitMQ and Redis do.
     """
     context: CLIContext = ctx.obj
 
-    def ask(arguments: dict[str, Any], **how: Any) -> Any:
-        return context.app.control.broadcast(command, arguments=arguments, reply=True, **how)
+    def send(arguments: dict[str, Any], **options: Any) -> Any:
+        return context.app.control.broadcast(command, arguments=arguments, reply=True, **options)
 
-    replies = _asked(context, "control", command, args, ask, timeout, destination, as_json)
+    replies = _send_command(context, "control", command, args, send, timeout, destination, as_json)
     if as_json:
         context.echo(dumps(replies))

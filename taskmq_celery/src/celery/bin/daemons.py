@@ -21,16 +21,23 @@ from celery.utils.nodenames import default_nodename, node_format
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ["apply_extra_settings", "become", "daemonize", "detach", "restart_detached", "writable"]
+__all__ = [
+    "apply_extra_settings",
+    "apply_identity",
+    "daemonize",
+    "detach",
+    "restart_detached",
+    "writable",
+]
 
 logger = get_logger("celery.bin.worker")
 
 C_FAKEFORK = os.environ.get("C_FAKEFORK")
-"""Stay in the foreground, to try out what `detach` does."""
+"""Stay in the foreground, for debugging `detach`."""
 
 
 def apply_extra_settings(app: Celery, ctx: click.Context) -> None:
-    """Settings behind the options: ``celery -A proj worker -- task.acks_late=1``."""
+    """Apply the settings given after the options: ``celery -A proj worker -- task.acks_late=1``."""
     if ctx.args:
         try:
             app.config_from_cmdline(ctx.args)
@@ -41,7 +48,7 @@ def apply_extra_settings(app: Celery, ctx: click.Context) -> None:
             ) from None
 
 
-def become(options: dict[str, Any]) -> None:
+def apply_identity(options: dict[str, Any]) -> None:
     """Apply the options ``uid``, ``gid`` and ``umask`` to this process."""
     umask = _umask(options)
     # Celery ignores the umask in the foreground, so a decimal that was meant as octal did no harm.
@@ -74,7 +81,7 @@ def _already_runs_as(uid: int | str | None, gid: int | str | None) -> bool:
 
 
 def writable(path: str) -> str:
-    """``path``, if it can be opened for the log."""
+    """Return ``path`` if the log file can be opened there."""
     try:
         with Path(path).open("a"):
             return path
@@ -85,7 +92,7 @@ def writable(path: str) -> str:
 
 
 def daemonize(options: dict[str, Any], logfile: str | None, pidfile: str | None) -> None:
-    """Continue in the background. Call `become` first, so that the files belong to that user."""
+    """Continue in the background. Call `apply_identity` first, so that its user owns the files."""
     _prepare_files(options, logfile, pidfile)
     platforms.detached(logfile, pidfile, umask=None).open()
 
@@ -96,7 +103,7 @@ def restart_detached(
     """Like `daemonize`, but run the same command again in a new interpreter."""
     _prepare_files(options, logfile, pidfile)
     os.environ.pop("CELERY_WORKER_DETACH", None)
-    arguments = [one for one in sys.argv[1:] if one not in ("-D", "--detach")]
+    arguments = [argument for argument in sys.argv[1:] if argument not in ("-D", "--detach")]
     program = options.get("executable") or sys.executable
     argv = ["-m", "celery", *arguments]
     return detach(program, argv, logfile, pidfile, app=app)
@@ -128,18 +135,20 @@ def detach(
     executable: str | None = None,
     hostname: str | None = None,
 ) -> int:
-    """Have this process go on in the background as another program: ``path``, or ``executable``,
-    with these arguments. Gives an exit code if that does not work; what failed is in ``logfile``,
-    whose placeholders are those of a worker of this name. ``fake`` stays in the foreground, and so
-    does the variable C_FAKEFORK."""
+    """Detach, and replace this process with ``executable`` or ``path``.
+
+    On failure, the error goes to ``logfile``, whose placeholders are expanded for ``hostname``, and
+    an exit code is returned. ``fake`` or the variable C_FAKEFORK keeps the process in the
+    foreground.
+    """
     program = executable or path
     fake = bool(C_FAKEFORK) or fake
     with platforms.detached(logfile, pidfile, uid, gid, umask, workdir, fake):
         try:
-            os.execv(program, [program, *argv])  # noqa: S606  # what was asked for
+            os.execv(program, [program, *argv])  # noqa: S606  # the user's own command
         except OSError as error:
             log = (app or get_current_app()).log
-            shown = logfile and node_format(logfile, default_nodename(hostname))
-            log.setup_logging_subsystem("ERROR", shown, hostname=hostname)
+            log_path = logfile and node_format(logfile, default_nodename(hostname))
+            log.setup_logging_subsystem("ERROR", log_path, hostname=hostname)
             logger.critical("Can't exec %r: %s", " ".join([program, *argv]), error)
     return EX_FAILURE

@@ -17,7 +17,7 @@ from celery.bin.base import (
     handle_remote_command_error,
     option,
 )
-from celery.bin.daemons import become, daemonize, writable
+from celery.bin.daemons import apply_identity, daemonize, writable
 from celery.utils.nodenames import host_format
 
 if TYPE_CHECKING:
@@ -68,18 +68,18 @@ def events(
     """
     app = ctx.obj.app
     if dump:
-        _heard(_run_evdump, app)
+        _with_broker_errors(_run_evdump, app)
         return
     if not camera:
-        _heard(_run_evtop, app)
+        _with_broker_errors(_run_evtop, app)
         return
-    become(daemon)
+    apply_identity(daemon)
     logfile = logfile and host_format(logfile)
     if detach:
         daemonize(daemon, logfile, pidfile)
     elif logfile:
         writable(logfile)
-    _heard(
+    _with_broker_errors(
         _run_evcam,
         camera,
         app=app,
@@ -91,7 +91,7 @@ def events(
     )
 
 
-def _heard(run: Callable[..., None], *args: Any, **options: Any) -> None:
+def _with_broker_errors(run: Callable[..., None], *args: Any, **options: Any) -> None:
     try:
         run(*args, **options)
     except OperationalError as error:
@@ -99,7 +99,7 @@ def _heard(run: Callable[..., None], *args: Any, **options: Any) -> None:
 
 
 def _run_evdump(app: Celery) -> None:
-    # Loaded when it is needed: `celery --help` needs no engine.
+    # Imported here, so that `celery --help` does not load the engine.
     from celery.events.dumper import evdump
 
     evdump(app=app, out=sys.stdout)

@@ -1,4 +1,4 @@
-"""``celery graph``: drawings for Graphviz."""
+"""``celery graph``: print graphs in Graphviz format."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any, ClassVar
 
 import click
 
-from celery.bin.base import CeleryCommand, asking_workers, handle_preload_options
+from celery.bin.base import CeleryCommand, handle_preload_options, remote_errors
 from celery.utils.graph import DependencyGraph, GraphFormatter
 from celery.utils.imports import symbol_by_name
 
@@ -25,8 +25,8 @@ def graph(ctx: click.Context) -> None:
 @graph.command(cls=CeleryCommand)
 @click.pass_context
 def bootsteps(ctx: click.Context) -> None:
-    """Draw the steps of a worker of this app, its own included."""
-    from celery.worker import WorkController  # as above
+    """Draw the worker's bootsteps, including the app's own."""
+    from celery.worker import WorkController  # slow to import
     from celery.worker.consumer import Consumer
 
     app = ctx.obj.app
@@ -36,7 +36,7 @@ def bootsteps(ctx: click.Context) -> None:
         Consumer.Blueprint(steps=app.steps["consumer"]),
     ):
         drawing.update(
-            (_short(step), [_short(symbol_by_name(one)) for one in step.requires])
+            (_short(step), [_short(symbol_by_name(required)) for required in step.requires])
             for step in blueprint._finalize_steps(blueprint.claim_steps())
         )
     drawing.to_dot(sys.stdout, GraphFormatter())
@@ -46,8 +46,8 @@ def _short(step: Any) -> str:
     return str(step.name).rpartition(".")[2]
 
 
-class _Fleet(GraphFormatter):
-    """Brokers, result backends and workers, each in its shape."""
+class _ClusterFormatter(GraphFormatter):
+    """Draws brokers, result backends and workers in different shapes."""
 
     shapes: ClassVar[dict[str, dict[str, str]]] = {
         "broker": {"shape": "circle", "fillcolor": "cadetblue3", "color": "cadetblue4"},
@@ -67,13 +67,13 @@ class _Fleet(GraphFormatter):
 @graph.command(cls=CeleryCommand)
 @click.pass_context
 def workers(ctx: click.Context) -> None:
-    """Draw the workers that answer, their broker and the result backend."""
+    """Draw the running workers, their broker and the result backend."""
     app = ctx.obj.app
-    with asking_workers("graph workers"):
+    with remote_errors("graph workers"):
         replies = app.control.inspect().stats() or {}
         broker = app.connection_for_read().as_uri()
     backend = app.backend.as_uri()
     kinds = {broker: "broker", backend: "backend"}
     drawing: DependencyGraph = DependencyGraph([(broker, []), (backend, [])])
     drawing.update((node, [broker, backend]) for node in sorted(replies))
-    drawing.to_dot(sys.stdout, _Fleet(kinds))
+    drawing.to_dot(sys.stdout, _ClusterFormatter(kinds))

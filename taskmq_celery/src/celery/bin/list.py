@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from celery.bin.base import CeleryCommand, asking_workers, handle_preload_options
+from celery.bin.base import CeleryCommand, handle_preload_options, remote_errors
 from celery.exceptions import CeleryCommandException
 from celery.platforms import EX_UNAVAILABLE
 
@@ -23,9 +23,9 @@ def list_(ctx: click.Context) -> None:
 @list_.command(cls=CeleryCommand)
 @click.pass_context
 def bindings(ctx: click.Context) -> None:
-    """Tell which queues are bound to which exchanges."""
+    """List which queues are bound to which exchanges."""
     app = ctx.obj.app
-    with asking_workers("list bindings"), app.connection_for_read() as connection:
+    with remote_errors("list bindings"), app.connection_for_read() as connection:
         app.amqp.TaskConsumer(connection)  # declares the queues
         manager = connection.manager
         if not hasattr(manager, "get_bindings"):

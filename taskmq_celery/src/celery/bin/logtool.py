@@ -13,13 +13,13 @@ from celery.bin.base import CeleryCommand, handle_preload_options
 
 __all__ = ("logtool",)
 
-# Compiled by whoever reads a log: every `celery` loads this module.
+# Compiled on use, because every `celery` command imports this module.
 HEAD = r"^\[[^\]]*: (?P<level>[A-Z]+)/[^\]]*\] (?P<message>.*)"
 TASK = (
     r"^Task (?P<name>\S+)\[(?P<id>[^\]]+)\] "
-    r"(?P<what>received|succeeded|raised|retry|ignored|rejected|revoked|discarded)"
+    r"(?P<event>received|succeeded|raised|retry|ignored|rejected|revoked|discarded)"
 )
-TASK_REPORTING = ("succeeded", "raised", "ignored", "rejected", "revoked", "discarded")
+FINAL_EVENTS = ("succeeded", "raised", "ignored", "rejected", "revoked", "discarded")
 
 REPORT = """
 Report
@@ -34,19 +34,19 @@ Tasks
 
 
 class Entry(NamedTuple):
-    """One record of a log: its lines, and what its first one says of a task."""
+    """One log record: its lines, its level, and the task event in its first line."""
 
     lines: list[str]
     level: str
     task: re.Match[str] | None
 
     @property
-    def what(self) -> str:
-        return self.task["what"] if self.task else ""
+    def event(self) -> str:
+        return self.task["event"] if self.task else ""
 
 
 def entries(files: tuple[TextIO, ...]) -> Iterator[Entry]:
-    """The records of logs. Lines that start none belong to the one before."""
+    """Yield the records of log files. A line without a header continues the previous record."""
     head_of, task_of = re.compile(HEAD), re.compile(TASK)
     current: Entry | None = None
     for file in files:
@@ -71,27 +71,27 @@ logs = click.argument("files", nargs=-1, type=click.File("r"))
 @click.pass_context
 @handle_preload_options
 def logtool(ctx: click.Context) -> None:
-    """Read a worker's log (of the default format)."""
+    """Analyze a worker's log, which must have the default format."""
 
 
 @logtool.command(cls=CeleryCommand)
 @logs
 @click.pass_context
 def stats(ctx: click.Context, files: tuple[TextIO, ...]) -> None:
-    """Count tasks, and how they ended."""
+    """Count the tasks and their outcomes."""
     names: Counter[str] = Counter()
-    ends: Counter[str] = Counter()
+    events: Counter[str] = Counter()
     for entry in entries(files):
         if entry.task is None:
             continue
-        ends[entry.what] += 1
-        names[entry.task["name"]] += entry.what == "received"
+        events[entry.event] += 1
+        names[entry.task["name"]] += entry.event == "received"
     ctx.obj.echo(
         REPORT.format(
-            total=ends["received"],
-            errors=ends["raised"],
-            success=ends["succeeded"],
-            completed=sum(ends[one] for one in TASK_REPORTING),
+            total=events["received"],
+            errors=events["raised"],
+            success=events["succeeded"],
+            completed=sum(events[event] for event in FINAL_EVENTS),
             tasks="\n".join(f"{name}: {count}" for name, count in names.most_common()),
         )
     )
@@ -126,7 +126,7 @@ def incomplete(ctx: click.Context, files: tuple[TextIO, ...]) -> None:
     for entry in entries(files):
         if entry.task is None:
             continue
-        if entry.what in TASK_REPORTING:
+        if entry.event in FINAL_EVENTS:
             waiting.pop(entry.task["id"], None)
         else:
             waiting[entry.task["id"]] = None
@@ -138,7 +138,7 @@ def incomplete(ctx: click.Context, files: tuple[TextIO, ...]) -> None:
 @logs
 @click.pass_context
 def debug(ctx: click.Context, files: tuple[TextIO, ...]) -> None:
-    """Print the records that are about no task."""
+    """Print the records that are not about a task."""
     for entry in entries(files):
         if entry.task is None:
             ctx.obj.echo("\n".join(entry.lines))

@@ -44,23 +44,23 @@ GROUP = "Migration Options"
 @click.pass_context
 @handle_preload_options
 def migrate(ctx: click.Context, source: str, destination: str, **options: Any) -> None:
-    """Copy waiting tasks from one broker of kombu's to another.
+    """Copy waiting tasks from one kombu broker to another.
 
     Keep a copy of the source until you have seen that nothing is missing.
     """
-    from celery.contrib.migrate import migrate_tasks  # --help needs none of it
+    from celery.contrib.migrate import migrate_tasks  # not needed for --help
 
-    def tell(state: Any, body: Any, message: Any) -> None:
-        _tell(ctx.obj, state, body)
+    def report(state: Any, body: Any, message: Any) -> None:
+        _print_progress(ctx.obj, state, body)
 
     migrate_tasks(
         Connection(source),
         Connection(destination),
-        callback=tell,
+        callback=report,
         app=ctx.obj.app,
         **options,
     )
 
 
-def _tell(context: CLIContext, state: Any, body: dict[str, Any]) -> None:
+def _print_progress(context: CLIContext, state: Any, body: dict[str, Any]) -> None:
     context.echo(f"Migrating task {state.count}/{state.strtotal}: {body['task']}[{body['id']}]")

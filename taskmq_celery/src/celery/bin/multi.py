@@ -64,7 +64,7 @@ FLAGS = ("--nosplash", "--quiet", "-q", "--verbose", "--no-color", "--stdout", "
 
 
 class TermLogger:
-    """Says how it goes, in colours."""
+    """Prints progress messages, in colour."""
 
     splash_text = "celery multi {version}"
     retcode = EX_OK
@@ -101,17 +101,17 @@ class TermLogger:
         return EX_OK
 
     def note(self, msg: Any, newline: bool = True) -> None:
-        """What ``--quiet`` leaves out."""
+        """Print a message, unless ``--quiet`` is set."""
         if not self.quiet:
             self.say(msg, newline)
 
     def info(self, msg: Any, newline: bool = True) -> None:
-        """What only ``--verbose`` has."""
+        """Print a message only with ``--verbose``."""
         if self.verbose:
             self.note(msg, newline)
 
     def error(self, msg: Any = None) -> int:
-        """Say what is wrong, and how it is meant; the exit code."""
+        """Print an error and the usage, and return the exit code."""
         if msg:
             self.carp(msg)
         self.usage()
@@ -128,8 +128,8 @@ class TermLogger:
 
 
 class MultiTool(TermLogger):
-    """The commands. Each gives its exit code: 0, 1 if a worker did not start, 64 for a command
-    that there is not. A worker that is down already is no error for those that stop."""
+    """The ``multi`` commands. Each returns its exit code: 0, 1 if a worker did not start, or 64 for
+    an unknown command. Stopping a worker that is already down is not an error."""
 
     MultiParser = MultiParser
     OptionParser = NamespacedOptionParser
@@ -165,11 +165,11 @@ class MultiTool(TermLogger):
         }
 
     def execute_from_commandline(self, argv: Sequence[str], cmd: str | None = None) -> int:
-        """Do what the words say; the first is the name of the program."""
-        words = list(argv)
-        self.prog_name = words.pop(0).rpartition("/")[2]
+        """Run a command line, whose first item is the program name."""
+        arguments = list(argv)
+        self.prog_name = arguments.pop(0).rpartition("/")[2]
         self.cmd = cmd or self.cmd
-        given = {word for word in words if word in FLAGS}
+        given = {argument for argument in arguments if argument in FLAGS}
         self.setup_terminal(
             self.stdout,
             self.stderr,
@@ -178,13 +178,13 @@ class MultiTool(TermLogger):
             verbose="--verbose" in given or self.verbose,
             no_color="--no-color" in given or self.no_color,
         )
-        words = [word for word in words if word not in FLAGS]
-        if not self.validate_arguments(words):
+        arguments = [argument for argument in arguments if argument not in FLAGS]
+        if not self.validate_arguments(arguments):
             return self.error()
-        return self.call_command(words[0], words[1:])
+        return self.call_command(arguments[0], arguments[1:])
 
     def validate_arguments(self, argv: Sequence[str]) -> bool:
-        """Whether the words begin with one that can be a command."""
+        """Whether the arguments begin with a command rather than an option."""
         return bool(argv) and not argv[0].startswith("-")
 
     def call_command(self, command: str, argv: Sequence[str]) -> int:
@@ -196,70 +196,73 @@ class MultiTool(TermLogger):
             return self.error(f"There is no node {error.args[0]}")
 
     def cluster_from_argv(self, argv: Sequence[str], cmd: str | None = None) -> Cluster:
-        """The nodes that words speak of. Raises ``KeyError`` for options of one that is not."""
+        """The nodes that the arguments name. Raises ``KeyError`` if an option names an unknown
+        node."""
         options = self.OptionParser(argv)
         options.parse()
         given = options.options.pop("--cmd", None) or cmd or self.cmd
         parser = self.MultiParser(cmd=given or "-m celery worker --detach")
         return self.Cluster(list(parser.parse(options)), given)
 
-    def _to_stop(self, argv: Sequence[str]) -> tuple[Cluster, int]:
-        """The nodes, and the signal among the words: ``-KILL``."""
-        words, sig = [], int(signal.SIGTERM)
-        for word in argv:
-            named = getattr(signal, f"SIG{word[1:].upper()}", None) if word[:1] == "-" else None
-            if isinstance(named, signal.Signals) and word[1:].isupper() and len(word) > 2:
+    def _parse_stop_arguments(self, argv: Sequence[str]) -> tuple[Cluster, int]:
+        """The nodes to stop, and the signal given among the arguments, such as ``-KILL``."""
+        arguments, sig = [], int(signal.SIGTERM)
+        for argument in argv:
+            named = (
+                getattr(signal, f"SIG{argument[1:].upper()}", None) if argument[:1] == "-" else None
+            )
+            if isinstance(named, signal.Signals) and argument[1:].isupper() and len(argument) > 2:
                 sig = int(named)
-            elif word[:1] == "-" and word[1:].isdecimal():
-                sig = int(word[1:])
+            elif argument[:1] == "-" and argument[1:].isdecimal():
+                sig = int(argument[1:])
             else:
-                words.append(word)
-        return self.cluster_from_argv(words), sig
+                arguments.append(argument)
+        return self.cluster_from_argv(arguments), sig
 
     # -- the commands ------------------------------------------------------------------------
 
     def start(self, *argv: str) -> int:
-        """Start them."""
+        """Start the nodes."""
         self.splash()
         cluster = self.cluster_from_argv(argv)
         self.note("> Starting nodes...")
         return int(any(cluster.start()))
 
     def stop(self, *argv: str, **kwargs: Any) -> int:
-        """Tell them to end, and go. ``kwargs`` are further arguments of `Cluster.stop`."""
-        return self._stopped(argv, **kwargs)
+        """Signal the nodes to stop, without waiting. ``kwargs`` go to `Cluster.stop`."""
+        return self._stop_nodes(argv, **kwargs)
 
     def stopwait(self, *argv: str, **kwargs: Any) -> int:
-        """Tell them to end, and wait until they have; otherwise as `stop`."""
-        return self._stopped(argv, **{"retry": 2, **kwargs})
+        """Like `stop`, but wait for the nodes to exit."""
+        return self._stop_nodes(argv, **{"retry": 2, **kwargs})
 
     stop_verify = stopwait
 
-    def _stopped(self, argv: Sequence[str], **kwargs: Any) -> int:
+    def _stop_nodes(self, argv: Sequence[str], **kwargs: Any) -> int:
         self.splash()
-        cluster, sig = self._to_stop(argv)
+        cluster, sig = self._parse_stop_arguments(argv)
         cluster.stop(**{"callback": self.on_node_down, "sig": sig, **kwargs})
         return EX_OK
 
     def restart(self, *argv: str, **kwargs: Any) -> int:
-        """End them, and start each again. ``kwargs`` are further arguments of `Cluster.restart`."""
+        """Stop the nodes and start them again. ``kwargs`` go to `Cluster.restart`."""
         self.splash()
-        cluster, sig = self._to_stop(argv)
+        cluster, sig = self._parse_stop_arguments(argv)
         return int(any(cluster.restart(**{"sig": sig, **kwargs})))
 
     def kill(self, *argv: str) -> int:
-        """End them at once."""
+        """Kill the nodes."""
         self.splash()
         self.cluster_from_argv(argv).kill()
         return EX_OK
 
     def names(self, *argv: str) -> int:
-        """Print their names."""
+        """Print the nodes' names."""
         self.say("\n".join(node.name for node in self.cluster_from_argv(argv)))
         return EX_OK
 
     def get(self, wanted: str, *argv: str) -> int:
-        """Print the command line of one."""
+        """Print one node's command line."""
         try:
             node = self.cluster_from_argv(argv).find(wanted)
         except KeyError:
@@ -267,24 +270,24 @@ class MultiTool(TermLogger):
         return self.ok(" ".join(node.argv_with_executable))
 
     def show(self, *argv: str) -> int:
-        """Print their command lines."""
+        """Print the nodes' command lines."""
         nodes = self.cluster_from_argv(argv)
         return self.ok("\n".join(" ".join(node.argv_with_executable) for node in nodes))
 
     def expand(self, template: str, *argv: str) -> int:
-        """Print a text for each, with its name filled in."""
+        """Print a template for each node, with its placeholders expanded."""
         nodes = self.cluster_from_argv(argv)
         return self.ok("\n".join(node.expander(template) for node in nodes))
 
     def help(self, *argv: str) -> int:
-        """Print how it is used."""
+        """Print the usage."""
         self.usage()
         return self.ok(HELP)
 
-    # -- what it says ------------------------------------------------------------------------
+    # -- progress output ---------------------------------------------------------------------
 
-    def Cluster(self, nodes: list[Any], cmd: str | None = None) -> Cluster:  # noqa: N802  # Celery's
-        """Nodes that tell this of each step."""
+    def Cluster(self, nodes: list[Any], cmd: str | None = None) -> Cluster:  # noqa: N802  # Celery's name
+        """A `Cluster` that reports its progress to this tool."""
         names = (
             "on_stopping_preamble",
             "on_send_signal",
@@ -302,8 +305,8 @@ class MultiTool(TermLogger):
             "on_child_signalled",
             "on_child_failure",
         )
-        told: dict[str, Any] = {name: getattr(self, name) for name in names}
-        return Cluster(nodes, cmd, env=self.env, **told)
+        callbacks: dict[str, Any] = {name: getattr(self, name) for name in names}
+        return Cluster(nodes, cmd, env=self.env, **callbacks)
 
     @cached_property
     def OK(self) -> str:  # noqa: N802  # Celery's name
@@ -375,19 +378,19 @@ GLOBAL_OPTIONS = {
 }
 
 
-def _given_before(ctx: click.Context) -> list[str]:
-    """What stands before ``multi`` is for the workers too."""
+def _global_arguments(ctx: click.Context) -> list[str]:
+    """The global options given before ``multi``, which are passed on to the workers."""
     parent = ctx.parent
-    words: list[str] = []
+    arguments: list[str] = []
     for name, option in GLOBAL_OPTIONS.items():
         if parent and parent.get_parameter_source(name) is ParameterSource.COMMANDLINE:
             value = str(parent.params[name])
-            words += [option, value] if len(option) == 2 else [f"{option}={value}"]
-    return words
+            arguments += [option, value] if len(option) == 2 else [f"{option}={value}"]
+    return arguments
 
 
-class _WordsCommand(CeleryCommand):
-    """Takes its words as they are."""
+class _RawArgsCommand(CeleryCommand):
+    """A command that leaves its arguments unparsed."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if args[:1] == ["--help"]:
@@ -396,16 +399,16 @@ class _WordsCommand(CeleryCommand):
         return args
 
 
-@click.command(cls=_WordsCommand)
+@click.command(cls=_RawArgsCommand)
 @click.pass_context
 @handle_preload_options
 def multi(ctx: click.Context, **_: Any) -> None:
     """Start and stop several workers in the background."""
     tool = MultiTool(quiet=ctx.obj.quiet, no_color=ctx.obj.no_color)
     at = ctx.args.index("--") if "--" in ctx.args else len(ctx.args)
-    words = [*ctx.args[:at], *_given_before(ctx), *ctx.args[at:]]
+    arguments = [*ctx.args[:at], *_global_arguments(ctx), *ctx.args[at:]]
     try:
-        code = tool.execute_from_commandline(["multi", *(words if ctx.args else ())])
+        code = tool.execute_from_commandline(["multi", *(arguments if ctx.args else ())])
     except OSError as error:
         raise CeleryCommandException(f"{error.filename}: {error.strerror}", EX_FAILURE) from None
     ctx.exit(code)

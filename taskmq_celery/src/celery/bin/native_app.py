@@ -11,7 +11,7 @@ __all__ = ("take_over",)
 
 
 def take_over(ctx: click.Context, app: object, spec: str) -> bool:
-    """Let the subcommand start taskmq's own, if ``app`` is a native app; whether it is one."""
+    """If ``app`` is a native app, redirect the subcommand to taskmq's own and return true."""
     from celery._bridge.native import commands
 
     if not commands.is_native_app(app):
@@ -23,16 +23,16 @@ def take_over(ctx: click.Context, app: object, spec: str) -> bool:
         )
 
     def run(**options: Any) -> None:
-        own = click.get_current_context()
+        command_ctx = click.get_current_context()
         given = {
             option: value
             for option, value in options.items()
-            if own.get_parameter_source(option) is not ParameterSource.DEFAULT
+            if command_ctx.get_parameter_source(option) is not ParameterSource.DEFAULT
         }
         try:
-            own.exit(commands.run_native_app(app, spec, name, given))
+            command_ctx.exit(commands.run_native_app(app, spec, name, given))
         except commands.ConfigError as error:
-            raise click.UsageError(str(error), own) from None
+            raise click.UsageError(str(error), command_ctx) from None
 
     group: Any = ctx.command
     command = group.commands[name]

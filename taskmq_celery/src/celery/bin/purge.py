@@ -21,7 +21,7 @@ GROUP = "Purging Options"
     "--queues",
     group=GROUP,
     type=COMMA_SEPARATED_LIST,
-    help="Only these queues, with commas.",
+    help="Only these queues (comma-separated).",
 )
 @option(
     "-X",
@@ -39,28 +39,30 @@ def purge(
     exclude_queues: list[str] | None,
     **_: Any,
 ) -> None:
-    """Delete all that waits in the queues. It cannot be undone."""
+    """Delete all waiting tasks. This cannot be undone."""
     app = ctx.obj.app
     names = set(queues or app.amqp.queues) - set(exclude_queues or ())
     if not names:
         return
     count = len(names)
-    where = pluralize(count, "queue")
+    noun = pluralize(count, "queue")
     if not force:
         listed = ", ".join(sorted(names))
         warning = ctx.obj.style("WARNING", fg="red")
         click.confirm(
-            f"{warning}: This will remove all tasks from {where}: {listed}.\n"
+            f"{warning}: This will remove all tasks from {noun}: {listed}.\n"
             "         There is no undo for this operation!\n\n"
             "(to skip this prompt use the -f option)\n"
             "Are you sure you want to delete all tasks?",
             abort=True,
         )
-    # Loaded when it is needed: `celery --help` needs no engine.
+    # Imported here, so that `celery --help` does not load the engine.
     from celery._bridge.engine import purge
 
-    gone = purge(app, sorted(names))
-    if gone:
-        ctx.obj.echo(f"Purged {gone} {pluralize(gone, 'message')} from {count} known task {where}.")
+    deleted = purge(app, sorted(names))
+    if deleted:
+        ctx.obj.echo(
+            f"Purged {deleted} {pluralize(deleted, 'message')} from {count} known task {noun}."
+        )
     else:
-        ctx.obj.echo(f"No messages purged from {count} {where}.")
+        ctx.obj.echo(f"No messages purged from {count} {noun}.")

@@ -1,4 +1,4 @@
-"""``celery shell``: Python with the app at hand."""
+"""``celery shell``: a Python shell with the app loaded."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SYMBOLS = ("Task", "chain", "chord", "chunks", "group", "subtask", "xmap", "xsta
 
 
 def _ipython(names: dict[str, Any]) -> None:
-    """Raises ``ImportError`` if there is none, as `_bpython` does."""
+    """Start IPython. Like `_bpython`, raises ``ImportError`` if it is not installed."""
     importlib.import_module("IPython").start_ipython(argv=[], user_ns=names)
 
 
@@ -32,7 +32,7 @@ def _bpython(names: dict[str, Any]) -> None:
 
 def _plain(names: dict[str, Any]) -> None:
     try:
-        import readline  # not everywhere
+        import readline  # not available on every platform
         import rlcompleter
     except ImportError:
         pass
@@ -50,10 +50,10 @@ SHELLS: dict[str, Callable[[dict[str, Any]], None]] = {
 
 
 @click.command(cls=CeleryCommand, context_settings={"allow_extra_args": True})
-@option("-I", "--ipython", "kind", group=GROUP, flag_value="ipython", help="IPython, or an error.")
-@option("-B", "--bpython", "kind", group=GROUP, flag_value="bpython", help="bpython, or an error.")
+@option("-I", "--ipython", "kind", group=GROUP, flag_value="ipython", help="Use IPython.")
+@option("-B", "--bpython", "kind", group=GROUP, flag_value="bpython", help="Use bpython.")
 @option("--python", "kind", group=GROUP, flag_value="python", help="Use the plain Python shell.")
-@option("-T", "--without-tasks", group=GROUP, is_flag=True, help="Without the app's tasks.")
+@option("-T", "--without-tasks", group=GROUP, is_flag=True, help="Do not add the app's tasks.")
 @option("--eventlet", group=GROUP, is_flag=True, help="Patch the standard library first.")
 @option("--gevent", group=GROUP, is_flag=True, help="Patch the standard library first.")
 @click.pass_context
@@ -66,16 +66,16 @@ def shell(
     gevent: bool,
     **_: Any,
 ) -> None:
-    """Start Python with the app at hand.
+    """Start a Python shell with the app loaded.
 
-    `app` and `celery` are the app; `chain`, `chord`, `chunks`, `group`, `subtask`, `xmap`,
-    `xstarmap`, `Task` and the app's tasks are there by name.
+    `app` and `celery` are the app. `chain`, `chord`, `chunks`, `group`, `subtask`, `xmap`,
+    `xstarmap`, `Task` and the app's tasks are available by name.
     """
-    sys.path.insert(0, os.getcwd())  # noqa: PTH109  # a text, as sys.path has them
+    sys.path.insert(0, os.getcwd())  # noqa: PTH109  # sys.path needs a str
     if eventlet:
-        _patched("eventlet", "monkey_patch")
+        _monkey_patch("eventlet", "monkey_patch")
     if gevent:
-        _patched("gevent.monkey", "patch_all")
+        _monkey_patch("gevent.monkey", "patch_all")
     app = ctx.obj.app
     app.loader.import_default_modules()
     names = {name: getattr(package, name) for name in SYMBOLS}
@@ -87,7 +87,7 @@ def shell(
     _run(kind, names)
 
 
-def _patched(module: str, function: str) -> None:
+def _monkey_patch(module: str, function: str) -> None:
     try:
         getattr(importlib.import_module(module), function)()
     except ImportError as error:
@@ -95,7 +95,7 @@ def _patched(module: str, function: str) -> None:
 
 
 def _run(kind: str | None, names: dict[str, Any]) -> None:
-    """The shell that was asked for, or the best that is there."""
+    """Start the requested shell, or the first one that is installed."""
     for each in [kind] if kind else SHELLS:
         try:
             return SHELLS[each](names)

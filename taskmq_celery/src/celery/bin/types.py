@@ -1,4 +1,4 @@
-"""How the command line reads values: lists, JSON, instants, levels, pools."""
+"""Command-line parameter types: lists, JSON, times, log levels and pool sizes."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ __all__ = [
 
 
 class CommaSeparatedList(ParamType):
-    """``a,b,c``; blanks around the commas and empty parts do not count."""
+    """``a,b,c``. Spaces around the commas and empty items are ignored."""
 
     name = "comma separated list"
 
@@ -76,14 +76,14 @@ def _json(kind: ParamType, value: Any, param: Parameter | None, ctx: Context | N
 
 
 class ISO8601DateTime(ParamType):
-    """An instant such as ``2030-01-31T12:00:00``; without a time zone it is in UTC."""
+    """A time such as ``2030-01-31T12:00:00``. Without a time zone it is in UTC."""
 
     name = "iso-86091"
 
     def convert(
         self, value: Any, param: Parameter | None, ctx: Context | None
     ) -> datetime.datetime:
-        from dateutil.parser import isoparse  # only for those who name an instant
+        from dateutil.parser import isoparse  # slow to import
 
         try:
             when = isoparse(str(value))
@@ -93,7 +93,7 @@ class ISO8601DateTime(ParamType):
 
 
 class ISO8601DateTimeOrFloat(ISO8601DateTime):
-    """An instant, or seconds from now."""
+    """A time, or seconds from now."""
 
     name = "iso-86091 or float"
 

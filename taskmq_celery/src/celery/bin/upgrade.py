@@ -1,4 +1,4 @@
-"""``celery upgrade``: new names for old settings."""
+"""``celery upgrade``: rename old settings."""
 
 from __future__ import annotations
 
@@ -23,20 +23,20 @@ GROUP = "Upgrading Options"
 @click.pass_context
 @handle_preload_options
 def upgrade(ctx: click.Context) -> None:
-    """Bring a program up to date."""
+    """Upgrade an application's settings."""
 
 
 @upgrade.command(cls=CeleryCommand)
 @click.argument("filename", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @option("--django", group=GROUP, is_flag=True, help="Names for Django's settings: CELERY_….")
-@option("--compat", group=GROUP, is_flag=True, help="The same.")
+@option("--compat", group=GROUP, is_flag=True, help="Same as --django.")
 @option("--no-backup", group=GROUP, is_flag=True, help="Do not write a backup of the file.")
 @click.pass_context
 @handle_preload_options
 def settings(
     ctx: click.Context, filename: Path, django: bool, compat: bool, no_backup: bool
 ) -> None:
-    """Give the settings in a file of Python the names that they have since Celery 4."""
+    """Rename the settings in a Python file to their Celery 4 names."""
     context: CLIContext = ctx.obj
     before = filename.read_bytes()
     context.secho(f"processing {filename}...", fg="green", err=True)
@@ -57,7 +57,8 @@ def settings(
 
 
 def _renamed(source: str, *, prefixed: bool) -> str:
-    """The source with new names (``CELERY_…`` if ``prefixed``); texts and comments stay."""
+    """The source with the new names (``CELERY_…`` if ``prefixed``). Strings and comments are
+    unchanged."""
     lines = source.splitlines(keepends=True)
     for token in reversed(list(tokenize.generate_tokens(io.StringIO(source, newline="").readline))):
         if token.type != tokenize.NAME or token.string not in NEW_NAMES:

@@ -16,7 +16,7 @@ from celery.bin.base import (
     option,
 )
 from celery.bin.daemons import C_FAKEFORK as C_FAKEFORK
-from celery.bin.daemons import apply_extra_settings, become, restart_detached, writable
+from celery.bin.daemons import apply_extra_settings, apply_identity, restart_detached, writable
 from celery.bin.daemons import detach as detach
 from celery.bin.daemons import logger as logger
 from celery.bin.types import AUTOSCALE, CONCURRENCY, Choice, ParamType
@@ -61,7 +61,7 @@ class Hostname(click.types.StringParamType):
 
 
 class CeleryBeat(ParamType):
-    """Whether there is a beat in the worker: not on Windows."""
+    """The ``-B`` flag, which is refused on Windows."""
 
     name = "beat"
 
@@ -79,8 +79,8 @@ WORKERS_POOL = WorkersPool()
 
 
 def _concurrency_value(ctx: click.Context, param: click.Parameter | None, value: Any) -> Any:
-    """The number of slots that a command line asks for, or ``auto``; the setting, where it asks
-    for none or 0. Raises ``BadParameter``."""
+    """The concurrency from the command line, or the setting if it is absent or 0. Raises
+    ``BadParameter``."""
     text = str(value or "").strip()
     wanted = CONCURRENCY.convert(text, param, ctx) if text else 0
     return wanted or ctx.obj.app.conf.worker_concurrency
@@ -230,7 +230,7 @@ def worker(
     app, obj = ctx.obj.app, ctx.obj
     apply_extra_settings(app, ctx)
     name = hostname or host_format(default_nodename(None))
-    become(kwargs)
+    apply_identity(kwargs)
     if kwargs.pop("detach"):
         files = [path and node_format(path, name) for path in (logfile, pidfile)]
         ctx.exit(restart_detached(app, kwargs, *files))
@@ -239,7 +239,7 @@ def worker(
     if kwargs.pop("disable_prefetch"):
         app.conf.worker_disable_prefetch = True
     try:
-        made = app.Worker(
+        instance = app.Worker(
             hostname=name,
             pool_cls=kwargs.pop("pool"),
             loglevel=loglevel,
@@ -249,7 +249,7 @@ def worker(
             quiet=obj.quiet,
             **kwargs,
         )
-        made.start()
+        instance.start()
     except SecurityError as error:
         raise CeleryCommandException(" ".join(str(error).split()), EX_FAILURE) from None
-    ctx.exit(made.exitcode)
+    ctx.exit(instance.exitcode)

@@ -1,4 +1,4 @@
-"""Signatures: calls of tasks as values, and how they follow each other.
+"""Signatures, which represent task calls as values, and the canvases that combine them.
 
 >>> add.s(2, 2) | mul.s(8)                       # a chain: the second gets what the first gives
 >>> group(add.s(i, i) for i in range(10))        # a group: all at the same time

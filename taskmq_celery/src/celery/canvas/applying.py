@@ -18,10 +18,10 @@ from .messages import publish_messages
 from .route import route_of_canvas
 from .signatures import Signature, maybe_signature
 
-__all__ = ("app_of", "apply_in_turn", "below_header", "first_of", "launch", "of_one")
+__all__ = ("app_of", "apply_steps", "first_of", "launch", "unwrap_single", "with_header_as_parent")
 
-TASK_REPORTING = frozenset({IGNORED, REJECTED})
-"""After a task that ended like this nothing of a chain runs."""
+STOPPING_STATES = frozenset({IGNORED, REJECTED})
+"""The states after which the rest of a chain does not run."""
 
 
 def launch(
@@ -45,7 +45,7 @@ def launch(
 
 def _publish(canvas: Any, args: Any, kwargs: Any, options: dict[str, Any], form: Form) -> Any:
     is_messages = form is not Form.JOB
-    canvas._take_your_time()
+    canvas._freeze_lazily()
     used = [] if is_messages else canvas._ids_in_use()
     if form is Form.STEP and not in_messages():
         free_ids(canvas.app, canvas._ids_in_use())  # a frozen canvas is applied again
@@ -62,21 +62,21 @@ def _publish(canvas: Any, args: Any, kwargs: Any, options: dict[str, Any], form:
     return result
 
 
-def of_one(result: Any) -> Any:
-    """The result of a group; of ``group(a | group(b, c))`` that of the inner one, as in Celery."""
+def unwrap_single(result: Any) -> Any:
+    """Unwrap the result of ``group(a | group(b, c))`` to the inner group's, as Celery does."""
     return result[0] if len(result) == 1 and isinstance(result[0], GroupResult) else result
 
 
-def below_header(result: Any) -> Any:
-    """The result of the body of a chord: its parent is that of the header, whatever is between."""
+def with_header_as_parent(result: Any) -> Any:
+    """Make the header's result the direct parent of a chord body's result."""
     header = first_of(result)
     if header is not result:
-        result.parent = of_one(header)
+        result.parent = unwrap_single(header)
     return result
 
 
 def _rename(result: Any, ids: dict[str, str]) -> None:
-    """Tasks whose ``apply_async`` is overridden may choose another id than they were told."""
+    """Update result ids for tasks whose overridden ``apply_async`` chose another id."""
     pending = [result]
     while pending:
         each = pending.pop()
@@ -86,30 +86,30 @@ def _rename(result: Any, ids: dict[str, str]) -> None:
             pending.append(each.parent)
 
 
-def apply_in_turn(
+def apply_steps(
     canvas: Any, steps: list[Any], args: Any, kwargs: Any, options: dict[str, Any]
 ) -> Any:
-    """Run the steps of a chain here and now; gives the result of the last."""
+    """Run the steps of a chain eagerly, and return the last result."""
     options = {**canvas["options"], **options}
     links = maybe_list(options.pop("link", None)) or []
     given = () if canvas["immutable"] else (*(args or ()), *canvas["args"])
-    if not steps and canvas.tasks:  # nothing but an empty group
+    if not steps and canvas.tasks:  # only an empty group
         return canvas.tasks[-1].apply(**options)
     last = None
-    for place, step in enumerate(steps, 1):
+    for position, step in enumerate(steps, 1):
         task = step.clone(given, kwargs)
-        if place == len(steps):
+        if position == len(steps):
             _link_last(task, links)
         result = task.apply(() if last is None else (last.get(),), **options)
         first_of(result).parent, last = last, result
-        if isinstance(result, EagerResult) and result.state in TASK_REPORTING:
+        if isinstance(result, EagerResult) and result.state in STOPPING_STATES:
             break
         given, kwargs = (), None
     return last
 
 
 def _link_last(step: Any, links: list[Any]) -> None:
-    """Link to the last task of a chain, or to the last ones, what is linked to the chain."""
+    """Attach a chain's links to its last task or tasks."""
     while isinstance(step, Signature.TYPES["chord"]):
         step = step.body
     ends = step.tasks if isinstance(step, Signature.TYPES["group"]) else [step]
@@ -119,8 +119,8 @@ def _link_last(step: Any, links: list[Any]) -> None:
 
 
 def app_of(tasks: Any) -> Any:
-    """The app of the first of these tasks, or of the first task in that. The first, since a
-    generator must not be run for it."""
+    """The app of the first task, searching nested canvases. Later tasks are not read, because they
+    may come from a generator."""
     if not tasks:
         return None
     first = tasks[0]

@@ -10,7 +10,7 @@ from kombu.utils.functional import maybe_list
 
 from celery.utils.functional import is_list
 
-from .applying import app_of, apply_in_turn, below_header, first_of, launch
+from .applying import app_of, apply_steps, first_of, launch, with_header_as_parent
 from .formatting import without_module
 from .signatures import Signature, maybe_signature
 
@@ -19,15 +19,15 @@ if TYPE_CHECKING:
 
 __all__ = ("_chain", "_fold_chain", "_merge_chain_step", "chain")
 
-OF_THE_PARTS = ("link", "link_error", "task_id")
-"""Options of a chain that are gone once its tasks are part of another one."""
+DROPPED_OPTIONS = ("link", "link_error", "task_id")
+"""The options of a chain that are dropped when its tasks join another chain."""
 
 
 @Signature.register_type(name="chain")
 class _chain(Signature):  # noqa: N801  # Celery's name
     """Tasks that run one after the other, each with the result of the one before.
 
-    Of these steps exactly; `chain` joins them as ``|`` does.
+    This class keeps its steps as given; `chain` combines them as ``|`` does.
     """
 
     _task_name = "celery.chain"
@@ -47,12 +47,12 @@ class _chain(Signature):  # noqa: N801  # Celery's name
     @classmethod
     def from_dict(cls, d: Mapping[str, Any], app: Celery | None = None) -> Any:
         steps = [maybe_signature(each, app=app) for each in d["kwargs"]["tasks"]]
-        made = cls.__new__(cls)
-        _chain.__init__(made, steps, app=app, **d["options"])
-        made["subtask_type"] = d.get("subtask_type") or "chain"
-        made["immutable"] = bool(d.get("immutable"))
-        made["args"] = tuple(d.get("args") or ())
-        return made
+        new_chain = cls.__new__(cls)
+        _chain.__init__(new_chain, steps, app=app, **d["options"])
+        new_chain["subtask_type"] = d.get("subtask_type") or "chain"
+        new_chain["immutable"] = bool(d.get("immutable"))
+        new_chain["args"] = tuple(d.get("args") or ())
+        return new_chain
 
     @property
     def tasks(self) -> Any:
@@ -74,13 +74,13 @@ class _chain(Signature):  # noqa: N801  # Celery's name
 
     # -- applying ----------------------------------------------------------------------------
 
-    def apply_async(  # type: ignore[override]  # route_name is one of the options
+    def apply_async(  # type: ignore[override]  # route_name is passed in options
         self, args: Any = None, kwargs: Any = None, **options: Any
     ) -> Any:
-        """Start the chain; gives the result of its last task, with those before as parents.
+        """Start the chain, and return its last task's result, with the earlier ones as parents.
 
-        Arguments and most options are for the first task; ``task_id`` and ``link`` are for the
-        last, ``link_error`` for all.
+        Arguments and most options apply to the first task, ``task_id`` and ``link`` to the last,
+        and ``link_error`` to all.
         """
         if not self._steps():
             return self.freeze(options.get("task_id"))
@@ -105,7 +105,7 @@ class _chain(Signature):  # noqa: N801  # Celery's name
         group_index: int | None = None,
         **options: Any,
     ) -> Any:
-        """`apply_async`, whatever ``task_always_eager`` says."""
+        """Like `apply_async`, but ignores ``task_always_eager``."""
         given = {
             "group_id": group_id,
             "chord": chord,
@@ -123,31 +123,31 @@ class _chain(Signature):  # noqa: N801  # Celery's name
         only = self._only_chord()
         body = None if only is None else only.body
         nested = body._only_chord() if isinstance(body, _chain) else body
-        result = launch(self._without(options), args, kwargs, options)
-        return below_header(result) if isinstance(nested, self.TYPES["chord"]) else result
+        result = launch(self._without_links(options), args, kwargs, options)
+        return with_header_as_parent(result) if isinstance(nested, self.TYPES["chord"]) else result
 
     def _only_chord(self) -> Any:
-        """The chord that all of the chain is, if it is one."""
+        """The chain's only step, if that is a chord."""
         steps = self._steps()
-        alone = len(steps) == 1 and isinstance(steps[0], self.TYPES["chord"])
-        return steps[0] if alone else None
+        is_single = len(steps) == 1 and isinstance(steps[0], self.TYPES["chord"])
+        return steps[0] if is_single else None
 
-    def _without(self, options: Mapping[str, Any]) -> _chain:
-        """This chain without those links of its own that a call brings others for."""
+    def _without_links(self, options: Mapping[str, Any]) -> _chain:
+        """This chain without the links that the call's ``options`` override."""
         replaced = [name for name in ("link", "link_error") if name in options]
         if not any(self["options"].get(name) for name in replaced):
             return self
-        made: _chain = self.clone()
+        new_chain: _chain = self.clone()
         for name in replaced:
-            made["options"].pop(name, None)
-        return made
+            new_chain["options"].pop(name, None)
+        return new_chain
 
     def apply(self, args: Any = None, kwargs: Any = None, **options: Any) -> Any:
-        """Run the tasks here and now; gives the `EagerResult` of the last.
+        """Run the tasks eagerly, and return the last `EagerResult`.
 
-        Raises what a task before the last one raised.
+        An exception from an earlier task is raised.
         """
-        return apply_in_turn(self, self._steps(), args, kwargs, options)
+        return apply_steps(self, self._steps(), args, kwargs, options)
 
     def freeze(
         self,
@@ -158,11 +158,11 @@ class _chain(Signature):  # noqa: N801  # Celery's name
         parent_id: str | None = None,
         group_index: int | None = None,
     ) -> Any:
-        """Give every task its id; gives the result of the last."""
+        """Assign every task's id, and return the last task's result."""
         steps = self._steps()
         if not steps:
-            return self._freeze_nothing(_id)
-        self.tasks = steps = self._apart(steps)
+            return self._freeze_empty(_id)
+        self.tasks = steps = self._deduplicated(steps)
         result = None
         for number, step in enumerate(steps, 1):
             if number == len(steps):
@@ -180,38 +180,39 @@ class _chain(Signature):  # noqa: N801  # Celery's name
 
     _freeze = freeze
 
-    def _freeze_nothing(self, _id: str | None) -> Any:
-        """Of groups without tasks, in chains or not, the result of one."""
+    def _freeze_empty(self, _id: str | None) -> Any:
+        """The result of the first empty group in a chain that has no tasks."""
         for each in self.tasks:
-            nothing = maybe_signature(each, self._app).freeze(_id)
-            if nothing is not None:
-                return nothing
+            empty = maybe_signature(each, self._app).freeze(_id)
+            if empty is not None:
+                return empty
         return None
 
     @staticmethod
-    def _apart(steps: list[Any]) -> list[Any]:
-        """A signature that occurs twice is two tasks."""
+    def _deduplicated(steps: list[Any]) -> list[Any]:
+        """Clone any signature that occurs twice, so that each occurrence is a separate task."""
         seen: set[int] = set()
-        apart = []
+        distinct = []
         for step in steps:
-            apart.append(step.clone() if id(step) in seen else step)
+            distinct.append(step.clone() if id(step) in seen else step)
             seen.add(id(step))
-        return apart
+        return distinct
 
-    # -- its tasks ---------------------------------------------------------------------------
+    # -- tasks -------------------------------------------------------------------------------
 
     def _steps(self) -> list[Any]:
-        """What runs one after the other: no chains, no groups of one, nothing empty."""
-        return [step for each in self.tasks for step in _flat(maybe_signature(each, self._app))]
+        """The flattened steps: nested chains and one-task groups unwrapped, empty groups
+        dropped."""
+        return [step for each in self.tasks for step in _flatten(maybe_signature(each, self._app))]
 
     def unchain_tasks(self) -> list[Any]:
-        """Copies of the tasks; what is linked to the chain is linked to them."""
+        """Copies of the tasks, with the chain's links attached to them."""
         return with_links([each.clone() for each in self.tasks], self["options"])
 
     def clone(self, args: Any = None, kwargs: Any = None, **opts: Any) -> Any:
         app = opts.pop("app", None)
         _, _, options = self._merge(None, None, opts)
-        made = type(self).from_dict(
+        new_chain = type(self).from_dict(
             {
                 "kwargs": {"tasks": [maybe_signature(each, clone=True) for each in self.tasks]},
                 "options": deepcopy(options),
@@ -222,18 +223,18 @@ class _chain(Signature):  # noqa: N801  # Celery's name
             app=app or self._app,
         )
         if not self["immutable"]:
-            made["args"] = (*(args or ()), *self["args"])
-            if kwargs and made.tasks:
-                made.tasks[0] = made.tasks[0].clone(kwargs=kwargs)
-        return made
+            new_chain["args"] = (*(args or ()), *self["args"])
+            if kwargs and new_chain.tasks:
+                new_chain.tasks[0] = new_chain.tasks[0].clone(kwargs=kwargs)
+        return new_chain
 
     def flatten_links(self) -> list[Any]:
         links = maybe_list(self["options"].get("link")) or []
         return [self, *(found for link in links for found in link.flatten_links())]
 
     def stamp(self, visitor: Any = None, append_stamps: bool = False, **headers: Any) -> Any:
-        said = None if visitor is None else visitor.on_chain_start(self, **headers) or {}
-        headers = self._stamp_headers(said, append_stamps, **headers)
+        visitor_headers = None if visitor is None else visitor.on_chain_start(self, **headers) or {}
+        headers = self._stamp_headers(visitor_headers, append_stamps, **headers)
         self.stamp_links(visitor, append_stamps, **headers)
         for step in self.tasks:
             step.stamp(visitor, append_stamps, **headers)
@@ -241,40 +242,40 @@ class _chain(Signature):  # noqa: N801  # Celery's name
             visitor.on_chain_end(self, **headers)
         return self
 
-    # -- one after the other -----------------------------------------------------------------
+    # -- chaining ----------------------------------------------------------------------------
 
     def __or__(self, other: Any) -> Any:
         if not isinstance(other, Signature):
             return NotImplemented
         if isinstance(other, _chain):
             return _fold_chain(other.unchain_tasks(), self)
-        if _grows(self.tasks[-1:], other):
+        if _merges_with_last(self.tasks[-1:], other):
             copy = self.clone()
-            grown = self._again(_merge_chain_step(copy.tasks, other, self._app))
+            merged = self._with_steps(_merge_chain_step(copy.tasks, other, self._app))
             given = {name: copy["options"].get(name) for name in ("link", "link_error")}
-            grown["options"].update({name: value for name, value in given.items() if value})
-            return grown
+            merged["options"].update({name: value for name, value in given.items() if value})
+            return merged
         if isinstance(other, self.TYPES["group"]):
-            other._look()
+            other._peek()
             if other._is_empty():
                 return self
             single = other._unrolled()
             if not isinstance(single, self.TYPES["group"]):
                 return self | single
-            other = single  # of a group that is the only task of another one, the inner one
+            other = single  # unwrap a group whose only task is a group
             if not self.tasks:
                 return other
-        return self._again(_merge_chain_step(self.unchain_tasks(), other, self._app))
+        return self._with_steps(_merge_chain_step(self.unchain_tasks(), other, self._app))
 
-    def _again(self, steps: list[Any]) -> Any:
-        made = type(self).from_dict(
+    def _with_steps(self, steps: list[Any]) -> Any:
+        new_chain = type(self).from_dict(
             {"kwargs": {"tasks": steps}, "options": {}, "subtask_type": self["subtask_type"]},
             app=self._app,
         )
-        kept = {k: v for k, v in self["options"].items() if k not in OF_THE_PARTS}
-        made["options"].update(kept)
-        made["args"] = self["args"]
-        return made
+        kept = {k: v for k, v in self["options"].items() if k not in DROPPED_OPTIONS}
+        new_chain["options"].update(kept)
+        new_chain["args"] = self["args"]
+        return new_chain
 
     def __repr__(self) -> str:
         if not self.tasks:
@@ -288,8 +289,8 @@ class chain(_chain):  # noqa: N801  # Celery's name
     >>> chain(add.s(2, 2), mul.s(8)).apply_async().get()
     32
 
-    The same as ``add.s(2, 2) | mul.s(8)``. Where a group is followed by a task, that is a chord.
-    When a task fails, those behind it never run, and have its error as their result.
+    The same as ``add.s(2, 2) | mul.s(8)``. A group followed by a task becomes a chord. If a task
+    fails, the later ones never run, and get its error as their result.
     """
 
     __module__ = "celery.canvas"
@@ -297,33 +298,33 @@ class chain(_chain):  # noqa: N801  # Celery's name
     def __new__(cls, *tasks: Any, **kwargs: Any) -> Any:
         if kwargs or not tasks or (len(tasks) == 1 and not _is_many(tasks[0])):
             return super().__new__(cls)
-        made = _fold_chain(tasks[0] if len(tasks) == 1 else tasks)
-        if cls is not chain and type(made) is _chain:
-            special = super().__new__(cls)
-            special.__init__(made.tasks)  # type: ignore[misc]  # what __new__ gives is no chain
-            return special
-        return made
+        new_chain = _fold_chain(tasks[0] if len(tasks) == 1 else tasks)
+        if cls is not chain and type(new_chain) is _chain:
+            instance = super().__new__(cls)
+            instance.__init__(new_chain.tasks)  # type: ignore[misc]  # __new__ returns a _chain
+            return instance
+        return new_chain
 
 
-def _fold_chain(steps: Any, so_far: Any = None) -> Any:
-    """Signatures joined by ``|`` into one, at a cost that is linear in their number."""
-    ours = so_far is None
-    so_far = _chain([]) if ours else so_far
+def _fold_chain(steps: Any, combined: Any = None) -> Any:
+    """Combine signatures as ``|`` does, in linear time."""
+    is_owned = combined is None
+    combined = _chain([]) if is_owned else combined
     for each in steps:
         step = maybe_signature(each)
-        if ours and isinstance(so_far, _chain) and _may_follow(so_far.tasks, step):
-            if so_far.tasks:
-                so_far.tasks[-1] = so_far.tasks[-1].clone()
-            so_far.tasks.append(step)  # the last one stays the caller's, who may link to it
+        if is_owned and isinstance(combined, _chain) and _may_follow(combined.tasks, step):
+            if combined.tasks:
+                combined.tasks[-1] = combined.tasks[-1].clone()
+            combined.tasks.append(step)  # not cloned, so that the caller can still link to it
         else:
-            so_far = so_far | step
-            ours = isinstance(so_far, _chain) and so_far is not step
-    return so_far
+            combined = combined | step
+            is_owned = isinstance(combined, _chain) and combined is not step
+    return combined
 
 
 def _merge_chain_step(steps: list[Any], step: Any, app: Any = None) -> Any:
-    """The steps of a chain with one more behind them, which joins the body of a chord that is
-    there, and makes a chord of a group. ``NotImplemented`` for what is no signature."""
+    """Append a step. It joins the body of a trailing chord, or turns a trailing group into a chord.
+    Returns ``NotImplemented`` if it is not a signature."""
     kinds = Signature.TYPES
     if not isinstance(step, Signature):
         return NotImplemented
@@ -336,9 +337,9 @@ def _merge_chain_step(steps: list[Any], step: Any, app: Any = None) -> Any:
     return [*steps, step]
 
 
-def _grows(last: list[Any], step: Any) -> bool:
-    """Whether a step becomes part of the one before it, a group or a chord: then what is linked to
-    their chain is linked to all of it."""
+def _merges_with_last(last: list[Any], step: Any) -> bool:
+    """Whether a step merges into the preceding group or chord. The chain's links then apply to the
+    merged step."""
     kinds = Signature.TYPES
     if not last or isinstance(step, kinds["group"]):
         return False
@@ -348,12 +349,12 @@ def _grows(last: list[Any], step: Any) -> bool:
 
 
 def _may_follow(steps: list[Any], step: Any) -> bool:
-    """Whether a task behind these is one more step, and nothing becomes a chord."""
+    """Whether a step can simply be appended, without forming a chord."""
     return _is_plain(step) and (not steps or _is_plain(steps[-1]))
 
 
 def _is_plain(step: Any) -> bool:
-    """A signature of a task, not of several."""
+    """Whether this is the signature of a single task."""
     kinds = Signature.TYPES
     return isinstance(step, Signature) and not isinstance(
         step, (_chain, kinds["group"], kinds["chord"])
@@ -361,29 +362,30 @@ def _is_plain(step: Any) -> bool:
 
 
 def _with_chord(steps: list[Any], body: Any, app: Any) -> list[Any]:
-    """The last step, a group, as header of a chord. Behind another chord, in that one's body."""
+    """Turn the last step, a group, into a chord's header. After another chord, it joins that
+    chord's body."""
     *rest, header = steps
-    made = Signature.TYPES["chord"](header, body, app=app)
+    new_chain = Signature.TYPES["chord"](header, body, app=app)
     if rest and isinstance(rest[-1], Signature.TYPES["chord"]):
-        rest[-1].body = rest[-1].body | made
+        rest[-1].body = rest[-1].body | new_chain
         return rest
-    return [*rest, made]
+    return [*rest, new_chain]
 
 
 def _is_many(tasks: Any) -> bool:
     return not isinstance(tasks, Mapping) and is_list(tasks)
 
 
-def _flat(step: Any) -> Iterator[Any]:
+def _flatten(step: Any) -> Iterator[Any]:
     if isinstance(step, _chain):
-        inner = [found for each in step.tasks for found in _flat(maybe_signature(each))]
+        inner = [found for each in step.tasks for found in _flatten(maybe_signature(each))]
         if step["args"] or any(step["options"].get(name) for name in ("link", "link_error")):
             inner = with_links([each.clone() for each in inner], step["options"], step["args"])
         yield from inner
     elif isinstance(step, Signature.TYPES["group"]):
         single = step._unrolled()
         if single is not step:
-            yield from _flat(single)
+            yield from _flatten(single)
         elif step.tasks:
             yield step
     else:
@@ -391,7 +393,7 @@ def _flat(step: Any) -> Iterator[Any]:
 
 
 def with_links(steps: list[Any], options: Mapping[str, Any], args: Any = ()) -> list[Any]:
-    """The tasks of a chain, with what is linked to the chain linked to them."""
+    """Attach a chain's links and arguments to its tasks."""
     links = maybe_list(options.get("link")) or ()
     errbacks = maybe_list(options.get("link_error")) or ()
     if steps and args:

@@ -1,4 +1,4 @@
-"""Tasks that run at the same time, and one that runs after all of them."""
+"""Chords: tasks that run in parallel, and a body that runs after all of them."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from celery.result import allow_join_result
 from celery.utils.abstract import CallableSignature
 from celery.utils.sequences import is_concrete, regen
 
-from .applying import app_of, below_header, first_of, launch
+from .applying import app_of, first_of, launch, with_header_as_parent
 from .chains import _chain
 from .formatting import without_module
 from .groups import group
@@ -29,18 +29,17 @@ __all__ = ("_chord", "_maybe_group", "chord")
 
 @Signature.register_type(name="chord")
 class _chord(Signature):  # noqa: N801  # Celery's name
-    """Tasks that run at the same time, and one that runs after all of them, with the list of their
-    results.
+    """Tasks that run in parallel (the header), and a body that gets the list of their results.
 
     >>> chord((add.s(i, i) for i in range(3)), tsum.s()).apply_async().get()
     6
 
-    Arguments of a call go to the first ones. If one of these fails, the other one does not run;
-    its result is a `ChordError` then, and its ``link_error`` is called.
+    The arguments of a call go to the header. If a header task fails, the body does not run: its
+    result is a `ChordError`, and its ``link_error`` is called.
     """
 
     __module__ = "celery.canvas"
-    _as_taken = False
+    _is_lazy = False
 
     def __init__(
         self,
@@ -71,9 +70,9 @@ class _chord(Signature):  # noqa: N801  # Celery's name
         header = inner.get("header") or []
         if isinstance(header, Mapping):
             header = maybe_signature(header, app=app)
-        made = cls.__new__(cls)
+        new_chord = cls.__new__(cls)
         _chord.__init__(
-            made,
+            new_chord,
             header if not isinstance(header, group) else list(header.tasks),
             inner.get("body"),
             args=d.get("args"),
@@ -82,10 +81,10 @@ class _chord(Signature):  # noqa: N801  # Celery's name
             **d["options"],
         )
         if isinstance(header, group):
-            made.tasks = header
-        made["subtask_type"] = d.get("subtask_type") or "chord"
-        made["immutable"] = bool(d.get("immutable"))
-        return made
+            new_chord.tasks = header
+        new_chord["subtask_type"] = d.get("subtask_type") or "chord"
+        new_chord["immutable"] = bool(d.get("immutable"))
+        return new_chord
 
     @property
     def tasks(self) -> Any:
@@ -98,7 +97,7 @@ class _chord(Signature):  # noqa: N801  # Celery's name
 
     @property
     def body(self) -> Any:
-        """The signature of what runs last."""
+        """The signature of the body."""
         return self["kwargs"].get("body")
 
     @body.setter
@@ -130,30 +129,33 @@ class _chord(Signature):  # noqa: N801  # Celery's name
         result_cls: Any = None,
         **options: Any,
     ) -> Any:
-        """Start the header; gives the result of the body, with the header's as its parent.
+        """Start the header, and return the body's result, with the header's as its parent.
 
-        Arguments are for the tasks of the header, options for these and for the body, and
-        ``task_id`` is for the body. That the header's
-        result is the parent also holds for a body of several tasks: those between are left out.
+        Arguments apply to the header's tasks, options to the header and the body, and ``task_id``
+        to the body. If the body has several tasks, the earlier ones are left out of the parents.
         """
         kwargs = dict(kwargs or {})
         body = maybe_signature(kwargs.pop("body", None), app=self._app) or self.body
         if body is None:
             raise TypeError("a chord without a body cannot be applied: chord(header)(body)")
-        made = self.clone()
-        made.body = body.clone()
+        new_chord = self.clone()
+        new_chord.body = body.clone()
         if self._get_app(body).conf.task_always_eager:
             for name in ("link", "link_error"):
                 given = options.pop(name, None) or self["options"].get(name)
-                _link_body(made.body, name, maybe_list(given) or [])
+                _link_body(new_chord.body, name, maybe_list(given) or [])
             with allow_join_result():
-                return made.apply(args, kwargs, body=made.body, task_id=task_id, **options)
-        if self.id and not isinstance(made.tasks, group):  # in a message, this is the header's id
-            made.tasks = group(made.tasks, app=self._app, task_id=self.id)
-        own = {name: value for name, value in made["options"].items() if name != "task_id"}
-        return made.run(
-            made.tasks,
-            made.body,
+                return new_chord.apply(
+                    args, kwargs, body=new_chord.body, task_id=task_id, **options
+                )
+        if self.id and not isinstance(
+            new_chord.tasks, group
+        ):  # in a message, this is the header's id
+            new_chord.tasks = group(new_chord.tasks, app=self._app, task_id=self.id)
+        own = {name: value for name, value in new_chord["options"].items() if name != "task_id"}
+        return new_chord.run(
+            new_chord.tasks,
+            new_chord.body,
             args,
             app=self._get_app(body),
             task_id=task_id or self["options"].get("task_id"),
@@ -175,15 +177,19 @@ class _chord(Signature):  # noqa: N801  # Celery's name
         kwargs: Any = None,
         **options: Any,
     ) -> Any:
-        """`apply_async`, whatever ``task_always_eager`` says. ``interval`` and ``max_retries`` are
-        for ``celery.chord_unlock``."""
+        """Like `apply_async`, but ignores ``task_always_eager``. ``interval`` and ``max_retries``
+        are for ``celery.chord_unlock``."""
         if countdown is not None:
             options["countdown"] = countdown
-        made = _chord(header, body, args=self["args"], kwargs=self["kwargs"]["kwargs"], app=app)
-        made["immutable"] = self["immutable"]
-        made["options"].update(interval=interval, max_retries=max_retries)
-        made.tasks = header
-        return below_header(launch(made, partial_args, kwargs, {**options, "task_id": task_id}))
+        new_chord = _chord(
+            header, body, args=self["args"], kwargs=self["kwargs"]["kwargs"], app=app
+        )
+        new_chord["immutable"] = self["immutable"]
+        new_chord["options"].update(interval=interval, max_retries=max_retries)
+        new_chord.tasks = header
+        return with_header_as_parent(
+            launch(new_chord, partial_args, kwargs, {**options, "task_id": task_id})
+        )
 
     def apply(
         self,
@@ -195,7 +201,7 @@ class _chord(Signature):  # noqa: N801  # Celery's name
         task_id: str | None = None,
         **options: Any,
     ) -> Any:
-        """Run the header, and then the body, here and now; gives the result of the body."""
+        """Run the header and then the body eagerly, and return the body's result."""
         body = maybe_signature(body or self.body, app=self._app)
         header = self.tasks.clone() if isinstance(self.tasks, group) else group(self.tasks)
         given = () if self["immutable"] else (*(args or ()), *self["args"])
@@ -211,11 +217,11 @@ class _chord(Signature):  # noqa: N801  # Celery's name
         parent_id: str | None = None,
         group_index: int | None = None,
     ) -> Any:
-        """Give every task its id; gives the result of the body."""
+        """Assign every task's id, and return the body's result."""
         if not isinstance(self.tasks, group):
             self.tasks = group(self.tasks, app=self._app)
-        if self._as_taken:
-            self.tasks._take_your_time()
+        if self._is_lazy:
+            self.tasks._freeze_lazily()
         header = self.tasks.freeze(root_id=root_id, parent_id=parent_id)
         if self.body is None:
             return header
@@ -234,14 +240,14 @@ class _chord(Signature):  # noqa: N801  # Celery's name
 
     _freeze = freeze
 
-    def _take_your_time(self) -> None:
-        self._as_taken = True
+    def _freeze_lazily(self) -> None:
+        self._is_lazy = True
 
     def _ids_in_use(self) -> list[str]:
         header = self.tasks.tasks if isinstance(self.tasks, group) else self.tasks
         return super()._ids_in_use() if is_concrete(header) else []
 
-    # -- its tasks ---------------------------------------------------------------------------
+    # -- tasks -------------------------------------------------------------------------------
 
     def clone(self, args: Any = None, kwargs: Any = None, **opts: Any) -> Any:
         app = opts.pop("app", None)
@@ -251,7 +257,7 @@ class _chord(Signature):  # noqa: N801  # Celery's name
             tasks = tasks.clone()
         elif is_concrete(tasks):
             tasks = list(tasks)  # The new chord copies each.
-        made = type(self).from_dict(
+        new_chord = type(self).from_dict(
             {
                 "kwargs": {
                     "header": tasks,
@@ -265,10 +271,10 @@ class _chord(Signature):  # noqa: N801  # Celery's name
             },
             app=app or self._app,
         )
-        made.tasks = tasks
+        new_chord.tasks = tasks
         if args and not self["immutable"]:
-            made["args"] = (*args, *self["args"])
-        return made
+            new_chord["args"] = (*args, *self["args"])
+        return new_chord
 
     def __length_hint__(self) -> int:
         return _size_of(self.tasks)
@@ -279,14 +285,16 @@ class _chord(Signature):  # noqa: N801  # Celery's name
         return callback
 
     def link_error(self, errback: Any) -> Any:
-        """Run ``errback`` when the body fails, or cannot run because of the header; with
-        ``task_allow_error_cb_on_chord_header`` for every failed task of the header too. Chords in
-        the header have it in any case, for their bodies."""
-        everywhere = self.app.conf.task_allow_error_cb_on_chord_header
-        if not everywhere:
+        """Run ``errback`` if the body fails, or cannot run because the header failed.
+
+        With ``task_allow_error_cb_on_chord_header``, it also runs for every failed header task.
+        Chords nested in the header always get it for their bodies.
+        """
+        links_header = self.app.conf.task_allow_error_cb_on_chord_header
+        if not links_header:
             warn(NOT_ON_HEADER, category=CPendingDeprecationWarning, stacklevel=2)
         for task in self.tasks.tasks if isinstance(self.tasks, group) else self.tasks:
-            if everywhere or isinstance(task, _chord):
+            if links_header or isinstance(task, _chord):
                 task.link_error(maybe_signature(errback, clone=True))
         if self.body:
             self.body.link_error(errback)
@@ -299,8 +307,8 @@ class _chord(Signature):  # noqa: N801  # Celery's name
     def stamp(self, visitor: Any = None, append_stamps: bool = False, **headers: Any) -> Any:
         passed = headers
         if visitor is not None:
-            said = visitor.on_chord_header_start(self, **headers) or {}
-            passed = self._stamp_headers(said, append_stamps, **headers)
+            visitor_headers = visitor.on_chord_header_start(self, **headers) or {}
+            passed = self._stamp_headers(visitor_headers, append_stamps, **headers)
         self.stamp_links(visitor, append_stamps, **passed)
         for task in self.tasks.tasks if isinstance(self.tasks, group) else self.tasks:
             task.stamp(visitor, append_stamps, **passed)
@@ -308,24 +316,24 @@ class _chord(Signature):  # noqa: N801  # Celery's name
             visitor.on_chord_header_end(self, **passed)
         if isinstance(self.body, Signature):
             if visitor is not None:
-                said = visitor.on_chord_body(self, **headers) or {}
-                headers = self._stamp_headers(said, append_stamps, **headers)
+                visitor_headers = visitor.on_chord_body(self, **headers) or {}
+                headers = self._stamp_headers(visitor_headers, append_stamps, **headers)
             self.body.stamp(visitor, append_stamps, **headers)
         return self
 
     def __or__(self, other: Any) -> Any:
         step = other
         if isinstance(other, group):
-            other._look()
+            other._peek()
             step = other._unrolled()
-        # The only task of a group goes on with the body, whatever it is.
+        # A one-task group is unwrapped and appended to the body, whatever its task is.
         if step is other and (
             isinstance(other, (group, _chain)) or not isinstance(other, Signature)
         ):
             return super().__or__(other)
-        longer = self.clone()
-        longer.body = longer.body | step
-        return longer
+        extended = self.clone()
+        extended.body = extended.body | step
+        return extended
 
     def __repr__(self) -> str:
         body = self.body
@@ -333,8 +341,8 @@ class _chord(Signature):  # noqa: N801  # Celery's name
             return f"<chord without body: {self.tasks!r}>"
         if isinstance(body, _chain) and body.tasks:
             first, *rest = body.tasks
-            rest_of_it = _chain(rest, app=self._app)
-            shown = f"%({first.reprcall(self.tasks)} | {rest_of_it!r})"
+            remainder = _chain(rest, app=self._app)
+            shown = f"%({first.reprcall(self.tasks)} | {remainder!r})"
             return without_module(first["task"], shown)
         return "%" + without_module(body["task"], body.reprcall(self.tasks))
 
@@ -350,7 +358,7 @@ NOT_ON_HEADER = (
 
 
 def _maybe_group(tasks: Any, app: Any) -> Any:
-    """The tasks of a header, which may be given in many ways: as a group, a task, or several."""
+    """The tasks of a header that was given as a group, a single task or an iterable."""
     if isinstance(tasks, Mapping) and not isinstance(tasks, Signature):
         tasks = signature(tasks, app=app)
     if isinstance(tasks, (group, _chain)):
@@ -365,19 +373,19 @@ def _maybe_group(tasks: Any, app: Any) -> Any:
 
 
 def _member_of(each: Any, app: Any) -> Any:
-    """A task, as itself or as a signature, as a signature of its own."""
+    """A new signature for a task or a signature."""
     if isinstance(each, Mapping):
         return maybe_signature(each, app=app, clone=True)
     return signature(each, app=app)
 
 
 def _link_body(body: Any, name: str, callbacks: list[Any]) -> None:
-    """Link to the body of a chord what was linked to the call of the chord."""
+    """Attach the links of a chord's call to its body."""
     for callback in callbacks:
         link = maybe_signature(callback, clone=True)
         if name == "link":
             body.link(link)
-        elif isinstance(body, _chord):  # its own header has nothing to do with it
+        elif isinstance(body, _chord):  # not to the nested chord's header
             body.append_to_list_option("link_error", link)
         else:
             body.link_error(link)

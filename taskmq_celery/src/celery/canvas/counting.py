@@ -1,7 +1,7 @@
 """The option ``chord`` of a frozen canvas: which chord's body waits for a task.
 
-Programs that freeze a chord themselves find it there. When a canvas is applied nothing depends on
-it: the native workflow or the publisher of messages decides again.
+It is set for applications that freeze a chord themselves. Applying a canvas does not rely on it:
+the workflow compiler or the message publisher sets it again.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ __all__ = ("_clear_chord_option", "_strip_chord_header_links")
 
 
 def _clear_chord_option(sig: Any) -> None:
-    """Nobody waits for this signature any more; the tasks inside a chord still count for it."""
+    """Remove a signature from its outer chord. Tasks inside a nested chord keep their own."""
     sig["options"].pop("chord", None)
     if isinstance(sig, Signature.TYPES["chord"]):
         if sig.body is not None:
@@ -28,14 +28,14 @@ def _clear_chord_option(sig: Any) -> None:
 
 
 def _strip_chord_header_links(sig: Any) -> None:
-    """No task of a chord says which one it counts for, at any depth: such a signature holds every
-    task once, so that it is no larger than what it does."""
+    """Remove the ``chord`` option at every depth, so that the signature holds each task only
+    once."""
     pending = [sig]
     while pending:
         each = pending.pop()
         if isinstance(each, Signature.TYPES["chord"]):
             if each.body is None:
-                continue  # it has been given no body yet: nothing counts for one
+                continue  # no body yet, so no task refers to one
             pending += [each.tasks] if isinstance(each.tasks, Signature) else each.tasks
             pending.append(each.body)
         elif isinstance(each, (Signature.TYPES["group"], Signature.TYPES["chain"])):

@@ -16,7 +16,7 @@ def without_module(task_name: str, text: str) -> str:
     module = str(task_name).rpartition(".")[0]
     if not module:
         return text
-    # Not at the end of a longer name: "app.tasks." is no part of "webapp.tasks.".
+    # Match whole names only: "app.tasks." must not match inside "webapp.tasks.".
     mention = re.compile(rf"(?<![\w.-]){re.escape(module)}\.")
     first = mention.search(text)
     if first is None:

@@ -13,7 +13,7 @@ from kombu.utils.uuid import uuid
 from celery.utils.abstract import CallableSignature
 from celery.utils.sequences import is_concrete, regen
 
-from .applying import app_of, launch, of_one
+from .applying import app_of, launch, unwrap_single
 from .formatting import without_module
 from .signatures import Signature, maybe_signature
 
@@ -34,7 +34,7 @@ class group(Signature):  # noqa: N801  # Celery's name
     """
 
     __module__ = "celery.canvas"
-    _as_taken = False
+    _is_lazy = False
 
     def __init__(self, *tasks: Any, **options: Any) -> None:
         app = options.pop("app", None)
@@ -57,13 +57,13 @@ class group(Signature):  # noqa: N801  # Celery's name
         tasks = d["kwargs"]["tasks"]
         if is_concrete(tasks):
             tasks = [maybe_signature(each, app=app) for each in maybe_list(tasks) or ()]
-        made = cls.__new__(cls)
-        group.__init__(made, tasks, app=app, **d["options"])
-        made["subtask_type"] = d.get("subtask_type") or "group"
-        made["immutable"] = bool(d.get("immutable"))
-        made["args"] = tuple(d.get("args") or ())
-        made["kwargs"].update({k: v for k, v in d["kwargs"].items() if k != "tasks"})
-        return made
+        new_group = cls.__new__(cls)
+        group.__init__(new_group, tasks, app=app, **d["options"])
+        new_group["subtask_type"] = d.get("subtask_type") or "group"
+        new_group["immutable"] = bool(d.get("immutable"))
+        new_group["args"] = tuple(d.get("args") or ())
+        new_group["kwargs"].update({k: v for k, v in d["kwargs"].items() if k != "tasks"})
+        return new_group
 
     @property
     def tasks(self) -> Any:
@@ -96,8 +96,8 @@ class group(Signature):  # noqa: N801  # Celery's name
         link_error: Any = None,
         **options: Any,
     ) -> Any:
-        """Start the tasks; gives a `GroupResult`. Raises ``TypeError`` for links: a chord has
-        them, and so have the tasks."""
+        """Start the tasks, and return a `GroupResult`. Raises ``TypeError`` for links: use a chord,
+        or link the individual tasks."""
         if link is not None:
             raise TypeError("Cannot add link to group: use a chord")
         if link_error is not None:
@@ -106,10 +106,10 @@ class group(Signature):  # noqa: N801  # Celery's name
             return self.apply(args, kwargs, **options)
         if not self.tasks:
             return self.freeze()
-        return of_one(launch(self, args, kwargs, options, add_to_parent=add_to_parent))
+        return unwrap_single(launch(self, args, kwargs, options, add_to_parent=add_to_parent))
 
     def apply(self, args: Any = None, kwargs: Any = None, **options: Any) -> Any:
-        """Run the tasks here and now, one after the other."""
+        """Run the tasks eagerly, in order."""
         app = self.app
         frozen = self.freeze()
         if not self.tasks:
@@ -130,19 +130,19 @@ class group(Signature):  # noqa: N801  # Celery's name
         parent_id: str | None = None,
         group_index: int | None = None,
     ) -> Any:
-        """Give itself and every task an id; gives the `GroupResult` to come."""
+        """Assign ids to the group and its tasks, and return the `GroupResult`."""
         app, options = self.app, self["options"]
-        own = options.setdefault("task_id", _id or uuid())
-        place = {"root_id": root_id, "parent_id": parent_id, "chord": chord}
-        options.update({name: value for name, value in place.items() if value})
+        own_id = options.setdefault("task_id", _id or uuid())
+        position = {"root_id": root_id, "parent_id": parent_id, "chord": chord}
+        options.update({name: value for name, value in position.items() if value})
         results: list[Any] = []
-        given, whole = self.tasks, app.GroupResult(own, results)
+        given, group_result = self.tasks, app.GroupResult(own_id, results)
 
         def frozen() -> Iterator[Any]:
             for member in self._members(_on_demand(given)):
                 task = member.clone()
                 result = task.freeze(
-                    group_id=own,
+                    group_id=own_id,
                     chord=chord,
                     root_id=root_id,
                     parent_id=parent_id,
@@ -151,45 +151,45 @@ class group(Signature):  # noqa: N801  # Celery's name
                 if result is not None:  # None: an empty chain
                     results.append(result)
                     yield task
-            whole._await_members()
+            group_result._await_members()
 
-        if self._as_taken:
+        if self._is_lazy:
             self.tasks = regen(frozen())
             self.tasks.paced_by = given
         else:
             self.tasks = list(frozen())
-        return whole
+        return group_result
 
     _freeze = freeze
 
-    def _take_your_time(self) -> None:
-        self._as_taken = not is_concrete(self.tasks)
+    def _freeze_lazily(self) -> None:
+        self._is_lazy = not is_concrete(self.tasks)
 
     def _ids_in_use(self) -> list[str]:
         return super()._ids_in_use() if is_concrete(self.tasks) else []
 
-    # -- its tasks ---------------------------------------------------------------------------
+    # -- tasks -------------------------------------------------------------------------------
 
     def _members(self, tasks: Any = None) -> Iterator[Any]:
-        """The tasks, with those of groups among them in their place."""
+        """The tasks, with nested groups flattened."""
         for each in self.tasks if tasks is None else tasks:
             task = maybe_signature(each, app=self._app)
             if isinstance(task, group):
-                yield from (_given(one, task) for one in task._members())
+                yield from (_with_group_options(member, task) for member in task._members())
             else:
                 yield task
 
     def _is_empty(self) -> bool:
-        """Whether there is no task, as far as can be said without running a generator."""
+        """Whether the group is known to be empty, without running a generator."""
         return is_concrete(self.tasks) and not self.tasks
 
-    def _look(self) -> None:
-        """Take as much from a generator as says whether it has no task, one, or more."""
+    def _peek(self) -> None:
+        """Read enough of a generator to know whether it has no task, one, or more."""
         if not is_concrete(self.tasks):
             self.tasks.know(2)
 
     def _unrolled(self) -> Any:
-        """The only task, or itself if there are others."""
+        """The only task, or the group itself if it has several."""
         return maybe_unroll_group(self)
 
     def clone(self, args: Any = None, kwargs: Any = None, **opts: Any) -> Any:
@@ -198,7 +198,7 @@ class group(Signature):  # noqa: N801  # Celery's name
         tasks = self.tasks
         if is_concrete(tasks):
             tasks = [maybe_signature(each, clone=True) for each in tasks]
-        made = type(self).from_dict(
+        new_group = type(self).from_dict(
             {
                 "kwargs": {**self["kwargs"], "tasks": tasks, **(kwargs or {})},
                 "options": deepcopy(options),
@@ -209,15 +209,14 @@ class group(Signature):  # noqa: N801  # Celery's name
             app=app or self._app,
         )
         if args and not self["immutable"]:
-            made["args"] = (*args, *self["args"])
-        return made
+            new_group["args"] = (*args, *self["args"])
+        return new_group
 
     def skew(self, start: float = 1.0, stop: float | None = None, step: float = 1.0) -> group:
-        """Give the tasks countdowns that grow by ``step``, from ``start`` to ``stop``, where they
-        stay."""
-        waits = fxrange(start, stop, step, repeatlast=True)
+        """Give the tasks countdowns that grow by ``step`` from ``start``, up to ``stop``."""
+        countdowns = fxrange(start, stop, step, repeatlast=True)
         for task in self.tasks:
-            task.set(countdown=next(waits))
+            task.set(countdown=next(countdowns))
         return self
 
     def set_immutable(self, immutable: bool) -> None:
@@ -228,7 +227,7 @@ class group(Signature):  # noqa: N801  # Celery's name
         """Run ``sig`` after the first of the tasks; to run one after all of them, use a chord."""
         if not self.tasks:
             return None
-        link = maybe_signature(sig)  # that of a canvas that was read from JSON is a dict
+        link = maybe_signature(sig)  # a dict, if the canvas was read from JSON
         return self.tasks[0].link(link.clone().set(immutable=True))
 
     def link_error(self, sig: Any) -> Any:
@@ -237,8 +236,8 @@ class group(Signature):  # noqa: N801  # Celery's name
         return tuple(task.link_error(errback.clone()) for task in self.tasks)
 
     def stamp(self, visitor: Any = None, append_stamps: bool = False, **headers: Any) -> Any:
-        said = None if visitor is None else visitor.on_group_start(self, **headers) or {}
-        headers = self._stamp_headers(said, append_stamps, **headers)
+        visitor_headers = None if visitor is None else visitor.on_group_start(self, **headers) or {}
+        headers = self._stamp_headers(visitor_headers, append_stamps, **headers)
         self.stamp_links(visitor, append_stamps, **headers)
         for task in self.tasks:
             task.stamp(visitor, append_stamps, **headers)
@@ -248,7 +247,7 @@ class group(Signature):  # noqa: N801  # Celery's name
 
     def __or__(self, other: Any) -> Any:
         if isinstance(other, group) and type(other.tasks) in (list, tuple) and not other.tasks:
-            return self  # of a generator nobody says yet that it has nothing
+            return self  # a generator is never assumed to be empty
         if isinstance(other, Signature):
             return Signature.TYPES["chord"](self, body=other, app=self._app)
         return NotImplemented
@@ -286,7 +285,7 @@ def _on_demand(tasks: Any) -> Iterator[Any]:
         yield tasks[index]
 
 
-def _given(task: Any, outer: Any) -> Any:
-    """A task of a group within a group, with what the inner one has to give it."""
+def _with_group_options(task: Any, outer: Any) -> Any:
+    """A task of a nested group, with that group's arguments and options applied."""
     options = {k: v for k, v in outer["options"].items() if k != "task_id"}
     return task.clone(outer["args"], **options) if outer["args"] or options else task

@@ -42,7 +42,7 @@ class _basemap(Signature):  # noqa: N801  # Celery's name
     def apply_async(  # type: ignore[override]  # Celery's signature
         self, args: Any = None, kwargs: Any = None, **opts: Any
     ) -> Any:
-        """Call it in a worker; it goes where the mapped task would go."""
+        """Send it to a worker, routed like the mapped task."""
         _, given, options = self._merge(None, None, opts)
         task = given["task"]
         options = {"route_name": task["task"], **options}
@@ -100,12 +100,12 @@ class chunks(Signature):  # noqa: N801  # Celery's name
     def apply_async(  # type: ignore[override]  # Celery's signature
         self, args: Any = None, kwargs: Any = None, **opts: Any
     ) -> Any:
-        """Start the chunks; gives a `GroupResult`."""
+        """Start the chunks, and return a `GroupResult`."""
         options = {"route_name": self["kwargs"]["task"]["task"], **opts}
         return self.group().apply_async(args or (), kwargs or {}, **options)
 
     def group(self) -> Any:
-        """The group that it stands for. Nothing is taken from the items yet."""
+        """The equivalent group. The items are consumed lazily."""
         task, it, n = (self["kwargs"][name] for name in ("task", "it", "n"))
         parts = (xstarmap(task, part, app=self._app) for part in _chunks(iter(it), n))
         return group(parts, app=self._app)

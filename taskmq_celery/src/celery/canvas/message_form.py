@@ -23,7 +23,7 @@ from taskmq_celery.graph.signatures import (
     CHORD,
     GROUP,
     Inherited,
-    holds_a_group,
+    contains_group,
     immutable,
     listed,
     members_of,
@@ -66,7 +66,7 @@ def message_steps(
         options.pop(name, None)
     if outer.get("root_id"):
         options["root_id"] = outer["root_id"]
-    more = Inherited(
+    inherited = Inherited(
         args=tuple(args or ()),
         kwargs=dict(kwargs or {}),
         links=tuple(listed(options.pop("link", None))),
@@ -75,7 +75,7 @@ def message_steps(
     )
     canvas = {**canvas, "options": {**canvas["options"], **_pick(outer, POLLING)}}
     rest = listed(outer.get("chain"))
-    steps = _fold(app, _stages(app, canvas, more), rest)
+    steps = _fold(app, _stages(app, canvas, inherited), rest)
     membership = _pick(outer, MEMBERSHIP)
     if membership and steps and not rest:
         _pass_membership(steps[0], membership)
@@ -114,29 +114,29 @@ def _pass_membership(last: Step, membership: dict[str, Any]) -> None:
             task["options"].update(membership)
 
 
-# -- from a tree to stages that run one after the other ------------------------------------------
+# -- from a tree to sequential stages ------------------------------------------------------------
 
 
-def _stages(app: Celery, signature: Any, more: Inherited) -> list[Any]:
+def _stages(app: Celery, signature: Any, inherited: Inherited) -> list[Any]:
     if signature["task"] == CHAIN:
-        return _chain_stages(app, signature, more.within(signature))
+        return _chain_stages(app, signature, inherited.within(signature))
     if signature["task"] == CHORD:
-        return _chord_stages(app, signature, more.within(signature))
+        return _chord_stages(app, signature, inherited.within(signature))
     if signature["task"] == GROUP:
-        return [_parallel(app, signature, more)]
-    task, own = more.applied_to(signature), signature["options"]
+        return [_parallel(app, signature, inherited)]
+    task, own = inherited.applied_to(signature), signature["options"]
     if own.get("stamped_headers"):
         task["options"].update(_pick(own, ("stamped_headers", *own["stamped_headers"])))
     return [task]
 
 
-def _chain_stages(app: Celery, chain: Any, more: Inherited) -> list[Any]:
+def _chain_stages(app: Celery, chain: Any, inherited: Inherited) -> list[Any]:
     steps = [step for each in tasks_of(chain) for step in steps_of(each)]
     stages = []
     for index, step in enumerate(steps):
         is_last = index == len(steps) - 1
-        given = Inherited(errbacks=more.errbacks) if index else more
-        given = replace(given, links=more.links if is_last else ())
+        given = Inherited(errbacks=inherited.errbacks) if index else inherited
+        given = replace(given, links=inherited.links if is_last else ())
         if step["task"] == GROUP:
             if not index or steps[index - 1]["task"] != GROUP:
                 given = replace(given, links=(), for_each=given.links)
@@ -146,37 +146,37 @@ def _chain_stages(app: Celery, chain: Any, more: Inherited) -> list[Any]:
     return stages
 
 
-def _chord_stages(app: Celery, chord: Any, more: Inherited) -> list[Any]:
+def _chord_stages(app: Celery, chord: Any, inherited: Inherited) -> list[Any]:
     parts = chord["kwargs"]
     header = parts["header"]
     if not isinstance(header, Mapping):
         header = _canvas(GROUP, {"tasks": header_of(chord)})
-    kwargs = {**(parts.get("kwargs") or {}), **more.kwargs}
-    first = _parallel(app, header, replace(_for_header(app, more), kwargs=kwargs))
-    options = {name: value for name, value in more.options.items() if name not in HEADER_ONLY}
-    for_body = replace(more, args=(), kwargs={}, options=options)
+    kwargs = {**(parts.get("kwargs") or {}), **inherited.kwargs}
+    first = _parallel(app, header, replace(_for_header(app, inherited), kwargs=kwargs))
+    options = {name: value for name, value in inherited.options.items() if name not in HEADER_ONLY}
+    for_body = replace(inherited, args=(), kwargs={}, options=options)
     body = [] if parts["body"] is None else _stages(app, parts["body"], for_body)
     return [first._replace(polling=_pick(chord["options"], POLLING)), *body]
 
 
-def _for_header(app: Celery, more: Inherited) -> Inherited:
-    errbacks = more.errbacks if app.conf.task_allow_error_cb_on_chord_header else ()
-    return replace(more, links=(), errbacks=errbacks)
+def _for_header(app: Celery, inherited: Inherited) -> Inherited:
+    errbacks = inherited.errbacks if app.conf.task_allow_error_cb_on_chord_header else ()
+    return replace(inherited, links=(), errbacks=errbacks)
 
 
-def _parallel(app: Celery, group: Any, more: Inherited) -> _Parallel:
-    members = _members(app, group, more.within(group), more.for_each)
+def _parallel(app: Celery, group: Any, inherited: Inherited) -> _Parallel:
+    members = _members(app, group, inherited.within(group), inherited.for_each)
     group_id = group["options"].get("task_id") or uuid()
     return _Parallel(group_id, list(members) if is_concrete(tasks_of(group)) else members, {})
 
 
 def _members(
-    app: Celery, group: Any, more: Inherited, for_each: tuple[Any, ...]
+    app: Celery, group: Any, inherited: Inherited, for_each: tuple[Any, ...]
 ) -> Iterator[list[Any]]:
-    for_first = tuple(map(immutable, more.links))  # as `group.link` does
-    for member, given in members_of(group, more):
+    for_first = tuple(map(immutable, inherited.links))  # as `group.link` does
+    for member, given in members_of(group, inherited):
         stages = _stages(app, member, replace(given, links=(*for_first, *for_each)))
-        if not stages and holds_a_group(member):
+        if not stages and contains_group(member):
             stages = [_Parallel(uuid(), [], {})]
         if stages:
             yield stages
@@ -192,8 +192,8 @@ def _fold(app: Celery, stages: list[Any], rest: Iterable[Step] = ()) -> list[Ste
         if not isinstance(stage, _Parallel):
             steps.append(stage)
             continue
-        make = _header_member if steps else _group_member
-        members: Iterable[Step] = map(make, repeat(app), stage.members)
+        build_member = _header_member if steps else _group_member
+        members: Iterable[Step] = map(build_member, repeat(app), stage.members)
         if isinstance(stage.members, list):
             members = list(members)
         if steps:
@@ -211,7 +211,8 @@ def _group_member(app: Celery, stages: list[Any]) -> Step:
 
 def _header_member(app: Celery, stages: list[Any]) -> Step:
     if isinstance(stages[-1], _Parallel):
-        # Two, because Celery tells the outer chord of a failure only from a step after the body.
+        # Two collectors, because Celery reports a failure to the outer chord only from a step after
+        # the body.
         stages = [*stages, *(_collector(app, stages[-1], number) for number in (1, 2))]
     for name in MEMBERSHIP:  # the process that starts the chord sets them
         stages[-1]["options"].pop(name, None)

@@ -43,7 +43,7 @@ def publish_messages(
 
 class _Publisher:
     def __init__(self, app: Any, local_options: dict[str, Any], header: Any) -> None:
-        """``header``: that of the outermost chord, which may come from a generator."""
+        """``header`` is the outermost chord's header, which may come from a generator."""
         self._header = header
         self.renamed: dict[str, str] = {}
         self._app = app
@@ -60,7 +60,7 @@ class _Publisher:
             self._send(self._followed_by(step, rest))
         elif counts_chords(self._app):
             self._start_chord(step, self._followed_by(step["kwargs"]["body"], rest))
-        else:  # it came late out of a slow generator
+        else:  # it came from a slow generator, after the route was chosen
             self.renamed |= publish_canvas(self._app, as_one_step([*rest, step]), (), {}, {})
 
     def _followed_by(self, step: Step, rest: list[Step]) -> Any:

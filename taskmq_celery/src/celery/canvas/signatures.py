@@ -1,4 +1,4 @@
-"""The call of a task as a value."""
+"""The `Signature` class: a task call as a value."""
 
 from __future__ import annotations
 
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 
 __all__ = ("Signature", "maybe_signature", "signature", "task_name_from")
 
-KEPT = ("group_id", "group_index")
-"""Options that stay as they are once they are set."""
+IMMUTABLE_OPTIONS = ("group_id", "group_index")
+"""Options that cannot be overridden once they are set."""
 
 
 class _Item:
@@ -49,7 +49,7 @@ class _Item:
 class Signature(dict[str, Any]):
     """The call of a task: its name, arguments and options.
 
-    Arguments given when it is applied come before its own, unless it is ``immutable``.
+    Arguments given at call time are prepended to its own, unless it is ``immutable``.
     """
 
     TYPES: ClassVar[dict[str, Any]] = {}
@@ -69,7 +69,7 @@ class Signature(dict[str, Any]):
 
     @classmethod
     def register_type(cls, name: str | None = None) -> Any:
-        """A decorator: signatures with this ``subtask_type`` are of the decorated class."""
+        """A class decorator that registers a signature class for this ``subtask_type``."""
 
         def register(subclass: type[Signature]) -> type[Signature]:
             cls.TYPES[name or subclass.__name__] = subclass
@@ -79,12 +79,12 @@ class Signature(dict[str, Any]):
 
     @classmethod
     def from_dict(cls, d: Mapping[str, Any], app: Celery | None = None) -> Signature:
-        """A signature from what one became in a message."""
+        """Rebuild a signature from its dict form."""
         kind = d.get("subtask_type")
         known = cls.TYPES.get(kind) if kind else None
         if known is not None and cls is Signature:
-            made: Signature = known.from_dict(d, app=app)
-            return made
+            new_signature: Signature = known.from_dict(d, app=app)
+            return new_signature
         return Signature(d, app=app)
 
     def __init__(
@@ -116,7 +116,7 @@ class Signature(dict[str, Any]):
             immutable=immutable,
         )
 
-    # -- what it is bound to -----------------------------------------------------------------
+    # -- app and task ------------------------------------------------------------------------
 
     @property
     def name(self) -> Any:
@@ -128,14 +128,14 @@ class Signature(dict[str, Any]):
         return self._own_app()
 
     def _own_app(self, *others: Any) -> Celery:
-        """Its app, else the first one of ``others``, else the current one."""
+        """The signature's app, else the first of ``others`` that is set, else the current app."""
         known = next((each for each in (self._app, *others) if each is not None), None)
         app: Celery = current_app if known is None else known
         return app
 
     @property
     def type(self) -> Any:
-        """The task. Raises `NotRegistered` for one that is not known here."""
+        """The task. Raises `NotRegistered` if it is not registered here."""
         return self._type or self.app.tasks[self["task"]]
 
     @type.setter
@@ -153,7 +153,7 @@ class Signature(dict[str, Any]):
     # -- calling -----------------------------------------------------------------------------
 
     def __call__(self, *partial_args: Any, **partial_kwargs: Any) -> Any:
-        """Run the task here and now, as a function."""
+        """Call the task directly, as a function."""
         args, kwargs, _ = self._merge(partial_args, partial_kwargs, None)
         return self.type(*args, **kwargs)
 
@@ -162,14 +162,14 @@ class Signature(dict[str, Any]):
         return self.apply_async(partial_args, partial_kwargs)
 
     def apply(self, args: Any = None, kwargs: Any = None, **options: Any) -> Any:
-        """Run the task here and now; gives an `EagerResult`."""
+        """Run the task eagerly, and return an `EagerResult`."""
         args, kwargs, options = self._merge(args, kwargs, options)
         return self.type.apply(args, kwargs, **options)
 
     def apply_async(
         self, args: Any = None, kwargs: Any = None, route_name: str | None = None, **options: Any
     ) -> Any:
-        """Call the task in a worker; see `Task.apply_async`."""
+        """Send the task to a worker; see `Task.apply_async`."""
         args, kwargs, options = self._merge(args, kwargs, options)
         if route_name is not None:
             options = {**options, "route_name": route_name}
@@ -190,10 +190,10 @@ class Signature(dict[str, Any]):
         options: Any = None,
         force: bool = False,
     ) -> tuple[Any, dict[str, Any], dict[str, Any]]:
-        """Arguments and options of a call: what is given comes before what is stored."""
+        """Merge a call's arguments and options with the stored ones. The call's take precedence."""
         own = self["options"]
         if options:
-            given = {k: v for k, v in options.items() if k not in KEPT or k not in own}
+            given = {k: v for k, v in options.items() if k not in IMMUTABLE_OPTIONS or k not in own}
             own = {**own, **{k: v for k, v in given.items() if v is not None or k not in own}}
         if self["immutable"] and not force:
             return self["args"], self["kwargs"], own
@@ -209,7 +209,7 @@ class Signature(dict[str, Any]):
         parent_id: str | None = None,
         group_index: int | None = None,
     ) -> Any:
-        """Give it the id under which it will run, if it has none; gives the result to come."""
+        """Assign a task id if there is none, and return the result object."""
         options = self["options"]
         task_id = options.get("task_id") or _id or uuid()
         options["task_id"] = task_id
@@ -226,24 +226,24 @@ class Signature(dict[str, Any]):
 
     _freeze = freeze
 
-    def _take_your_time(self) -> None:
-        """Where tasks come from a generator, freeze them as they are taken from it."""
+    def _freeze_lazily(self) -> None:
+        """Freeze the tasks of a generator one by one, as they are consumed."""
 
     def _ids_in_use(self) -> list[str]:
-        """Ids that were given to tasks before, and under which they may have run."""
+        """The ids that were assigned earlier, under which tasks may already have run."""
         return list(ids_of(self))
 
     # -- changing ----------------------------------------------------------------------------
 
     def clone(self, args: Any = None, kwargs: Any = None, **opts: Any) -> Any:
-        """A copy, with further arguments and options; ``app`` is its app. What its keywords hold is
-        not copied."""
+        """A copy with further arguments and options. ``app`` sets its app. Keyword values are not
+        copied."""
         app = opts.pop("app", None)
         if args or kwargs or opts:
             args, kwargs, options = self._merge(args, kwargs, opts)
         else:
             args, kwargs, options = self["args"], self["kwargs"], self["options"]
-        made = Signature.from_dict(
+        new_signature = Signature.from_dict(
             {
                 "task": self["task"],
                 "args": tuple(args),
@@ -254,28 +254,28 @@ class Signature(dict[str, Any]):
             },
             app=app or self._app,
         )
-        made._type = self._type
-        return made
+        new_signature._type = self._type
+        return new_signature
 
     partial = clone
 
     def replace(self, args: Any = None, kwargs: Any = None, options: Any = None) -> Any:
         """A copy with other arguments or options."""
-        made = self.clone()
+        new_signature = self.clone()
         for name, value in (("args", args), ("kwargs", kwargs), ("options", options)):
             if value is not None:
-                made[name] = value
-        return made
+                new_signature[name] = value
+        return new_signature
 
     def set(self, immutable: bool | None = None, **options: Any) -> Any:
-        """Change options, and give itself back."""
+        """Update the options, and return the signature."""
         if immutable is not None:
             self.set_immutable(immutable)
         self["options"].update(options)
         return self
 
     def set_immutable(self, immutable: bool) -> None:
-        """Whether it takes no arguments from the task before."""
+        """Set whether the signature ignores the previous task's result."""
         self["immutable"] = immutable
 
     def _with_list_option(self, key: str) -> list[Any]:
@@ -286,31 +286,31 @@ class Signature(dict[str, Any]):
         return found
 
     def append_to_list_option(self, key: str, value: Any) -> Any:
-        """Add to an option that is a list, unless it is there."""
+        """Append a value to a list option, unless it is already there."""
         values = self._with_list_option(key)
         if value not in values:
             values.append(value)
         return value
 
     def extend_list_option(self, key: str, value: Any) -> None:
-        """Add several to an option that is a list."""
+        """Append several values to a list option."""
         self._with_list_option(key).extend(maybe_list(value) or [])
 
     def link(self, callback: Any) -> Any:
-        """Run ``callback`` after this task succeeded, with its result; gives the callback back."""
+        """Run ``callback`` with this task's result after it succeeds. Returns the callback."""
         return self.append_to_list_option("link", callback)
 
     def link_error(self, errback: Any) -> Any:
-        """Run ``errback`` after this task failed; gives the error callback back."""
+        """Run ``errback`` after this task fails. Returns the errback."""
         return self.append_to_list_option("link_error", errback)
 
     def on_error(self, errback: Any) -> Any:
-        """`link_error`, but gives itself back."""
+        """Like `link_error`, but returns this signature."""
         self.link_error(errback)
         return self
 
     def flatten_links(self) -> list[Any]:
-        """This, and everything linked to it."""
+        """This signature and all its links, recursively."""
         found: list[Any] = [self]
         for link in maybe_list(self["options"].get("link")) or []:
             found += link.flatten_links()
@@ -319,12 +319,14 @@ class Signature(dict[str, Any]):
     # -- stamping ----------------------------------------------------------------------------
 
     def stamp(self, visitor: Any = None, append_stamps: bool = False, **headers: Any) -> Any:
-        """Mark the task, and what is linked to it, with headers that stay with them: those given,
-        and what ``visitor.on_signature`` says. A stamp that is there already stays unless
-        ``append_stamps``: then both are kept, as a list."""
+        """Add stamps to the task and its links: ``headers``, and the result of
+        ``visitor.on_signature``.
+
+        An existing stamp is kept. With ``append_stamps``, both values are kept as a list.
+        """
         self.stamp_links(visitor, append_stamps, **headers)
-        said = None if visitor is None else visitor.on_signature(self, **headers) or {}
-        return self.set(**self._stamp_headers(said, append_stamps, **headers))
+        visitor_headers = None if visitor is None else visitor.on_signature(self, **headers) or {}
+        return self.set(**self._stamp_headers(visitor_headers, append_stamps, **headers))
 
     def _stamp_headers(
         self,
@@ -333,30 +335,34 @@ class Signature(dict[str, Any]):
         self_headers: bool = True,
         **headers: Any,
     ) -> dict[str, Any]:
-        """``headers`` with what a visitor said and, with ``self_headers``, the stamps it has."""
+        """Merge ``headers`` with the visitor's headers and, with ``self_headers``, the existing
+        stamps."""
         return merged_stamps(
             headers, visitor_headers, self["options"] if self_headers else None, append_stamps
         )
 
     def stamp_links(self, visitor: Any, append_stamps: bool = False, **headers: Any) -> None:
-        """Stamp what is linked to it: ``visitor.on_callback`` and ``on_errback`` are asked."""
-        for option, ask in (("link", "on_callback"), ("link_error", "on_errback")):
-            for place in maybe_list(self["options"].get(option)) or []:
-                link = maybe_signature(place, app=self._app)
-                said = None if visitor is None else getattr(visitor, ask)(link, **headers) or {}
-                passed = self._stamp_headers(said, append_stamps, False, **headers)
+        """Stamp the links, using ``visitor.on_callback`` and ``on_errback``."""
+        for option, hook in (("link", "on_callback"), ("link_error", "on_errback")):
+            for stored in maybe_list(self["options"].get(option)) or []:
+                link = maybe_signature(stored, app=self._app)
+                visitor_headers = (
+                    None if visitor is None else getattr(visitor, hook)(link, **headers) or {}
+                )
+                passed = self._stamp_headers(visitor_headers, append_stamps, False, **headers)
                 link.stamp(visitor, append_stamps, **passed)
-                if link is not place and isinstance(place, dict):
-                    place["options"] = link["options"]  # it was a plain dict, and stays where it is
+                if link is not stored and isinstance(stored, dict):
+                    # The link is a plain dict: update it in place.
+                    stored["options"] = link["options"]
 
-    # -- one after the other -----------------------------------------------------------------
+    # -- chaining ----------------------------------------------------------------------------
 
     def __or__(self, other: Any) -> Any:
         kinds = self.TYPES
         if isinstance(other, kinds["chain"]):
             return self._chained(self, *other.unchain_tasks())
         if isinstance(other, kinds["group"]):
-            other._look()
+            other._peek()
             return self._chained(self, other._unrolled())
         if isinstance(other, Signature):
             return self._chained(self, other)
@@ -366,7 +372,7 @@ class Signature(dict[str, Any]):
         """A chain of exactly these steps."""
         return self.TYPES["chain"](list(steps), app=self._app)
 
-    def __ior__(self, other: Any) -> Any:  # a dict's merges
+    def __ior__(self, other: Any) -> Any:  # dict's would merge
         return self.__or__(other)
 
     def __invert__(self) -> Any:
@@ -374,17 +380,17 @@ class Signature(dict[str, Any]):
         return self.apply_async().get()
 
     def election(self) -> Any:
-        """Let the workers choose one of them, which runs it."""
+        """Elect one worker to send the task."""
         task = self.type
         app = task.app
         result = self.freeze()
         app.control.election(result.id, "task", self.clone(task_id=result.id, app=app))
         return result
 
-    # -- as a value --------------------------------------------------------------------------
+    # -- representation and copying ----------------------------------------------------------
 
     def reprcall(self, *args: Any, **kwargs: Any) -> str:
-        """How it would look if it was called with these arguments."""
+        """Format the call as it would be with these arguments."""
         merged_args, merged_kwargs, _ = self._merge(args, kwargs, None, force=True)
         return str(reprcall(self["task"], merged_args, merged_kwargs))
 
@@ -395,15 +401,15 @@ class Signature(dict[str, Any]):
         return dict(self)
 
     def __deepcopy__(self, memo: dict[int, Any]) -> Any:
-        """Of the signature and what is linked to it. What a task is called with stays the caller's,
-        as in `clone`: it may be a generator."""
-        made = type(self).__new__(type(self))
-        memo[id(self)] = made  # it may be linked to itself
-        vars(made).update(vars(self))
+        """Copy the signature and its links. As in `clone`, argument values are shared: one may be a
+        generator."""
+        new_signature = type(self).__new__(type(self))
+        memo[id(self)] = new_signature  # it may be linked to itself
+        vars(new_signature).update(vars(self))
         for name, value in self.items():
             arguments = name in ("args", "kwargs") and not self.get("subtask_type")
-            made[name] = copy(value) if arguments else deepcopy(value, memo)
-        return made
+            new_signature[name] = copy(value) if arguments else deepcopy(value, memo)
+        return new_signature
 
     def __reduce__(self) -> tuple[Any, ...]:
         return signature, (dict(self),)
@@ -422,7 +428,7 @@ def signature(varies: Any, *args: Any, **kwargs: Any) -> Any:
 
 
 def maybe_signature(d: Any, app: Celery | None = None, clone: bool = False) -> Any:
-    """A signature from a dict; a signature, or ``None``, as it is."""
+    """Convert a dict to a signature. A signature or ``None`` is returned unchanged."""
     if d is None:
         return None
     if isinstance(d, Signature):
@@ -442,4 +448,4 @@ def task_name_from(task: Any) -> str:
 
 
 for _part in (Signature, signature, maybe_signature):
-    _part.__module__ = "celery.canvas"  # where their users know them, and pickles look
+    _part.__module__ = "celery.canvas"  # the public module, which pickles record

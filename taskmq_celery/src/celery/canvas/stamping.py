@@ -1,4 +1,4 @@
-"""Stamps: headers that a visitor puts on every task of a canvas, and that stay with them."""
+"""Stamps: headers that a visitor adds to every task of a canvas."""
 
 from __future__ import annotations
 
@@ -9,55 +9,55 @@ from typing import Any
 __all__ = ("GroupStampingVisitor", "StampingVisitor", "merged_stamps")
 
 NAMES = "stamped_headers"
-"""The header that says which of the others are stamps."""
+"""The header that lists which other headers are stamps."""
 
 
 class StampingVisitor(metaclass=ABCMeta):
-    """Says which stamps the tasks of a canvas get: `Signature.stamp` calls these methods, and
-    takes the dict that each gives as headers.
+    """Chooses the stamps of a canvas. `Signature.stamp` calls these methods, and adds the dict that
+    each returns to the headers.
 
-    Without an item ``stamped_headers`` in it, all of the dict are stamps.
+    If a dict has no ``stamped_headers`` item, all its keys are stamps.
     """
 
     @abstractmethod
     def on_signature(self, sig: Any, **headers: Any) -> dict[str, Any]:
-        """For every task, and for every canvas around tasks."""
+        """Called for every task and every enclosing canvas."""
 
     def on_group_start(self, sig: Any, **headers: Any) -> dict[str, Any]:
-        """For a group, before its tasks: what it gives, they get too."""
+        """Called for a group before its tasks, which also get the returned stamps."""
         return {}
 
-    def on_group_end(self, sig: Any, **headers: Any) -> None:  # noqa: B027  # need not be there
-        """For a group, after its tasks."""
+    def on_group_end(self, sig: Any, **headers: Any) -> None:  # noqa: B027  # optional hook
+        """Called for a group after its tasks."""
 
     def on_chain_start(self, sig: Any, **headers: Any) -> dict[str, Any]:
-        """For a chain, before its tasks."""
+        """Called for a chain before its tasks."""
         return {}
 
-    def on_chain_end(self, sig: Any, **headers: Any) -> None:  # noqa: B027  # need not be there
-        """For a chain, after its tasks."""
+    def on_chain_end(self, sig: Any, **headers: Any) -> None:  # noqa: B027  # optional hook
+        """Called for a chain after its tasks."""
 
     def on_chord_header_start(self, sig: Any, **header: Any) -> dict[str, Any]:
-        """For the header of a chord, before its tasks: as for a group, unless overridden."""
+        """Called for a chord's header before its tasks. Defaults to `on_group_start`."""
         group = type(sig).TYPES["group"]
         if not isinstance(sig.tasks, group):
             sig.tasks = group(sig.tasks)
         return self.on_group_start(sig.tasks, **header)
 
     def on_chord_header_end(self, sig: Any, **header: Any) -> None:
-        """For the header of a chord, after its tasks."""
+        """Called for a chord's header after its tasks."""
         self.on_group_end(sig.tasks, **header)
 
     def on_chord_body(self, sig: Any, **header: Any) -> dict[str, Any]:
-        """For the body of a chord."""
+        """Called for a chord's body."""
         return {}
 
     def on_callback(self, callback: Any, **header: Any) -> dict[str, Any]:
-        """For a signature that is linked."""
+        """Called for a linked callback."""
         return {}
 
     def on_errback(self, errback: Any, **header: Any) -> dict[str, Any]:
-        """For a signature that is linked for errors."""
+        """Called for a linked error callback."""
         return {}
 
 
@@ -87,17 +87,16 @@ class GroupStampingVisitor(StampingVisitor):
 
 def merged_stamps(
     headers: Mapping[str, Any],
-    said: Mapping[str, Any] | None,
+    from_visitor: Mapping[str, Any] | None,
     own: Mapping[str, Any] | None,
     append: bool,
 ) -> dict[str, Any]:
-    """Headers to be set on a signature: those that came down to it, then what a visitor ``said``
-    of it, then the stamps among its ``own`` options. The first to have a stamp decides, or with
-    ``append`` all are kept."""
-    merged = {NAMES: list(headers), **headers}  # without names, all of them are stamps
-    if said is not None:
-        said = {**said, NAMES: said.get(NAMES, list(said))}
-        _merge_dictionaries(merged, said, aggregate_duplicates=append)
+    """Merge a signature's stamps: the inherited ``headers``, then the visitor's, then the stamps
+    among its ``own`` options. The first value wins, or with ``append`` all are kept."""
+    merged = {NAMES: list(headers), **headers}  # by default, every header is a stamp
+    if from_visitor is not None:
+        from_visitor = {**from_visitor, NAMES: from_visitor.get(NAMES, list(from_visitor))}
+        _merge_dictionaries(merged, from_visitor, aggregate_duplicates=append)
         merged[NAMES] = list(set(merged[NAMES]))
     if own is not None:
         names = {*(merged.get(NAMES) or ()), *(own.get(NAMES) or ())}
@@ -110,8 +109,8 @@ def merged_stamps(
 def _merge_dictionaries(
     d1: dict[str, Any] | None, d2: Mapping[str, Any] | None, aggregate_duplicates: bool = True
 ) -> None:
-    """Put ``d2`` into ``d1``. Of what both have, dicts are merged and lists are put together; of
-    other values, the first stays, or with ``aggregate_duplicates`` both do, as a list."""
+    """Merge ``d2`` into ``d1``. For a shared key, dicts are merged recursively. Otherwise the value
+    in ``d1`` wins, or with ``aggregate_duplicates`` both are kept in a list."""
     for name, value in (d2 or {}).items():
         if d1 is None:
             return

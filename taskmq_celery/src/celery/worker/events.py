@@ -132,9 +132,9 @@ class WorkerDispatcher(EventDispatcher):
     ) -> None:
         """Queue an event if its group is enabled."""
         if self.enabled and self._is_enabled_type(type):
-            self.tell(type, fields)
+            self.emit(type, fields)
 
-    def tell(self, type: str, fields: dict[str, Any]) -> None:
+    def emit(self, type: str, fields: dict[str, Any]) -> None:
         """Queue an event without checking its group."""
         fields.setdefault("timestamp", time.time())
         self.outbox.put((type, fields))
@@ -256,10 +256,10 @@ class WorkerEvents:
         """Whether events are enabled for this task."""
         return self.sends_task_events and bool(getattr(task, "send_events", True))
 
-    def tell(self, type: str, **fields: Any) -> None:
+    def emit(self, type: str, **fields: Any) -> None:
         """Queue an event. The caller has checked `sends_events_for`."""
         if self.dispatcher is not None:
-            self.dispatcher.tell(type, fields)
+            self.dispatcher.emit(type, fields)
 
     def hold_for(self, backend: Any, key: bytes) -> None:
         """Hold the next events back until the backend has this key."""
@@ -274,27 +274,27 @@ class WorkerEvents:
                 self.failed(uuid, getattr(returned, "exception", returned), returned)
             else:
                 done = {"result": answer.retstr, "runtime": answer.runtime}
-                self.tell("task-succeeded", uuid=uuid, **done)
+                self.emit("task-succeeded", uuid=uuid, **done)
         elif outcome.state == RETRY:
             event = {"exception": _safe_repr(outcome.retval.exc), "traceback": returned.traceback}
-            self.tell("task-retried", uuid=uuid, **event)
+            self.emit("task-retried", uuid=uuid, **event)
         elif outcome.state == FAILURE:
             self.failed(uuid, outcome.retval, returned)
         elif outcome.state == REJECTED:
             self.failed(uuid, outcome.retval, returned)
             if not acked:
-                self.tell("task-rejected", uuid=uuid, requeue=bool(outcome.retval.requeue))
+                self.emit("task-rejected", uuid=uuid, requeue=bool(outcome.retval.requeue))
 
     def cancelled(self, jobs: Iterable[Any]) -> None:
         """Report the running tasks that a cold shutdown stopped."""
         for job in jobs:
             if self.sends_events_for(self._controller.app.tasks.get(job.name)):
-                self.tell("task-cancelled", uuid=job.id)
+                self.emit("task-cancelled", uuid=job.id)
 
     def failed(self, uuid: str, exception: Any, einfo: Any = None) -> None:
         """Send ``task-failed``. ``einfo`` supplies the traceback text, if any."""
         traceback = getattr(einfo, "traceback", None)
-        self.tell("task-failed", uuid=uuid, exception=_safe_repr(exception), traceback=traceback)
+        self.emit("task-failed", uuid=uuid, exception=_safe_repr(exception), traceback=traceback)
 
 
 class _WorkerHeart(Heart):

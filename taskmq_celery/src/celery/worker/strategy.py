@@ -120,7 +120,7 @@ def announce(consumer: Any, jobs: Sequence[Any]) -> None:
             for callback in list(consumer.on_task_message):
                 callback(request)
         if events.sends_events_for(task):
-            events.tell("task-received", **_event_fields(job))
+            events.emit("task-received", **_event_fields(job))
         if logger.isEnabledFor(logging.INFO):
             fields = {"id": job.id, "name": job.name, "eta": job.eta, **_argument_reprs(job)}
             logger.info(trace.LOG_RECEIVED, fields, extra={"data": fields})

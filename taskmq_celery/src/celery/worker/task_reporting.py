@@ -151,7 +151,7 @@ def _announce_revoked(
 def _send_event(app: Any, hostname: str, task: Any, type: str, **fields: Any) -> None:
     events = app._eventers.get(hostname)
     if events is not None and events.sends_events_for(task):
-        events.tell(type, **fields)
+        events.emit(type, **fields)
 
 
 def _reporting_request(task: Any, job: Any, hostname: str) -> Any:

@@ -46,7 +46,7 @@ STORES = {
 """Schemes of broker URLs, and the engine's scheme for each."""
 
 BROKERS = {"amqp": "amqp", "pyamqp": "amqp", "librabbitmq": "amqp", "amqps": "amqps"}
-"""Brokers that only deliver: the jobs are in another place (``?state=sqlite:///…``)."""
+"""Brokers that only deliver. Their jobs are stored elsewhere (``?state=sqlite:///…``)."""
 
 RENAMED = {"virtual_host": "db", "health_check_interval": None, "socket_timeout": "timeout"}
 """Options that kombu reads from a Redis URL, and the engine's name for them, if it has one."""
@@ -55,7 +55,7 @@ CERTIFICATES = {"cert_required": "required", "cert_optional": "optional", "cert_
 
 
 class UnsupportedBroker(ConfigError):
-    """The broker URL is of a kind that the engine does not have."""
+    """The engine does not support the broker URL's scheme."""
 
 
 def broker_url(
@@ -63,12 +63,12 @@ def broker_url(
 ) -> str:
     """The engine's URL for a broker URL. Raises `UnsupportedBroker`.
 
-    ``options`` is the setting ``broker_transport_options``: the name that sentinels know a server
-    by (``master_name``) and where the jobs of a RabbitMQ are (``state``) may be written there.
-    Of several URLs of RabbitMQ (a list, or with ``;`` between them) the next is tried where one
-    does not answer; of other kinds the first is taken. ``results`` is the setting
-    ``result_backend``: a store there has these jobs, too, if no other is named. Without one they
-    are in a file (`taskmq_celery.configuration.local_store`).
+    ``options`` is ``broker_transport_options``, which may give Sentinel's ``master_name`` and
+    RabbitMQ's job store (``state``). Several RabbitMQ URLs (a list, or separated by ``;``) are
+    failover candidates; for other brokers only the first is used.
+
+    ``results`` is ``result_backend``. If it is a store and no other is named, it holds RabbitMQ's
+    jobs. Otherwise they go to a local file (`taskmq_celery.configuration.local_store`).
     """
     url = url or "amqp://"
     if isinstance(url, (list, tuple)):
@@ -81,8 +81,10 @@ def broker_url(
     if not separator:
         scheme, rest = url.rstrip(":/"), ""
     if scheme in BROKERS:
-        kept = store_of_results(results)
-        return _broker(BROKERS[scheme], rest, options, kept, [_place(each) for each in others])
+        fallback_store = store_of_results(results)
+        return _broker(
+            BROKERS[scheme], rest, options, fallback_store, [_failover_url(each) for each in others]
+        )
     native = STORES.get(scheme)
     if native is None:
         raise UnsupportedBroker(
@@ -98,48 +100,49 @@ def broker_url(
 
 
 def _redis(rest: str) -> str:
-    """What follows ``redis://``, with kombu's options under the engine's names."""
-    place, mark, query = rest.partition("?")
+    """The part of a URL after ``redis://``, with kombu's options renamed to the engine's."""
+    address, mark, query = rest.partition("?")
     if not mark:
-        return place
+        return address
     given = {}
     for name, value in parse_qsl(query, keep_blank_values=True):
-        ours = RENAMED.get(name, name)
-        if ours is not None:
-            given[ours] = CERTIFICATES.get(value.lower(), value)
-    return f"{place}?{urlencode(given)}" if given else place
+        engine_name = RENAMED.get(name, name)
+        if engine_name is not None:
+            given[engine_name] = CERTIFICATES.get(value.lower(), value)
+    return f"{address}?{urlencode(given)}" if given else address
 
 
 def _sentinels(url: str, options: Mapping[str, Any]) -> str:
-    """``sentinel://one:26379;sentinel://two:26379/0`` as one URL."""
+    """Merge ``sentinel://one:26379;sentinel://two:26379/0`` into one engine URL."""
     name = options.get("master_name")
     if not name:
         raise UnsupportedBroker(
             f"{url.partition('@')[2] or url}: name the master that the sentinels monitor: "
             "broker_transport_options={'master_name': 'mymaster'}"
         )
-    places, login, database = [], "", ""
+    addresses, login, database = [], "", ""
     for each in url.split(";"):
-        place, _, path = each.partition("://")[2].partition("/")
-        given, at, place = place.rpartition("@")
+        address, _, path = each.partition("://")[2].partition("/")
+        given, at, address = address.rpartition("@")
         login, database = login or given + at, database or path
-        places.append(place)
+        addresses.append(address)
     query = ""
     password = (options.get("sentinel_kwargs") or {}).get("password")
     if password:
         query = f"?{urlencode({'sentinel_password': password})}"
     return (
-        f"redis+sentinel://{login}{','.join(places)}/{quote(name)}/{database}".rstrip("/") + query
+        f"redis+sentinel://{login}{','.join(addresses)}/{quote(name)}/{database}".rstrip("/")
+        + query
     )
 
 
 def store_of_results(results: Any) -> str | None:
-    """The engine's URL of a ``result_backend`` that other programs can reach, too."""
+    """The engine's URL for ``result_backend``, if that is a store shared between processes."""
     if not isinstance(results, str):
         return None
     url = results.removeprefix("db+")
-    scheme, _, place = url.partition("://")
-    if place in ("", "/", "/:memory:") and "sqlite" in scheme:
+    scheme, _, address = url.partition("://")
+    if address in ("", "/", "/:memory:") and "sqlite" in scheme:
         return None
     known = url if scheme in STORES else f"sqla+{url}"
     if STORES.get(known.partition("://")[0], "memory") == "memory":
@@ -147,13 +150,13 @@ def store_of_results(results: Any) -> str | None:
     return broker_url(known)
 
 
-def _place(url: str) -> str:
-    """A further broker to try. Raises `UnsupportedBroker`."""
+def _failover_url(url: str) -> str:
+    """Normalize a failover broker URL. Raises `UnsupportedBroker`."""
     scheme, _, rest = url.partition("://")
     if scheme not in BROKERS:
         raise UnsupportedBroker(
-            f"{without_passwords(url)!r} cannot stand in for a RabbitMQ: of several brokers all "
-            f"have to be one (there are: {', '.join(f'{name}://' for name in BROKERS)})"
+            f"{without_passwords(url)!r} cannot be a failover for RabbitMQ: every URL in "
+            f"the list must name a RabbitMQ ({', '.join(f'{name}://' for name in BROKERS)})"
         )
     return f"{BROKERS[scheme]}://{rest.partition('?')[0] or 'localhost'}"
 
@@ -162,20 +165,20 @@ def _broker(
     scheme: str,
     rest: str,
     options: Mapping[str, Any],
-    kept: str | None,
+    fallback_store: str | None,
     others: Sequence[str] = (),
 ) -> str:
     first, _, query = rest.partition("?")
     first = first or "localhost"
-    place = ";".join([first, *others])
+    address = ";".join([first, *others])
     given = dict(parse_qsl(query))
     if given.get("state"):
-        return f"{scheme}://{place}?{query}"
-    more: Mapping[str, str] = {}
-    state = options.get("state") or kept
+        return f"{scheme}://{address}?{query}"
+    store_options: Mapping[str, str] = {}
+    state = options.get("state") or fallback_store
     if not state:
-        state, more = local_store(first)
-    return f"{scheme}://{place}?{urlencode({**more, **given, 'state': state})}"
+        state, store_options = local_store(first)
+    return f"{scheme}://{address}?{urlencode({**store_options, **given, 'state': state})}"
 
 
 KNOWN_TO_KOMBU = frozenset(
@@ -194,11 +197,11 @@ def connection_url(url: Any) -> Any:
     url = url.replace("librabbitmq://", "pyamqp://")  # the RabbitMQ driver needs py-amqp
     if "?" not in url or url.startswith("azure"):  # a shared access signature may begin with "?"
         return url
-    return ";".join(_without_ours(each) for each in url.split(";"))
+    return ";".join(_without_engine_options(each) for each in url.split(";"))
 
 
-def _without_ours(url: str) -> str:
-    place, mark, query = url.partition("?")
+def _without_engine_options(url: str) -> str:
+    address, mark, query = url.partition("?")
     given = parse_qsl(query, keep_blank_values=True)
     kept = [
         (name, _as_kombu_spells(name, value))
@@ -209,7 +212,7 @@ def _without_ours(url: str) -> str:
         kept = [each for each in given if each[0] not in ("schema", "state")]
     if not mark or kept == given:
         return url
-    return f"{place}?{urlencode(kept)}" if kept else place
+    return f"{address}?{urlencode(kept)}" if kept else address
 
 
 def _as_kombu_spells(name: str, value: str) -> str:

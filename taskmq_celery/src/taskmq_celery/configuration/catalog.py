@@ -1,8 +1,7 @@
 """Every setting of Celery, as data: its kind, default and old name.
 
-Names, defaults and spellings are Celery 5.7's. The kind says how a value given as text (on a
-command line) is read. Which settings mean something on the engine, and what, is in
-`taskmq_celery.configuration.checks`.
+Names, defaults and spellings are Celery 5.7's. The kind determines how a command-line value is
+parsed. `taskmq_celery.configuration.checks` lists the settings that have no effect on the engine.
 """
 
 from __future__ import annotations

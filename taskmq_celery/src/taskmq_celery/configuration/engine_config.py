@@ -27,7 +27,7 @@ FOREVER = 10 * 365 * 86_400.0
 """``result_expires`` of 0 or None: results are kept."""
 
 NATIVE_BACKENDS = ("memory", "postgres", "postgresql", "sqlite")
-"""Schemes of the engine that no result backend of Celery's has."""
+"""Engine URL schemes that are not also schemes of a Celery result backend."""
 
 
 SettingsError = ConfigError
@@ -64,15 +64,15 @@ def failure_ttl(conf: Any) -> float:
     return result_ttl(conf.result_expires)
 
 
-def slots(wanted: Any) -> int:
+def slots(setting: Any) -> int:
     """The worker's concurrency; one slot per CPU by default. Raises `ConfigError`."""
-    if not wanted or wanted == "auto":
+    if not setting or setting == "auto":
         return os.cpu_count() or 1
     try:
-        return int(wanted)
+        return int(setting)
     except (TypeError, ValueError):
         raise ConfigError(
-            f"worker_concurrency must be a whole number or 'auto', got {wanted!r}"
+            f"worker_concurrency must be a whole number or 'auto', got {setting!r}"
         ) from None
 
 

@@ -50,8 +50,8 @@ def explain(error: BaseException) -> Problem | None:
     while (cause := chain[-1].__cause__) is not None and cause not in chain:
         chain.append(cause)
     # Celery's errors wrap the engine's, which say more, so use the innermost known one.
-    for one in reversed(chain):
+    for candidate in reversed(chain):
         for kind, code in CODES:
-            if isinstance(one, kind):
-                return Problem(" ".join(str(one).split()) or type(one).__name__, code)
+            if isinstance(candidate, kind):
+                return Problem(" ".join(str(candidate).split()) or type(candidate).__name__, code)
     return None

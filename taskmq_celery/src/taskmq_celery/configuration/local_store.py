@@ -1,6 +1,6 @@
 """The SQLite file that holds a broker's native jobs when no store is named.
 
-It belongs to one user on one machine, so its notices go through queues of their own.
+It belongs to one user on one machine, so its notifications use separate queues.
 """
 
 from __future__ import annotations
@@ -19,9 +19,11 @@ __all__ = ["existing_file", "local_store", "writable_file"]
 
 logger = logging.getLogger("celery.worker")
 
-TOLD: set[str] = set()
+WARNED_PATHS: set[str] = set()
 """The files that this process has already warned about."""
 
+AMQP_PORT = 5672
+MAX_NAMESPACE_LENGTH = 64
 STORE_HINT = (
     "choose a job store with broker_transport_options={'state': 'postgresql://…'} or a "
     "result_backend in Redis, PostgreSQL or another database"
@@ -34,8 +36,8 @@ def local_store(broker: str) -> tuple[str, Mapping[str, str]]:
     ``broker`` is the address of the broker, without scheme and options.
     """
     path = writable_file(broker)
-    if str(path) not in TOLD:
-        TOLD.add(str(path))
+    if str(path) not in WARNED_PATHS:
+        WARNED_PATHS.add(str(path))
         logger.warning(
             "The broker cannot store jobs, so they are kept in %s, which other machines and "
             "users cannot access; %s",
@@ -43,7 +45,9 @@ def local_store(broker: str) -> tuple[str, Mapping[str, str]]:
             STORE_HINT,
         )
     node = re.sub(r"[^A-Za-z0-9.-]", "-", platform.node())
-    return f"sqlite:///{quote(str(path))}", {"namespace": f"taskmq-{_user_id()}-{node}"[:64]}
+    return f"sqlite:///{quote(str(path))}", {
+        "namespace": f"taskmq-{_user_id()}-{node}"[:MAX_NAMESPACE_LENGTH]
+    }
 
 
 def existing_file(broker: str) -> Path | None:
@@ -70,16 +74,20 @@ def writable_file(broker: str) -> Path:
 
 def _file_name(broker: str) -> str:
     parts = urlsplit(f"//{broker}")
-    place = f"{parts.hostname or 'localhost'}-{parts.port or 5672}-{unquote(parts.path) or '/'}"
-    return re.sub(r"[^A-Za-z0-9.-]", "_", place) + ".db"
+    name = f"{parts.hostname or 'localhost'}-{parts.port or AMQP_PORT}-{unquote(parts.path) or '/'}"
+    return re.sub(r"[^A-Za-z0-9.-]", "_", name) + ".db"
 
 
 def _folders() -> list[Path]:
     state = os.environ.get("XDG_STATE_HOME")
     home = [Path(state)] if state else [Path(os.path.expanduser("~/.local/state"))]  # noqa: PTH111  # never raises
-    return [*(one / "taskmq" for one in home), Path(tempfile.gettempdir(), f"taskmq-{_user_id()}")]
+    return [
+        *(base / "taskmq" for base in home),
+        Path(tempfile.gettempdir(), f"taskmq-{_user_id()}"),
+    ]
 
 
 def _user_id() -> int:
-    """0 on Windows, where that is every file's owner and each user has a temporary folder."""
+    """The uid, or 0 on Windows, where every file has that owner and temporary folders are per
+    user."""
     return os.getuid() if hasattr(os, "getuid") else 0

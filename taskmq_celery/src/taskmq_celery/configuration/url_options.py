@@ -1,4 +1,4 @@
-"""Pass the engine's options in a broker URL on to kombu, which would not convert or know them."""
+"""Convert the engine's broker URL options for kombu, which would not recognize or parse them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,8 @@ class UrlOptions(NamedTuple):
 
 
 def url_options(url: Any, transport_options: dict[str, Any]) -> UrlOptions:
-    """The settings of a kombu connection; the URL's come first. Raises `ConfigError`."""
+    """The settings of a kombu connection, with the URL's taking precedence. Raises
+    `ConfigError`."""
     scheme, query = first_url(url).partition(":")[0], first_url(url).partition("?")[2]
     given, options = dict(parse_qsl(query)), dict(transport_options)
     if scheme.startswith(("sqla", "mongodb")):  # their drivers read the query themselves
@@ -61,7 +62,8 @@ def _protocol(text: str) -> int:
 
 @cache
 def _let_kombu_choose_protocol() -> None:
-    """kombu has no such option, and redis-py 8 speaks RESP3 unless told otherwise."""
+    """Patch kombu to pass on ``protocol``: it has no such option, and redis-py 8 defaults to
+    RESP3."""
     if import_module("redis").VERSION < (5,):
         return
     channel = import_module("kombu.transport.redis").Channel

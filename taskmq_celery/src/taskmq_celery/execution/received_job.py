@@ -93,12 +93,12 @@ class ReceivedJob:
 
     @property
     def stamps(self) -> dict[str, set[Any]]:
-        """The stamps that it was given, by name."""
+        """The job's stamps, by name."""
         return stamps_of(self._envelope.headers)
 
     @property
     def request(self) -> dict[str, Any]:
-        """What ``task.request`` will be made of."""
+        """The fields from which ``task.request`` is built."""
         return request_dict(self._app.celery_conf, self._envelope, self.delivery, self._worker)
 
     @property

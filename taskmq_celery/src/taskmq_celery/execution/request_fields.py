@@ -32,10 +32,10 @@ from taskmq_celery.message import (
 from taskmq_celery.wire.messages import EMBEDDED, decode_body
 
 from .request_state import (
+    ADDITIONS,
     FOLLOWS,
     FROM_MESSAGE,
     GIVEN_AS_LIST,
-    GROWTH,
     PENDING_RETRY,
     RUN_STATE_KEYS,
     TRAIL,
@@ -45,7 +45,7 @@ __all__ = ["delivery_of", "message_parts", "request_dict"]
 
 UTC = datetime.timezone.utc
 NOT_FROM_PRODUCERS = RUN_STATE_KEYS | {"compression"}
-"""Headers that a message cannot pass on: the worker's own state, and how its body was packed."""
+"""Headers that are dropped from incoming messages: the worker's run state, and the compression."""
 
 _decode = JsonCodec().decode
 
@@ -125,7 +125,7 @@ def _message_fields(envelope: Envelope) -> dict[str, Any]:
 
 def _native_fields(envelope: Envelope, delivery: Delivery) -> dict[str, Any]:
     """Links and the rest of a chain are absent: the job's settlement starts them."""
-    stored, task_id, growth = (
+    stored, task_id, additions = (
         envelope.headers,
         task_id_of(envelope),
         WorkflowAdditions(bool(envelope.workflow)),
@@ -156,14 +156,14 @@ def _native_fields(envelope: Envelope, delivery: Delivery) -> dict[str, Any]:
         "errbacks": loads(errbacks) if errbacks else None,
         "chain": None,
         "chord": _reference(*stored[CHORD]) if CHORD in stored else None,
-        GROWTH: growth,
-        TRAIL: growth.trail,
+        ADDITIONS: additions,
+        TRAIL: additions.trail,
         FOLLOWS: stored.get(CHILDREN),
     }
 
 
 def _reference(task: str, task_id: str | None) -> dict[str, Any]:
-    """The body of a chord, as the tasks of its header know it."""
+    """A minimal signature of a chord's body, for the requests of its header tasks."""
     return {
         "task": task,
         "args": [],

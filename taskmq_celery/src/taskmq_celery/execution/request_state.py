@@ -1,7 +1,7 @@
 """Keys of the per-run state that is kept on ``task.request``.
 
-They are apart from `request_fields` because ``celery.app`` needs them, and creating an app must not
-load the engine.
+They are separate from `request_fields` because ``celery.app`` needs them, and creating an app must
+not load the engine.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ __all__ = ["RUN_STATE_KEYS", "ResultSlot", "as_given"]
 
 PENDING_RETRY = "_pending_retry"
 """The key of the retries that the body has asked for without raising them."""
-GROWTH, TRAIL, FOLLOWS, GIVEN_AS_LIST = "_growth", "_children", "_follows", "_given_as_list"
+ADDITIONS, TRAIL, FOLLOWS, GIVEN_AS_LIST = "_growth", "_children", "_follows", "_given_as_list"
 CHECK_RESULT = "_check_result"
 """The key of a function that the tracer calls with the body's return value."""
 PREVIOUS_RESULT = "_done_before"
@@ -29,7 +29,7 @@ EXITS = "_exits"
 RUN_STATE_KEYS = frozenset(
     {
         PENDING_RETRY,
-        GROWTH,
+        ADDITIONS,
         TRAIL,
         FOLLOWS,
         GIVEN_AS_LIST,

@@ -10,15 +10,15 @@ EXIT_PATTERN = re.compile(r"(signal \d+(?: \(\w+\))?)|exit code (-?\d+)")
 """Matches the text of `taskmq.errors.WorkerLost`."""
 
 
-def worker_lost_message(told: object) -> str:
-    """What Celery says of a child that died, from what the engine says.
+def worker_lost_message(detail: object) -> str:
+    """Convert the engine's description of a dead child to Celery's wording.
 
     >>> worker_lost_message("child 12 was killed by signal 9 (SIGKILL)")
     'Worker exited prematurely: signal 9 (SIGKILL)'
     >>> worker_lost_message("child 12 ended with exit code 1")
     'Worker exited prematurely: exitcode 1'
     """
-    found = EXIT_PATTERN.search(str(told))
+    found = EXIT_PATTERN.search(str(detail))
     if found is None:
-        return f"Worker exited prematurely: {told}"
+        return f"Worker exited prematurely: {detail}"
     return f"Worker exited prematurely: {found[1] or f'exitcode {found[2]}'}"

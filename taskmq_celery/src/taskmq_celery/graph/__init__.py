@@ -1,15 +1,13 @@
-"""A canvas as one workflow of the engine: every task in it becomes a job of the same batch.
+"""Compile a canvas into one engine workflow, in which every task becomes a job.
 
-A job waits for those before it (`taskmq.Dependency`), and gets what they return as its first
-argument: one value in a chain, the list of them all behind a group. The engine starts it in the
-step that settles the last of them; if one fails, it is skipped, with everything behind it.
+A job depends on its predecessors (`taskmq.Dependency`) and gets their result as its first argument:
+one value in a chain, a list after a group. The engine starts it when it settles the last
+predecessor. If a predecessor fails, the job and everything after it are skipped.
 
-What is no task of the user's, where it is needed:
-
-* a *gathering* job between two wide groups, and where a list is one item of another: it returns
-  the list that it gets;
-* an *errbacks* job beside a task behind a group, if that task has error callbacks: it runs when
-  the group has failed, since the task itself does not.
+Two kinds of internal jobs are added where needed. A *gathering* job returns the list that it
+receives; it goes between two wide groups, and where one list is an item of another. An *errbacks*
+job accompanies a task that follows a group and has error callbacks; it runs if the group fails,
+because the task itself then does not.
 """
 
 from .calls import ttl_of

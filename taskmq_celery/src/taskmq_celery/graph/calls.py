@@ -13,14 +13,14 @@ from taskmq.errors import EncodeError
 from taskmq.execution.builtin_tasks import COLLECT
 from taskmq_celery.codec import codec_name
 from taskmq_celery.graph.segments import Segment
-from taskmq_celery.message import CHILDREN, ERRBACKS_TASK, JOINS, SPREAD, Message, call_of
+from taskmq_celery.message import CHILDREN, ERRBACKS_TASK, JOIN_MEMBER, JOINS, Message, call_of
 
 __all__ = ["Node", "TaskLookup", "calls_of", "ttl_of"]
 
 TaskLookup = Callable[[str], taskmq.Task[..., Any]]
 """Returns the engine's task for a name, whether or not this process has registered it."""
 
-UNREACHED = 3600.0
+SKIPPED_TTL = 3600.0
 """Seconds to keep a job that has dependencies and stores no result."""
 
 
@@ -33,12 +33,12 @@ class Node(NamedTuple):
     after: tuple[Dependency, ...] = ()
     kind: str = "task"
     before: tuple[str, ...] = ()
-    told: Mapping[str, list[int]] = {}
+    shared_errbacks: Mapping[str, list[int]] = {}
     """For an errbacks job: the callbacks that chords inside the group share, by their bodies' job
     ids."""
-    about: str = ""
-    """For an errbacks job: the id passed to the callbacks. It is that of the last task in the chain
-    after the group, whose result the caller holds."""
+    reported_id: str = ""
+    """For an errbacks job: the id passed to the callbacks. It is the id of the last task in the
+    chain after the group, whose result the caller holds."""
 
 
 def calls_of(
@@ -56,8 +56,10 @@ def calls_of(
     ``children`` lists the results that each job starts, by its id. ``awaited`` are the jobs that
     something outside these nodes waits for; ``None`` if that may be any of them.
     """
-    feeding = {one.job for node in nodes for one in node.after if one.into is not None}
-    waited = {one.job for node in nodes for one in node.after}
+    feeding = {
+        dependency.job for node in nodes for dependency in node.after if dependency.into is not None
+    }
+    waited = {dependency.job for node in nodes for dependency in node.after}
     if awaited is None:
         feeding = waited = {node.id for node in nodes}
     else:
@@ -67,7 +69,7 @@ def calls_of(
     for node in nodes:
         feeds = node.id in feeding
         if node.kind != "task":
-            calls.append(_other(task_named, engine, node, workflow, feeds=feeds))
+            calls.append(_internal_call(task_named, engine, node, workflow, feeds=feeds))
             continue
         message = node.message
         if node.id in children:
@@ -106,7 +108,7 @@ def _successor_headers(
         return {}
 
 
-def _other(
+def _internal_call(
     task_named: TaskLookup, engine: taskmq.App, node: Node, workflow: str, *, feeds: bool
 ) -> taskmq.Call[Any]:
     message = node.message
@@ -115,21 +117,21 @@ def _other(
         queue=message.queue,
         priority=message.priority,
         codec=codec_name(message.serializer),
-        headers={JOINS: SPREAD} if node.kind == "gather" else None,
+        headers={JOINS: JOIN_MEMBER} if node.kind == "gather" else None,
     )
     if node.kind == "gather":
         job = task_named(COLLECT)
-        collects = any(one.into is not None for one in node.after)
-        arguments: tuple[Any, ...] = () if collects else ([],)  # of a group without tasks
+        collects = any(dependency.into is not None for dependency in node.after)
+        arguments: tuple[Any, ...] = () if collects else ([],)  # an empty group
         return taskmq.Call(job, arguments, {}, options, node.after, feeds=feeds, workflow=workflow)
     job = task_named(ERRBACKS_TASK)
     return taskmq.Call(
         job,
         (
-            {**message.as_request(), "id": node.about},
+            {**message.as_request(), "id": node.reported_id},
             list(node.before),
             message.headers[JOINS],
-            *([dict(node.told)] if node.told else ()),
+            *([dict(node.shared_errbacks)] if node.shared_errbacks else ()),
         ),
         {},
         replace(options, store_result=False, result_ttl=0.0),
@@ -145,4 +147,4 @@ def ttl_of(engine: taskmq.App, message: Message, node: Node | None = None) -> fl
     stored = engine.config.store_results if message.store_result is None else message.store_result
     if stored:
         return None
-    return min(UNREACHED, engine.config.result_ttl) if node is not None and node.after else 0.0
+    return min(SKIPPED_TTL, engine.config.result_ttl) if node is not None and node.after else 0.0

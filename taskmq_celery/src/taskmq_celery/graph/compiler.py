@@ -13,31 +13,40 @@ import taskmq
 from taskmq import Dependency
 from taskmq_celery.graph.segments import Segment
 from taskmq_celery.message import (
-    ABOVE,
-    JOINED,
+    GROUP_PREDECESSOR,
+    JOIN_MEMBER,
+    JOIN_NESTED,
+    JOIN_SINGLE,
     JOINS,
     LINKS,
     NEXT,
-    SPREAD,
-    WITHIN,
     Message,
     with_id,
 )
 
 from .calls import Node, TaskLookup, calls_of
-from .outputs import End, Many, One, Source, as_tuple, empty_result_of, leaves, waited_for
+from .outputs import (
+    GroupOutput,
+    Output,
+    Source,
+    TaskOutput,
+    as_tuple,
+    empty_result_of,
+    leaves,
+    waited_for,
+)
 from .signatures import (
     CHAIN,
     CHORD,
     GROUP,
+    NO_PLACE,
     NOTHING_INHERITED,
-    NOWHERE,
     Inherited,
     Place,
     Signature,
     as_written,
+    contains_group,
     ends_as_group,
-    holds_a_group,
     immutable,
     listed,
     members_of,
@@ -51,7 +60,7 @@ __all__ = ["Graph"]
 
 SLOW = 0.1
 """The seconds per task above which a generator counts as slow."""
-WIDE = 64
+MAX_GROUP_EDGES = 64
 """The number of edges between two groups above which a gathering job is cheaper."""
 
 Build = Callable[[Signature, Place], Message]
@@ -75,12 +84,12 @@ class Graph:
         self.nodes: list[Node] = []
         self.renamed: dict[str, str] = {}
         """The new ids of tasks whose ids were taken."""
-        self.end: End | None = None
-        """Of the signature that it was made for."""
+        self.end: Output | None = None
+        """The output of the compiled signature."""
         self.on_slow: Callable[[], None] | None = None
         """Called while a generator is slow, so that the jobs compiled so far can be stored."""
         self.is_awaited = False
-        """Whether a job that is stored already waits for its end."""
+        """Whether an existing job waits for this graph's output."""
         self._successors: defaultdict[str, dict[str, Segment]] = defaultdict(dict)
         self._taken = taken
         self._stored = 0
@@ -88,11 +97,11 @@ class Graph:
         self._start = start
         self._errbacks_on_header = errbacks_on_header
         self._messages: dict[str, Message] = {}
-        self._jobs: dict[str, str] = {}  # by the id of the task
+        self._jobs: dict[str, str] = {}  # by task id
         self._children: defaultdict[str, list[Any]] = defaultdict(list)
-        self._gathered: dict[Many, str] = {}
-        self._telling: defaultdict[str, list[int]] = defaultdict(list)
-        """Which errbacks jobs are about what a job ends."""
+        self._gathered: dict[GroupOutput, str] = {}
+        self._errback_nodes: defaultdict[str, list[int]] = defaultdict(list)
+        """By job id, the indexes of the errbacks nodes that report on it."""
 
     @property
     def messages(self) -> list[Message]:
@@ -104,30 +113,30 @@ class Graph:
         """Whether every job has been stored."""
         return self._stored == len(self.nodes)
 
-    # -- growing -----------------------------------------------------------------------------
+    # -- adding tasks ------------------------------------------------------------------------
 
     def head(self, message: Message, links: Iterable[Signature], chain: Sequence[Any]) -> Message:
         """Add a task without dependencies, with its links and successors."""
         message = self._add(message)
-        source = Source(One(message.id))
+        source = Source(TaskOutput(message.id))
         self._link(message.id, list(links))
         if chain:
-            self._follow(list(chain), source, NOWHERE, NOTHING_INHERITED, owner=message.id)
+            self._follow(list(chain), source, NO_PLACE, NOTHING_INHERITED, owner=message.id)
         return message
 
     def _link(self, job: str, links: list[Signature]) -> None:
         first = len(self.nodes)
         for link in links:
-            self.grow(link, Source(One(job)))
+            self.grow(link, Source(TaskOutput(job)))
         if links:
             self._successors[job][LINKS] = Segment(links, [node.id for node in self.nodes[first:]])
 
     def _continue(
-        self, owner: str | None, step: Signature, first: int, end: End | None, place: Place
+        self, owner: str | None, step: Signature, first: int, end: Output | None, place: Place
     ) -> str | None:
         """Record a step, whose nodes start at ``first``, as following ``owner``. Returns the job
         that the next step follows."""
-        last = end.job if isinstance(end, One) else None
+        last = end.job if isinstance(end, TaskOutput) else None
         if owner is not None:
             known = self._successors[owner].get(NEXT, Segment([], []))
             jobs = [*known.jobs, *(node.id for node in self.nodes[first:])]
@@ -141,36 +150,36 @@ class Graph:
         self,
         signature: Signature,
         source: Source | None = None,
-        place: Place = NOWHERE,
-        more: Inherited = NOTHING_INHERITED,
+        place: Place = NO_PLACE,
+        inherited: Inherited = NOTHING_INHERITED,
         *,
         adopt: bool = True,
-    ) -> End | None:
+    ) -> Output | None:
         """Add all tasks of a signature and return its output; ``None`` for an empty canvas. With
         ``adopt``, the starting task lists it among its children."""
         grow = {CHAIN: self._chain, GROUP: self._group, CHORD: self._chord}.get(signature["task"])
         if grow is None:
-            return self._task(signature, source, place, more, adopt)
-        return grow(signature, source, place, more, adopt)
+            return self._task(signature, source, place, inherited, adopt)
+        return grow(signature, source, place, inherited, adopt)
 
     def _task(
         self,
         signature: Signature,
         source: Source | None,
         place: Place,
-        more: Inherited,
+        inherited: Inherited,
         adopt: bool,
-    ) -> End:
-        signature = more.applied_to(signature)
-        nothing = None if source is None else empty_result_of(source.end)
-        if source is not None and nothing is not None:
+    ) -> Output:
+        signature = inherited.applied_to(signature)
+        empty_result = None if source is None else empty_result_of(source.end)
+        if source is not None and empty_result is not None:
             # A chord without a header: there is nothing to collect.
             if not signature.get("immutable"):
-                signature["args"] = (nothing, *signature["args"])
-            above = Many("", tuple(map(One, source.before)))
+                signature["args"] = (empty_result, *signature["args"])
+            above = GroupOutput("", tuple(map(TaskOutput, source.before)))
             source = source.without_header(above) if above.ends else None
         if source is None:
-            return One(self._start_task(signature, place))
+            return TaskOutput(self._start_task(signature, place))
         return self._waiting_task(signature, source, place, adopt)
 
     def _start_task(self, signature: Signature, place: Place) -> str:
@@ -180,183 +189,197 @@ class Graph:
             self.renamed[wanted] = job
         return self._jobs.get(job, job)
 
-    def _waiting_task(self, signature: Signature, source: Source, place: Place, adopt: bool) -> End:
+    def _waiting_task(
+        self, signature: Signature, source: Source, place: Place, adopt: bool
+    ) -> Output:
         awaited = self._awaited(source.end)
-        message = self._build(signature, self._below(source.end, place))
-        if source.in_order or signature.get("immutable"):
+        message = self._build(signature, self._with_parent(source.end, place))
+        if source.is_ordering_only or signature.get("immutable"):
             after = tuple(Dependency(job) for job in awaited)
         else:
-            many = isinstance(source.end, Many)
+            many = isinstance(source.end, GroupOutput)
             after = tuple(Dependency(job, 0, collect=many) for job in awaited)
         if source.joins:
-            joins = SPREAD if source.spread else WITHIN if source.within else JOINED
+            joins = (
+                JOIN_MEMBER if source.feeds_group else JOIN_NESTED if source.within else JOIN_SINGLE
+            )
             message = message.with_header(JOINS, joins)
             if len(source.before) == 1:
-                message = message.with_header(ABOVE, source.before[0])
+                message = message.with_header(GROUP_PREDECESSOR, source.before[0])
         message = self._add(message, after)
-        end = One(message.id)
+        end = TaskOutput(message.id)
         if adopt:
             self._adopt(source, end)
         if message.errbacks and source.joins:
-            beside = tuple(Dependency(job) for job in dict.fromkeys((*awaited, *source.before)))
-            told = self._told_already(message, awaited)
-            self._telling[message.id].append(len(self.nodes))
+            errback_dependencies = tuple(
+                Dependency(job) for job in dict.fromkeys((*awaited, *source.before))
+            )
+            shared_errbacks = self._shared_errbacks(message, awaited)
+            self._errback_nodes[message.id].append(len(self.nodes))
             self.nodes.append(
                 Node(
-                    uuid(), message, beside, "errbacks", source.before, told, message.headers["id"]
+                    uuid(),
+                    message,
+                    errback_dependencies,
+                    "errbacks",
+                    source.before,
+                    shared_errbacks,
+                    message.headers["id"],
                 )
             )
         self._link(end.job, listed(signature["options"].get("link")))
         return end
 
-    def _told_already(self, message: Message, awaited: Iterable[str]) -> dict[str, list[int]]:
+    def _shared_errbacks(self, message: Message, awaited: Iterable[str]) -> dict[str, list[int]]:
         """The error callbacks of a task after a group that chord bodies in the group have too."""
-        told: dict[str, list[int]] = {}
+        shared_errbacks: dict[str, list[int]] = {}
         for job in awaited:
             body = self._messages.get(job)
             if body is None or body.id != job or JOINS not in body.headers or not body.errbacks:
                 continue
             same = [n for n, each in enumerate(message.errbacks) if each in body.errbacks]
             if same:
-                told[job] = same
-        return told
+                shared_errbacks[job] = same
+        return shared_errbacks
 
     def _chain(
         self,
         signature: Signature,
         source: Source | None,
         place: Place,
-        more: Inherited,
+        inherited: Inherited,
         adopt: bool,
-    ) -> End | None:
+    ) -> Output | None:
         steps = [step for each in tasks_of(signature) for step in steps_of(each)]
-        more = more.within(signature)
-        return self._follow(steps, source, place, more, adopt=adopt)
+        inherited = inherited.within(signature)
+        return self._follow(steps, source, place, inherited, adopt=adopt)
 
     def _follow(
         self,
         steps: list[Signature],
         source: Source | None,
         place: Place,
-        more: Inherited,
+        inherited: Inherited,
         *,
         adopt: bool = True,
         owner: str | None = None,
-    ) -> End | None:
+    ) -> Output | None:
         """Add steps that run one after the other."""
-        end: End | None = None
-        behind: End | None = None
+        end: Output | None = None
+        behind: Output | None = None
         for number, step in enumerate(steps, 1):
             last = number == len(steps)
             given = replace(
-                more if number == 1 else Inherited(errbacks=more.errbacks),
-                links=more.links if last else (),
+                inherited if number == 1 else Inherited(errbacks=inherited.errbacks),
+                links=inherited.links if last else (),
             )
-            here = place if last else Place(root_id=place.root_id, parent_id=place.parent_id)
+            step_place = place if last else Place(root_id=place.root_id, parent_id=place.parent_id)
             if not last and ends_as_group(step):
-                here = replace(here, chord=reference(steps[number]))
+                step_place = replace(step_place, chord=reference(steps[number]))
             if step["task"] == GROUP:
-                if number == 1 or steps[number - 2]["task"] != GROUP:  # else as of a chord's body
+                # Otherwise they are linked like a chord's body.
+                if number == 1 or steps[number - 2]["task"] != GROUP:
                     given = replace(given, links=(), for_each=given.links)
                 if not last and not self._errbacks_on_header:
                     given = replace(given, errbacks=())
             first = len(self.nodes)
-            found = self.grow(step, source, here, given, adopt=adopt or number > 1)
+            found = self.grow(step, source, step_place, given, adopt=adopt or number > 1)
             owner = self._continue(owner, as_written(step, given), first, found, place)
             if found is not None:
                 source, end = Source.of(found), found
                 if number == 1 or (number == 2 and steps[0]["task"] == GROUP):
                     behind = found
-        if isinstance(behind, One) and isinstance(end, One):
-            self._tell_of(end.job, behind.job)
+        if isinstance(behind, TaskOutput) and isinstance(end, TaskOutput):
+            self._retarget_errbacks(end.job, behind.job)
         return end
 
-    def _tell_of(self, end: str, body: str) -> None:
+    def _retarget_errbacks(self, end: str, body: str) -> None:
         """Point a chord body's error callbacks at the last task of its chain, whose result the
         caller holds."""
-        places = self._telling.pop(body, [])
-        for place in places:
+        indexes = self._errback_nodes.pop(body, [])
+        for place in indexes:
             name = self._messages[end].headers["id"]
-            self.nodes[place] = self.nodes[place]._replace(about=name)
-        self._telling[end] += places
+            self.nodes[place] = self.nodes[place]._replace(reported_id=name)
+        self._errback_nodes[end] += indexes
 
     def _group(
         self,
         signature: Signature,
         source: Source | None,
         place: Place,
-        more: Inherited,
+        inherited: Inherited,
         adopt: bool,
-    ) -> End:
-        for_each, more = more.for_each, more.within(signature)
-        links, more = more.links, replace(more, links=())
+    ) -> Output:
+        for_each, inherited = inherited.for_each, inherited.within(signature)
+        links, inherited = inherited.links, replace(inherited, links=())
         group = signature["options"].get("task_id") or uuid()
         before = () if source is None else leaves(source.end) or source.before
         if source is not None and source.joins:
-            source = replace(source, spread=True)
-        ends: list[End] = []
-        members = members_of(signature, more)
-        if source is not None and isinstance(source.end, Many):
+            source = replace(source, feeds_group=True)
+        ends: list[Output] = []
+        members = members_of(signature, inherited)
+        if source is not None and isinstance(source.end, GroupOutput):
             found = list(members)
-            source = self._narrowed(source, len(found))
+            source = self._with_fewer_edges(source, len(found))
             members = iter(found)
         tasks = signature["kwargs"].get("tasks")
         for member, given in members:
-            here = replace(place, group_id=group, group_index=len(ends))
-            if links and not ends:  # the first task stands for all, as in `group.link`
+            step_place = replace(place, group_id=group, group_index=len(ends))
+            if links and not ends:  # only the first task gets them, as in `group.link`
                 given = replace(given, links=tuple(map(immutable, links)))
             if for_each:
                 given = replace(given, links=(*given.links, *for_each))
                 for_each = tuple(map(without_id, for_each))
-            end = self.grow(member, source, here, given, adopt=False)
-            if end is None and holds_a_group(member):
-                end = Many(uuid(), ())  # it has a place in what is frozen, and gives a list
+            end = self.grow(member, source, step_place, given, adopt=False)
+            if end is None and contains_group(member):
+                # It keeps its position in the frozen result, as an empty list.
+                end = GroupOutput(uuid(), ())
             if end is not None:
                 ends.append(end)
             if self.on_slow is not None and getattr(tasks, "pace", 0.0) > SLOW:
                 self.on_slow()
-        whole = Many(group, tuple(ends), before=before)
+        group_output = GroupOutput(group, tuple(ends), before=before)
         if adopt and source is not None:
-            self._adopt(source, whole)
-        return whole
+            self._adopt(source, group_output)
+        return group_output
 
     def _chord(
         self,
         signature: Signature,
         source: Source | None,
         place: Place,
-        more: Inherited,
+        inherited: Inherited,
         adopt: bool,
-    ) -> End | None:
+    ) -> Output | None:
         parts, body = signature["kwargs"], signature["kwargs"]["body"]
-        more = more.within(signature)
+        inherited = inherited.within(signature)
         header = parts["header"]
         if not isinstance(header, Mapping):
             header = {"task": GROUP, "args": (), "kwargs": {"tasks": header}, "options": {}}
         given = replace(
-            more,
-            kwargs={**(parts.get("kwargs") or {}), **more.kwargs},
+            inherited,
+            kwargs={**(parts.get("kwargs") or {}), **inherited.kwargs},
             links=(),
-            errbacks=more.errbacks if self._errbacks_on_header else (),
+            errbacks=inherited.errbacks if self._errbacks_on_header else (),
         )
         above = Place(root_id=place.root_id, parent_id=place.parent_id, chord=reference(body))
         end = self._group(header, source, above, given, adopt)
-        behind = replace(more, args=(), kwargs={})
-        behind_header = Source.of(end)
+        behind = replace(inherited, args=(), kwargs={})
+        header_source = Source.of(end)
         if leaves(end) and source is not None and source.joins and not self._errbacks_on_header:
-            # Nobody has called back for the group above: its error is the body's affair.
-            before = source.needed or source.before
-            behind_header = replace(behind_header, before=before, within=source.spread)
+            # No errback has handled a failure of the preceding group, so this body reports it.
+            before = source.earlier_predecessors or source.before
+            header_source = replace(header_source, before=before, within=source.feeds_group)
         elif source is not None and source.joins and not leaves(end):
-            first = bool(leaves(source.end))  # else there was such a header before
-            behind_header = replace(
-                behind_header,
-                needed=source.before if first else source.needed,
-                behind_group=first or source.behind_group,
-                spread=source.spread,
+            first = bool(leaves(source.end))  # false if the previous header was empty too
+            header_source = replace(
+                header_source,
+                earlier_predecessors=source.before if first else source.earlier_predecessors,
+                follows_group=first or source.follows_group,
+                feeds_group=source.feeds_group,
             )
-        found = self.grow(body, behind_header, place, behind)
-        if isinstance(found, Many) and not found.ends:
+        found = self.grow(body, header_source, place, behind)
+        if isinstance(found, GroupOutput) and not found.ends:
             found = found._replace(behind=leaves(end))
         return end if found is None else found
 
@@ -371,13 +394,13 @@ class Graph:
         self.nodes.append(Node(message.id, message, after))
         return message
 
-    def _awaited(self, end: End) -> list[str]:
+    def _awaited(self, end: Output) -> list[str]:
         """The jobs to wait for: one for each member of a group."""
-        if isinstance(end, One):
+        if isinstance(end, TaskOutput):
             return [end.job]
-        return [one.job if isinstance(one, One) else self._gather(one) for one in end.ends]
+        return [one.job if isinstance(one, TaskOutput) else self._gather(one) for one in end.ends]
 
-    def _gather(self, end: Many) -> str:
+    def _gather(self, end: GroupOutput) -> str:
         """Add a job that returns the list of a group's results."""
         job = self._gathered.get(end)
         if job is None:
@@ -388,27 +411,27 @@ class Graph:
             self.nodes.append(Node(job, self._messages[job], after, "gather"))
         return job
 
-    def _narrowed(self, source: Source, members: int) -> Source:
-        """A source that so many tasks can wait for."""
+    def _with_fewer_edges(self, source: Source, members: int) -> Source:
+        """Insert a gathering job if ``members`` tasks would need too many edges to this source."""
         end = source.end
-        if isinstance(end, One) or members * len(end.ends) < WIDE or members < 2:
+        if isinstance(end, TaskOutput) or members * len(end.ends) < MAX_GROUP_EDGES or members < 2:
             return source
-        return replace(source, end=One(self._gather(end)))
+        return replace(source, end=TaskOutput(self._gather(end)))
 
-    def _last(self, end: End) -> Message | None:
+    def _last(self, end: Output) -> Message | None:
         """The last task of an output; ``None`` if a custom ``apply_async`` returned another id."""
         known = [self._messages[job] for job in waited_for(end) if job in self._messages]
         return known[-1] if known else None
 
-    def _below(self, end: End, place: Place) -> Place:
+    def _with_parent(self, end: Output, place: Place) -> Place:
         """Add the ids of the preceding tasks. After a group, that is its last task."""
         above = self._last(end)
         parent = waited_for(end)[-1] if above is None else above.headers["id"]
         root = parent if above is None else above.headers.get("root_id") or parent
         return replace(place, root_id=place.root_id or root, parent_id=place.parent_id or parent)
 
-    def _adopt(self, source: Source, end: End) -> None:
-        if isinstance(source.end, One) and not source.joins:
+    def _adopt(self, source: Source, end: Output) -> None:
+        if isinstance(source.end, TaskOutput) and not source.joins:
             self._children[source.end.job].append(as_tuple(end))
 
     # -- storing -----------------------------------------------------------------------------
@@ -426,7 +449,7 @@ class Graph:
         any of them."""
         nodes = self.nodes[self._stored :]
         self._stored = len(self.nodes)
-        end = [self.end.job] if workflow is not None and isinstance(self.end, One) else []
+        end = [self.end.job] if workflow is not None and isinstance(self.end, TaskOutput) else []
         return calls_of(
             task_named,
             engine,

@@ -17,7 +17,7 @@ class Segment(NamedTuple):
     """A list; in a header, its codec and its base64 text."""
     jobs: list[str]
     end: str | None = None
-    """The job whose own segment continues the chain."""
+    """The job whose segment continues the chain."""
     is_awaited: bool = False
     """Whether a job outside the chain waits for it."""
 

@@ -11,13 +11,13 @@ __all__ = [
     "CHORD",
     "GROUP",
     "NOTHING_INHERITED",
-    "NOWHERE",
+    "NO_PLACE",
     "Inherited",
     "Place",
     "Signature",
     "as_written",
+    "contains_group",
     "ends_as_group",
-    "holds_a_group",
     "ids_of",
     "immutable",
     "listed",
@@ -45,12 +45,12 @@ class Place:
     chord: Any = None
 
     def options(self) -> dict[str, Any]:
-        """As options of a call."""
+        """The position as ``apply_async`` options."""
         found = {name: getattr(self, name) for name in self.__slots__}
         return {name: value for name, value in found.items() if value is not None}
 
 
-NOWHERE = Place()
+NO_PLACE = Place()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,36 +62,37 @@ class Inherited:
     options: Mapping[str, Any] = field(default_factory=dict)
     links: tuple[Any, ...] = ()
     for_each: tuple[Any, ...] = ()
-    """Links of a chain that ends as a group behind a task: every task of it has them."""
+    """The links of a chain that ends in a group after a task. Every task of that group gets
+    them."""
     errbacks: tuple[Any, ...] = ()
 
     def applied_to(self, signature: Signature) -> Signature:
         """A copy of the signature with these options applied."""
-        made, options = dict(signature), {**signature["options"], **self.options}
+        result, options = dict(signature), {**signature["options"], **self.options}
         if not signature.get("immutable"):
-            made["args"] = (*self.args, *signature["args"])
-            made["kwargs"] = {**signature["kwargs"], **self.kwargs}
+            result["args"] = (*self.args, *signature["args"])
+            result["kwargs"] = {**signature["kwargs"], **self.kwargs}
         for name, added in (("link", self.links), ("link_error", self.errbacks)):
             if added:
-                options[name] = _each_once([*listed(options.get(name)), *added])
-        made["options"] = options
-        return made
+                options[name] = _unique([*listed(options.get(name)), *added])
+        result["options"] = options
+        return result
 
     def within(self, canvas: Signature) -> Inherited:
-        """For the parts of a canvas: what was given to it, and what it has of its own."""
+        """What the parts of ``canvas`` inherit: these options plus the canvas's own."""
         own = canvas["options"]
-        passed = {k: v for k, v in own.items() if k not in NOT_PASSED and v is not None}
-        fixed = bool(canvas.get("immutable"))
+        passed = {k: v for k, v in own.items() if k not in NOT_INHERITED and v is not None}
+        is_immutable = bool(canvas.get("immutable"))
         return Inherited(
-            args=tuple(canvas["args"]) if fixed else (*self.args, *canvas["args"]),
-            kwargs={} if fixed else self.kwargs,
+            args=tuple(canvas["args"]) if is_immutable else (*self.args, *canvas["args"]),
+            kwargs={} if is_immutable else self.kwargs,
             options={**passed, **self.options},
             links=(*listed(own.get("link")), *self.links),
             errbacks=(*listed(own.get("link_error")), *self.errbacks),
         )
 
 
-NOT_PASSED = frozenset(
+NOT_INHERITED = frozenset(
     {
         "task_id",
         "link",
@@ -113,15 +114,15 @@ NOT_PASSED = frozenset(
 NOTHING_INHERITED = Inherited()
 
 
-def as_written(step: Signature, more: Inherited) -> Signature:
+def as_written(step: Signature, inherited: Inherited) -> Signature:
     """A step of a chain with all that it inherits, so that it can be published alone."""
-    if more.for_each:
-        links, members = more.for_each, []
+    if inherited.for_each:
+        links, members = inherited.for_each, []
         for member, given in members_of(step, NOTHING_INHERITED):
             members.append(replace(given, links=links).applied_to(member))
             links = tuple(map(without_id, links))
         step = {**step, "kwargs": {**step["kwargs"], "tasks": members}}
-    return more.applied_to(step)
+    return inherited.applied_to(step)
 
 
 def ids_of(signature: Signature) -> Iterator[str]:
@@ -149,12 +150,12 @@ def steps_of(step: Signature) -> Iterator[Signature]:
     """Flatten a step of a chain: a nested chain gives its steps, and a group of one its task."""
     if step["task"] == CHAIN:
         steps = [found for each in tasks_of(step) for found in steps_of(each)]
-        more = NOTHING_INHERITED.within(step)
+        inherited = NOTHING_INHERITED.within(step)
         for number, found in enumerate(steps, 1):
             first, last = number == 1, number == len(steps)
             given = replace(
-                more if first else Inherited(errbacks=more.errbacks),
-                links=more.links if last else (),
+                inherited if first else Inherited(errbacks=inherited.errbacks),
+                links=inherited.links if last else (),
             )
             yield found if given == NOTHING_INHERITED else given.applied_to(found)
     elif step["task"] == GROUP:
@@ -167,13 +168,13 @@ def steps_of(step: Signature) -> Iterator[Signature]:
         yield step
 
 
-def members_of(group: Signature, more: Inherited) -> Iterator[tuple[Signature, Inherited]]:
+def members_of(group: Signature, inherited: Inherited) -> Iterator[tuple[Signature, Inherited]]:
     """The tasks of a group, with nested groups flattened, and the options that each inherits."""
     for task in tasks_of(group):
         if task["task"] == GROUP:
-            yield from members_of(task, replace(more.within(task), links=()))
+            yield from members_of(task, replace(inherited.within(task), links=()))
         else:
-            yield task, more
+            yield task, inherited
 
 
 def ends_as_group(canvas: Signature) -> bool:
@@ -189,22 +190,25 @@ def ends_as_group(canvas: Signature) -> bool:
     return bool(canvas["task"] == GROUP)
 
 
-def holds_a_group(chain: Signature) -> bool:
+def contains_group(chain: Signature) -> bool:
     """Whether there is a group in a chain without tasks."""
     return chain["task"] == GROUP or (
-        chain["task"] == CHAIN and any(map(holds_a_group, tasks_of(chain)))
+        chain["task"] == CHAIN and any(map(contains_group, tasks_of(chain)))
     )
 
 
 def immutable(link: Signature) -> Signature:
-    """A link that gets no result: of a group or a chord, those of its tasks that start."""
+    """A copy of a link that ignores the result. In a group or chord, this applies to the first
+    tasks."""
     parts = link["kwargs"]
     if link["task"] == GROUP:
         parts = {**parts, "tasks": list(map(immutable, tasks_of(link)))}
     elif link["task"] == CHORD:
         header = parts["header"]
-        fixed = immutable(header) if isinstance(header, Mapping) else list(map(immutable, header))
-        parts = {**parts, "header": fixed}
+        immutable_header = (
+            immutable(header) if isinstance(header, Mapping) else list(map(immutable, header))
+        )
+        parts = {**parts, "header": immutable_header}
     return {**link, "kwargs": parts, "immutable": True}
 
 
@@ -215,7 +219,7 @@ def without_id(link: Signature) -> Signature:
 
 
 def reference(following: Signature) -> Any:
-    """What a task of a header knows of what comes behind it."""
+    """A minimal signature of the step that follows a header, for the header's tasks."""
     task = following
     while task["task"] in (CHAIN, CHORD):
         tasks = task["kwargs"]["header"] if task["task"] == CHORD else list(tasks_of(task))
@@ -225,9 +229,9 @@ def reference(following: Signature) -> Any:
     return {"task": task["task"], "options": {"task_id": task["options"].get("task_id")}}
 
 
-def _each_once(values: list[Any]) -> list[Any]:
+def _unique(values: list[Any]) -> list[Any]:
     """Remove duplicates, keeping order. Signatures are dicts, and so not hashable."""
-    return [each for place, each in enumerate(values) if each not in values[:place]]
+    return [each for index, each in enumerate(values) if each not in values[:index]]
 
 
 def listed(value: Any) -> list[Any]:

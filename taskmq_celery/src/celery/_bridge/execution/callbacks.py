@@ -21,7 +21,7 @@ from celery.backends.arity import takes_new_style
 from celery.canvas.walking import is_canvas
 from celery.result import result_from_tuple
 from celery.utils.log import get_logger
-from taskmq_celery.execution.request_state import GROWTH, PENDING_RETRY, SUCCESSORS
+from taskmq_celery.execution.request_state import ADDITIONS, PENDING_RETRY, SUCCESSORS
 from taskmq_celery.wire.mode import wire_of
 
 __all__ = (
@@ -47,7 +47,7 @@ def follow_up(app: Any, request: Any, retval: Any, task_id: str) -> None:
         has_hooks = bool(publish_hook(app, successors.upcoming())) and not wire_of(app).canvases
         take_over_successors(app, request, has_hooks=has_hooks)
     if request.callbacks or request.chain:
-        with as_steps(GROWTH in vars(request)):
+        with as_steps(ADDITIONS in vars(request)):
             _send_successors(app, request, retval, task_id)
     else:
         for child in request.get("_follows") or ():
@@ -80,7 +80,7 @@ def _send_successors(app: Any, request: Any, retval: Any, task_id: str) -> None:
     called = [canvas.maybe_signature(each, app=app) for each in request.callbacks or ()]
     for callback in _together(called, app):
         _send(app, request, callback, retval, **options)
-    if request.chain and GROWTH in vars(request):  # as written, not yet in message form
+    if request.chain and ADDITIONS in vars(request):  # as written, not yet in message form
         _send(app, request, canvas._chain(request.chain[::-1], app=app), retval, **options)
     elif request.chain:
         *rest, following = request.chain  # the next one is the last of the list

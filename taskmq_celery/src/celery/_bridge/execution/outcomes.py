@@ -18,7 +18,7 @@ from celery._bridge.publishing.hooks import publish_hook
 from celery._bridge.publishing.stepwise import capture_step, in_steps, is_step
 from celery.exceptions import Reject
 from celery.utils.log import get_logger
-from taskmq_celery.execution.request_state import EXITS, FROM_MESSAGE, GROWTH
+from taskmq_celery.execution.request_state import ADDITIONS, EXITS, FROM_MESSAGE
 from taskmq_celery.execution.shutdown_deadline import call_bounded
 from taskmq_celery.wire.mode import broker_kind
 
@@ -82,7 +82,7 @@ def stores_errors(task: Any, request: Any, *, eager: bool = False) -> bool:
 
 def publish_retry(task: Any, request: Any, retry: Any) -> None:
     """If a publish hook applies to the task, publish its retry now, in the task's context."""
-    growth = vars(request).get(GROWTH)
+    growth = vars(request).get(ADDITIONS)
     if growth is not None and growth.is_in_workflow:
         return
     if not publish_hook(task.app, [{"task": task.name}]):

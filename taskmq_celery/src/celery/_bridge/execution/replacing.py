@@ -16,7 +16,7 @@ from celery.canvas import _chain, _chord, group, maybe_signature
 from celery.canvas.message_form import derived_id
 from celery.canvas.walking import last_tasks
 from celery.exceptions import Ignore, ImproperlyConfigured
-from taskmq_celery.execution.request_state import GROWTH
+from taskmq_celery.execution.request_state import ADDITIONS
 from taskmq_celery.graph import Place
 from taskmq_celery.message import Member
 from taskmq_celery.wire.mode import wire_of
@@ -82,7 +82,7 @@ def start_replacement(task: Any, sig: Any) -> Any:
     if request.is_eager:
         return sig.apply().get()
     if not _is_replaced_in_engine(task.app, request, sig):
-        with as_steps(GROWTH in vars(request)):
+        with as_steps(ADDITIONS in vars(request)):
             continue_canvas(request, sig.delay)
         raise Ignore("Replaced by new task")
     raise Replaced(graph_of(task.app, sig, place=_place(request), taken=frozenset({request.id})))
@@ -90,7 +90,7 @@ def start_replacement(task: Any, sig: Any) -> Any:
 
 def _is_replaced_in_engine(app: Celery, request: Any, sig: Any) -> bool:
     if not is_from_message(request):
-        growth = vars(request).get(GROWTH)
+        growth = vars(request).get(ADDITIONS)
         return growth is not None and (growth.is_in_workflow or not publish_hook(app, [sig]))
     if is_step(request) or publish_hook(app, [sig]):
         return False
@@ -111,7 +111,7 @@ def add_member(task: Any, sig: Any, *, lazy: bool) -> Any:
         return _add_message(task, _with_one_end(app, sig), lazy=lazy)
     sig.set(group_id=request.group, chord=request.chord, root_id=request.root_id)
     result = sig.freeze()
-    growth = vars(request).get(GROWTH)
+    growth = vars(request).get(ADDITIONS)
     if growth is None:
         app.backend.add_to_chord(request.group, result)
         return sig if lazy else sig.delay()

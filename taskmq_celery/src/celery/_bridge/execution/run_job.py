@@ -46,9 +46,9 @@ from taskmq_celery.execution import backend_record
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import request_dict
 from taskmq_celery.execution.request_state import (
+    ADDITIONS,
     CHECK_RESULT,
     EXITS,
-    GROWTH,
     PENDING_RETRY,
     PREVIOUS_RESULT,
     RESULT_SLOT,
@@ -117,7 +117,7 @@ def run_job(
         request["ignore_result"] = bool(celery_task.ignore_result)
     encoder = ResultEncoder(ctx, ignored=request["ignore_result"])
     request[CHECK_RESULT] = encoder.check
-    growth = request.get(GROWTH) or WorkflowAdditions()
+    growth = request.get(ADDITIONS) or WorkflowAdditions()
     request[TRAIL] = growth.trail
     eventer = celery_task.app._eventers.get(ctx.worker)
     told = eventer is not None and eventer.sends_events_for(celery_task)
@@ -129,7 +129,7 @@ def run_job(
         report_accepted(*own)
     slot = request[RESULT_SLOT] = _result_slot(ctx, is_observed=own is not None)
     if told:
-        eventer.tell("task-started", uuid=request["id"])
+        eventer.emit("task-started", uuid=request["id"])
     try:
         answer = trace(request["id"], list(args), kwargs, request)
     except Reject as reject:  # by a hook, or a duplicate

@@ -16,7 +16,7 @@ from taskmq.errors import RejectJob, RetryJob
 from taskmq.execution.outcomes import call_hook
 from taskmq.middleware import Run
 from taskmq.retry import DEFAULT_RETRY
-from taskmq_celery.execution.request_state import GROWTH
+from taskmq_celery.execution.request_state import ADDITIONS
 
 from .context import CeleryContext
 from .values import decode_arguments, encode_result
@@ -93,7 +93,7 @@ class NativeRun:
         return encode_result(self._task, result)
 
     def _workflow_additions(self, method: str) -> Any:
-        additions = self._celery_task.request.get(GROWTH)
+        additions = self._celery_task.request.get(ADDITIONS)
         if additions is None:
             raise ConfigError(
                 f"{self._task.name}: {method}() needs a native job, and this run came from a "

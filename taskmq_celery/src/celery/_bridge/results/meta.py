@@ -25,7 +25,15 @@ from taskmq.states import TERMINAL
 from taskmq_celery.codec import StoredResult
 from taskmq_celery.execution.result_encoding import IGNORED
 from taskmq_celery.execution.worker_lost import worker_lost_message
-from taskmq_celery.message import ABOVE, EDITED, JOINED, JOINS, NO_JOB_ID, SPREAD, WITHIN
+from taskmq_celery.message import (
+    EDITED,
+    GROUP_PREDECESSOR,
+    JOIN_MEMBER,
+    JOIN_NESTED,
+    JOIN_SINGLE,
+    JOINS,
+    NO_JOB_ID,
+)
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -128,7 +136,7 @@ def _skipped(app: Celery, engine: CeleryEngine, record: JobRecord) -> dict[str, 
             current = above
             continue
         joins, lost = _lost(engine, current)
-        if joins in (JOINED, WITHIN) and lost:
+        if joins in (JOIN_SINGLE, JOIN_NESTED) and lost:
             error = _upstream_error(app, engine, lost, joins)
             return {"status": PENDING if error is None else FAILURE, "result": error}
         current = lost[0] if lost else None
@@ -147,7 +155,7 @@ def _skipped(app: Celery, engine: CeleryEngine, record: JobRecord) -> dict[str, 
 def _failed_before_group(engine: CeleryEngine, record: JobRecord) -> JobRecord | None:
     """The job that prevented the preceding group from starting, if any."""
     envelope = envelope_of(record)
-    above = None if envelope is None else envelope.headers.get(ABOVE)
+    above = None if envelope is None else envelope.headers.get(GROUP_PREDECESSOR)
     return next(iter(_failures_first(engine.transport.get([above]))), None) if above else None
 
 
@@ -196,8 +204,8 @@ def _upstream_error(
         waits, behind = _lost(engine, culprit)
         if not behind:
             break
-        if culprit.task == COLLECT or waits == SPREAD:
-            is_spread = waits == SPREAD and culprit.task != COLLECT
+        if culprit.task == COLLECT or waits == JOIN_MEMBER:
+            is_spread = waits == JOIN_MEMBER and culprit.task != COLLECT
             culprit = behind[0]  # that job only forwards results, or was skipped itself
             continue
         first = _start_of(engine, culprit)
@@ -208,7 +216,7 @@ def _upstream_error(
     error: BaseException = meta["result"]
     if meta["status"] == PENDING:
         return None
-    if joins == SPREAD or (joins == WITHIN and _never_started(engine, lost[0])):
+    if joins == JOIN_MEMBER or (joins == JOIN_NESTED and _never_started(engine, lost[0])):
         return error
     if is_spread and culprit.state is JobState.SKIPPED:
         return error  # the group before the group did not start either
@@ -220,7 +228,7 @@ def _start_of(engine: CeleryEngine, record: JobRecord) -> JobRecord | None:
     header."""
     for _ in range(MAX_ANCESTORS):
         joins, lost = _lost(engine, record)
-        if joins == SPREAD:
+        if joins == JOIN_MEMBER:
             return record
         if joins or not lost or lost[0].state is not JobState.SKIPPED:
             return None
@@ -234,8 +242,8 @@ def _never_started(engine: CeleryEngine, record: JobRecord) -> bool:
         if record.state is not JobState.SKIPPED:
             return False
         joins, lost = _lost(engine, record)
-        if joins == SPREAD or not lost:
-            return joins == SPREAD
+        if joins == JOIN_MEMBER or not lost:
+            return joins == JOIN_MEMBER
         record = lost[0]
     return False
 

@@ -1,7 +1,8 @@
 """Celery's queues on RabbitMQ, SQS and every other kombu broker, and on Redis without Lua.
 
-`transport` is the engine's port. Each worker has a `consumer` thread, which feeds its `dispatcher`
-through one of the `drivers`. `stores` has the job stores that may exist beside the queues.
+`transport` implements the engine's port. Each worker has a `consumer` thread, which feeds its
+`dispatcher` through one of the `drivers`. `stores` finds the job stores that may exist beside the
+queues.
 """
 
 from .combined import BrokerTransport as open_transport  # noqa: N813  # see wire.opening

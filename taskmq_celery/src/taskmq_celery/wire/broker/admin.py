@@ -45,12 +45,13 @@ class BrokerAdmin:
             except TaskmqError:
                 raise
             except Exception as error:
-                where = driver.connection.as_uri()
+                uri = driver.connection.as_uri()
                 self.close()
-                raise TransportUnavailable(f"the broker {where} failed: {error}") from error
+                raise TransportUnavailable(f"the broker {uri} failed: {error}") from error
 
     def close_if_idle(self) -> None:
-        """Its connection has no heartbeats: the broker would keep it after this host has died."""
+        """Close an idle connection. It has no heartbeats, so the broker would keep it if this host
+        died."""
         with self._lock:
             if time.monotonic() - self._used_at > IDLE_TIMEOUT:
                 self.close()

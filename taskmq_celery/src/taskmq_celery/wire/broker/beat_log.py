@@ -22,7 +22,7 @@ from .fetched import Fetched, json_message
 __all__ = ["BeatLog"]
 
 CLAIM_TTL = 30.0
-"""Seconds after which another beat sends a run whose claimant has not."""
+"""Seconds after which an unsent run's claim expires, so that another beat sends it."""
 
 
 class _Claim(msgspec.Struct, tag=True):

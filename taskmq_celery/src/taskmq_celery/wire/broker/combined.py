@@ -23,11 +23,11 @@ from .transport import QueueTransport
 __all__ = ["BrokerTransport", "job_stores"]
 
 
-SHARED = (
+SHARED_STORE_WARNING = (
     "taskmq: {} holds jobs of an earlier release, which other deployments may have sent. Let "
     "taskmq workers drain them or, if they are all yours, repeat this with TASKMQ_WIRE=native.\n"
 )
-FALLBACK = (
+FALLBACK_WARNING = (
     "taskmq: this workflow cannot travel in Celery messages, so it is stored in {}. Only workers "
     "that can open that store will run it. Use a result backend that supports chords, or set "
     "broker_transport_options={{'state': 'postgresql://…'}}.\n"
@@ -72,11 +72,13 @@ class BrokerTransport(MergedTransport):
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         if self.chosen:
             return self.chosen.enqueue(sealed)
-        store = next(one for one in self.implicit if one.may_create or one.probe())
+        store = next(
+            candidate for candidate in self.implicit if candidate.may_create or candidate.probe()
+        )
         enqueued = store.enqueue(sealed)
         if not self._has_warned:
             self._has_warned = True
-            sys.stderr.write(FALLBACK.format(store.name))
+            sys.stderr.write(FALLBACK_WARNING.format(store.name))
         return enqueued
 
     def prefetched(self, worker: str) -> list[Delivery]:
@@ -85,7 +87,7 @@ class BrokerTransport(MergedTransport):
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
     ) -> Listener:
-        stores: list[Transport] = [one for one in self.implicit if one.is_open]
+        stores: list[Transport] = [candidate for candidate in self.implicit if candidate.is_open]
         if queues or len(stores) > 1:
             return super().listen(queues, jobs, kinds)
         return (stores[0] if stores else self.inner).listen(queues, jobs, kinds)
@@ -95,11 +97,22 @@ class BrokerTransport(MergedTransport):
 
     def write(self, changes: Sequence[DocumentChange]) -> list[bool]:
         if self.implicit and any(change.kind == SAVED_GROUP for change in changes):
-            next(one for one in self.implicit if one.may_create and not one.is_shared).open()
+            next(
+                candidate
+                for candidate in self.implicit
+                if candidate.may_create and not candidate.is_shared
+            ).open()
         return self._document_store().write(changes)
 
     def _document_store(self) -> Transport:
-        return next((one for one in self.implicit if not one.is_shared and one.probe()), self.inner)
+        return next(
+            (
+                candidate
+                for candidate in self.implicit
+                if not candidate.is_shared and candidate.probe()
+            ),
+            self.inner,
+        )
 
 
 def job_stores(app: Any) -> list[Transport]:
@@ -110,6 +123,6 @@ def job_stores(app: Any) -> list[Transport]:
         if not store.is_shared and store.probe():
             stores.append(store)
         elif store.find(JobFilter(states=UNFINISHED, limit=1)):
-            sys.stderr.write(SHARED.format(store.name))
+            sys.stderr.write(SHARED_STORE_WARNING.format(store.name))
     transport.queues.close()
     return stores

@@ -22,6 +22,8 @@ logger = logging.getLogger("celery.worker.consumer.consumer")
 
 TICK = 0.25
 """Seconds between two rounds of heartbeats and renewals; longer while very many jobs are held."""
+JOBS_PER_TICK = 20_000
+"""The number of held jobs that lengthens a round by another `TICK`."""
 MAX_PAUSE = 8.0
 """The longest backoff, in seconds, after connections that open and then fail."""
 CELERY_MULTIPLIER = 4
@@ -60,7 +62,7 @@ class WorkerLink(Protocol):
         """Report tasks as received that wait here for their ETA or for a slot."""
 
     def has_revoke_request(self, task_id: str) -> bool:
-        """Whether remote control has brought this revocation."""
+        """Whether this revocation arrived by remote control."""
 
 
 class QueueConsumer:
@@ -92,7 +94,8 @@ class QueueConsumer:
         self._thread.start()
 
     def exchange(self, settlements: Sequence[Settlement], wanted: Reservation | None) -> Exchange:
-        """Never raises for an outage: the thread reconnects, and sends what is left."""
+        """Settle and reserve jobs. Never raises for an outage: the thread reconnects and sends the
+        pending commands."""
         dispatcher = self.dispatcher
         deliveries: list[Delivery] | None = []
         with self.lock:
@@ -103,8 +106,8 @@ class QueueConsumer:
                 try:
                     dispatcher.flush(driver)
                     if wanted and dispatcher.jobs.ready:
-                        is_held_up = self._awaits_revocations(driver)
-                        deliveries = None if is_held_up else dispatcher.hand_out(driver, wanted)
+                        must_wait = self._awaits_revocations(driver)
+                        deliveries = None if must_wait else dispatcher.hand_out(driver, wanted)
                 except Exception as error:
                     self._error = error
                 # Starting a held job leaves the limit as it is, and a wake-up would delay the job.
@@ -144,7 +147,7 @@ class QueueConsumer:
         return found
 
     def close(self) -> None:
-        """Return every held message and disconnect."""
+        """Requeue every held message and disconnect."""
         self._await_acknowledgements()
         self.stopped.set()
         self.connected.set()
@@ -154,7 +157,7 @@ class QueueConsumer:
         self._thread.join(1.0 if driver is None else driver.close_timeout)
 
     def _await_acknowledgements(self) -> None:
-        """After a lost connection, finished tasks would otherwise run again."""
+        """Wait briefly for a lost connection to return, or finished tasks would run again."""
         driver, finished = self._last_driver, self.dispatcher.unacknowledged()
         if driver is None or not driver.outlives_connection or not finished:
             return
@@ -188,11 +191,11 @@ class QueueConsumer:
         try:
             self._begin(driver)
             while not self.stopped.is_set():
-                has_news = self._step(driver)
+                has_work = self._step(driver)
                 self.started.set()
-                if has_news:
+                if has_work:
                     self._notify()
-                if not has_news or (driver.is_pushed and self._has_free_slots()):
+                if not has_work or (driver.is_pushed and self._has_free_slots()):
                     driver.wait(TICK)
             with self.lock:
                 self._subscribe(driver, ())
@@ -231,7 +234,7 @@ class QueueConsumer:
             is_tick = now >= self._tick_at
             waiting = dispatcher.announce_waiting() if is_tick else []
             if is_tick:
-                self._tick_at = now + TICK * (1 + len(dispatcher.jobs.by_id) / 20_000)
+                self._tick_at = now + TICK * (1 + len(dispatcher.jobs.by_id) / JOBS_PER_TICK)
                 self._keep_alive(driver)
             has_due = dispatcher.release_due()
             dispatcher.flush(driver)
@@ -265,7 +268,7 @@ class QueueConsumer:
         )
 
     def _give_back_surplus(self, driver: Driver, queues: Collection[str], demand: Demand) -> None:
-        """Let other workers have what was prefetched for short tasks and waits behind long ones."""
+        """Requeue messages that were prefetched for short tasks and now wait behind long ones."""
         ready = [job for job in self.dispatcher.jobs.ready if not job.sealed.envelope.eta]
         if len(ready) > demand.window * (len(queues) + 1):  # more than the broker would send again
             self.dispatcher.give_back(
@@ -300,6 +303,6 @@ class QueueConsumer:
         window = self.link.prefetch_limit(window)
         scheduled, limit = len(jobs.scheduled), self._app.conf.worker_eta_task_limit
         uncounted = min(scheduled, max(0, limit - window)) if limit else scheduled
-        gone = sum([job.is_acked or job.is_orphan for job in jobs.running.values()])
-        unacked = len(jobs.by_id) - gone
-        return Demand(window, unacked - uncounted, unacked, len(jobs.ready), minimum, gone)
+        untracked = sum([job.is_acked or job.is_orphan for job in jobs.running.values()])
+        unacked = len(jobs.by_id) - untracked
+        return Demand(window, unacked - uncounted, unacked, len(jobs.ready), minimum, untracked)

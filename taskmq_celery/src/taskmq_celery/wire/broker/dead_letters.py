@@ -28,6 +28,8 @@ __all__ = ["DeadLetterQueue", "keep_dead_letter"]
 
 logger = logging.getLogger("celery.worker.consumer.consumer")
 
+MAX_DETAIL_LENGTH = 1000
+
 
 def keep_dead_letter(
     driver: Driver, fetched: Fetched, reason: str, failure: Failure, *, is_acked: bool = False
@@ -39,7 +41,7 @@ def keep_dead_letter(
         queue=fetched.queue,
         reason=reason,
         error=failure.type,
-        detail=failure.message[:1000],
+        detail=failure.message[:MAX_DETAIL_LENGTH],
         died_at=time.time(),
     )
 
@@ -89,7 +91,8 @@ class DeadLetterQueue:
         return [job_id in replayed for job_id in job_ids]
 
     def bury(self, job_ids: Sequence[str]) -> int:
-        """Only letters that `records` has listed: forgetting a result must not read the queue."""
+        """Delete only the letters that `records` has listed, so that forgetting a result does not
+        read the queue."""
         if self._listed.isdisjoint(job_ids):
             return 0
         return len(self._remove(job_ids, lambda *_: None))

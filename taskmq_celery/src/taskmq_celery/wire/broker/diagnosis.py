@@ -13,7 +13,7 @@ __all__ = ["findings"]
 
 
 def findings(app: Any) -> list[str]:
-    """Sentences on what differs from Celery or is at risk. Connects to the broker."""
+    """Messages about differences from Celery and about risks. Connects to the broker."""
     with closing(BrokerTransport(app)) as transport:
         with transport.queues.admin.driver() as driver:
             found, dead = driver.findings(), driver.depth(DEAD_QUEUE)

@@ -45,7 +45,7 @@ Action = Callable[[Driver, Fetched], None]
 
 MAX_PARK = 30.0
 """Seconds after which a task that this worker does not know is offered to the others."""
-REMEMBERED = 2000
+CACHE_SIZE = 2000
 ACKED_EARLY = (
     "Task %s[%s] is acknowledged while it runs, because its message cannot be renewed. "
     "It will not run again if this worker dies."
@@ -80,7 +80,7 @@ def _publish_again(driver: Driver, fetched: Fetched) -> None:
     driver.send(fetched.queue, fetched.copy(), report)
 
 
-RETURNS = (_requeue, _retry, _republish)
+REQUEUE_ACTIONS = (_requeue, _retry, _republish)
 
 
 class Dispatcher:
@@ -88,14 +88,14 @@ class Dispatcher:
 
     def __init__(self, app: Any, revocations: Revocations) -> None:
         self.jobs = HeldJobs()
-        self.ended = LRUCache(REMEMBERED)
+        self.ended = LRUCache(CACHE_SIZE)
         """Records of the jobs that ended without a run, for the worker's hook."""
         self.dropped: list[Dropped] = []
         self._app = app
         self._reader = MessageReader(app)
         self._revocations = revocations
         self._commands: list[tuple[Action, HeldJob]] = []
-        self._on_redelivery = LRUCache(REMEMBERED)
+        self._on_redelivery = LRUCache(CACHE_SIZE)
 
     # -- arrivals
 
@@ -149,7 +149,8 @@ class Dispatcher:
         return fetched.is_redelivered and driver.postpone(fetched, 0)
 
     def _postpone(self, driver: Driver, job: HeldJob, slots: int) -> bool:
-        """Return a suspect that cannot start now: the next crash would count against it."""
+        """Requeue a crash suspect that cannot start now, or the next crash would count against
+        it."""
         job.crashes = driver.crashes(job.fetched)
         if not SUSPECT <= job.crashes < job.sealed.envelope.max_deliveries:
             return False
@@ -158,7 +159,7 @@ class Dispatcher:
         return is_blocked and driver.postpone(job.fetched, job.crashes)
 
     def release_due(self) -> bool:
-        """End the waits that are over. Returns whether there were any."""
+        """Move on the jobs whose wait is over. Returns whether there were any."""
         due = list(self.jobs.pop_due(time.time()))
         for job in due:
             if job.parked_reason:
@@ -306,15 +307,17 @@ class Dispatcher:
                 JobState.FAILED, dead_reason=reason, failure=failure, finished_at=time.time()
             )
             job.fetched.notes["crashes"] = job.crashes or 0
-            keep = partial(keep_dead_letter, reason=reason, failure=failure, is_acked=job.is_acked)
-            self._finish(job, keep)
+            dead_letter = partial(
+                keep_dead_letter, reason=reason, failure=failure, is_acked=job.is_acked
+            )
+            self._finish(job, dead_letter)
 
     def _finish(self, job: HeldJob, action: Action) -> None:
         self.jobs.remove(job)
-        if job.is_acked and action in RETURNS:
+        if job.is_acked and action in REQUEUE_ACTIONS:
             self._commands.append((_publish_again, job))
         elif job.is_orphan:
-            if action not in RETURNS:
+            if action not in REQUEUE_ACTIONS:
                 self._on_redelivery[job.identity] = action
         elif not (job.is_acked and action in (_ack, _reject)):
             self._commands.append((action, job))
@@ -343,7 +346,9 @@ class Dispatcher:
     def flush(self, driver: Driver) -> None:
         """Send the queued commands. If the driver raises, the unsent ones stay queued."""
         for action, send in ((_ack, driver.ack), (_requeue, driver.requeue)):
-            batch = [job.fetched for its, job in self._commands if its is action]
+            batch = [
+                job.fetched for queued_action, job in self._commands if queued_action is action
+            ]
             if batch:
                 send(batch)
                 self._commands = [each for each in self._commands if each[0] is not action]
@@ -369,7 +374,7 @@ class Dispatcher:
                 job.is_acked = False
             elif job.is_acked:
                 self._commands.append((action, job))
-            elif action not in RETURNS:
+            elif action not in REQUEUE_ACTIONS:
                 self._on_redelivery[job.identity] = action
         for job in self.jobs:
             if job.is_acked:
@@ -388,5 +393,6 @@ def _is_unfinished(settlement: Settlement) -> bool:
 
 
 def _was_dead_lettered(fetched: Fetched) -> bool:
-    """Whether a copy that was published only to be rejected has been, and was routed here."""
+    """Whether a copy that was published only to be rejected was already dead-lettered back to
+    here."""
     return "x-death" in fetched.message.headers

@@ -162,7 +162,7 @@ class HeldJobs:
         return timers[0][0] if timers else None
 
     def pop_due(self, now: float) -> Iterator[HeldJob]:
-        """The waiting jobs whose time has come. The caller moves or removes each."""
+        """The waiting jobs that are due. The caller moves or removes each."""
         while (due_at := self.next_due_at()) is not None and due_at <= now:
             yield heapq.heappop(self._timers)[2]
 

@@ -23,10 +23,12 @@ __all__ = ["OptionalStore"]
 
 
 class OptionalStore(ForwardingTransport):
-    """Empty until ``exists`` finds the store, which is asked every ``interval`` seconds at most.
+    """Acts as an empty store until ``exists`` finds the real one, checking at most every
+    ``interval`` seconds.
 
-    A worker's loop never waits for that: the thread that calls `listen` does. ``is_shared`` marks
-    the store on the result server: the backend has its results, and its jobs may be anyone's.
+    The check runs in the thread that calls `listen`, never in the worker's loop. ``is_shared``
+    marks the store on the result server: the backend has its results, and its jobs may belong to
+    any deployment.
     """
 
     def __init__(
@@ -55,7 +57,7 @@ class OptionalStore(ForwardingTransport):
         if self.is_open or time.monotonic() < self._probe_at:
             return self.is_open
         self._probe_at = time.monotonic() + self._interval
-        with suppress(TransportUnavailable):  # the broker is down, which its users report
+        with suppress(TransportUnavailable):  # a broker outage is reported elsewhere
             if self._exists():
                 self._try_to_open()
         return self.is_open

@@ -1,4 +1,4 @@
-"""Our own keys in ``broker_transport_options``."""
+"""The keys that taskmq adds to ``broker_transport_options``."""
 
 from __future__ import annotations
 

@@ -12,11 +12,11 @@ MAX_AHEAD_BYTES = 8 << 20
 
 
 class AdaptivePrefetch:
-    """Nothing behind long tasks, and enough short ones to hide the broker's latency."""
+    """Prefetches nothing behind long tasks, and enough short ones to hide the broker's latency."""
 
     def __init__(self) -> None:
         self.finished = 0
-        """Tasks finished or scheduled in this period. The caller raises it."""
+        """Tasks finished or scheduled in this period. The caller increments it."""
         self._period_end = 0.0
         self._previous = self._current = 0
         self._largest = self._largest_before = 1
@@ -32,8 +32,8 @@ class AdaptivePrefetch:
     def ahead(self, now: float, needed: int, slots: int) -> int:
         """Messages to hold beyond one for each slot: at least ``needed``.
 
-        The answer is a power of two and falls once a period at most, because each change costs a
-        round trip to the broker. Only a large message lowers it at once.
+        The result is a power of two and falls at most once a period, because each change costs a
+        round trip to the broker. Only a large message lowers it immediately.
         """
         if now >= self._period_end:
             self._previous, self._current, self.finished = self._current, 0, 0

@@ -30,6 +30,7 @@ REASONS = {"revoked": LeaseStatus.CANCEL_REQUESTED, "terminated": LeaseStatus.TE
 NOT_STORED = "Revocations are not stored, so workers that start later will run these tasks: %s"
 
 NOT_READ = "Cannot read the stored revocations, so revoked tasks may run. Trying again: %s"
+MERGE_PERIOD = 3600
 MAX_SPARE_ENTRIES = 200
 """The queue is rewritten when that saves more entries than this."""
 
@@ -44,7 +45,7 @@ _decode = msgspec.json.Decoder(_Entry).decode
 
 
 def has_shared_backend(app: Any) -> bool:
-    """Whether every process can read what one writes to the result backend."""
+    """Whether the result backend is shared between processes."""
     return is_wanted(app.backend_cls or app.conf.result_backend) and bool(app.backend.persistent)
 
 
@@ -99,7 +100,7 @@ class Revocations:
             return LeaseStatus.HELD
         try:
             meta = self._app.backend.get_task_meta(task_id, cache=False)
-        except Exception as error:  # of any backend's client
+        except Exception as error:  # any backend client's error
             logger.warning("Cannot check the result backend for revoked tasks: %r", error)
             self._retry_at = time.monotonic() + RETRY_INTERVAL
             if "django.db" in sys.modules:  # Django does not replace a broken connection itself
@@ -130,14 +131,14 @@ def _entries(messages: Sequence[Fetched]) -> dict[Fetched, _Entry]:
 
 
 def _compact(driver: Driver, entries: Mapping[Fetched, _Entry]) -> None:
-    """Merge the entries of each hour, so that reading is quick and readers seldom meet."""
-    hours = {(each.at // 3600, each.status) for each in entries.values() if each.task_ids}
+    """Merge the entries of each hour, so that reads are quick and readers rarely contend."""
+    hours = {(each.at // MERGE_PERIOD, each.status) for each in entries.values() if each.task_ids}
     if len(entries) - len(hours) <= MAX_SPARE_ENTRIES:
         return
     latest = {task_id: each for each in entries.values() for task_id in each.task_ids}
     merged = defaultdict(list)
     for task_id, entry in list(latest.items())[-MAX_REVOKED:]:
-        merged[entry.at // 3600, entry.status].append(task_id)
+        merged[entry.at // MERGE_PERIOD, entry.status].append(task_id)
     for (_, status), task_ids in merged.items():
         driver.put(REVOKED_QUEUE, json_message([latest[task_ids[-1]].at, status.value, task_ids]))
     for message in entries:

@@ -22,6 +22,7 @@ __all__ = ["AnnouncedJobs"]
 
 GRACE = 5.0
 """Seconds without a delivery after which a ready job counts as having no notice."""
+SCAN_LIMIT = 1000
 UNANNOUNCED = (
     "The result backend's server holds jobs of an earlier release, such as %s, that were not "
     "sent through this virtual host. They are left alone. If they belong to this deployment, drain "
@@ -38,7 +39,7 @@ class AnnouncedJobs(ForwardingTransport):
 
     def __init__(self, inner: Transport) -> None:
         super().__init__(inner)
-        self._look_at = time.time() + GRACE
+        self._scan_at = time.time() + GRACE
         self._adopted: list[str] = []
         self._has_warned = False
 
@@ -47,27 +48,29 @@ class AnnouncedJobs(ForwardingTransport):
     ) -> Exchange:
         if reservation is None:
             return self.inner.exchange(settlements)
-        answer = self.inner.exchange(settlements, self._restricted(reservation))
+        result = self.inner.exchange(settlements, self._restricted(reservation))
         now = time.time()
-        if answer.deliveries:
-            self._look_at = now + GRACE
-            delivered = {delivery.job_id for delivery in answer.deliveries}
+        if result.deliveries:
+            self._scan_at = now + GRACE
+            delivered = {delivery.job_id for delivery in result.deliveries}
             self._adopted = [job_id for job_id in self._adopted if job_id not in delivered]
-        due_at = answer.next_due_at
-        if answer.waiting_priority is not None:
+        due_at = result.next_due_at
+        if result.waiting_priority is not None:
             due_at = min(due_at or now + GRACE, now + GRACE)
-        return replace(answer, waiting_priority=None, next_due_at=due_at)
+        return replace(result, waiting_priority=None, next_due_at=due_at)
 
     def _restricted(self, wanted: Reservation) -> Reservation:
         if wanted.jobs:
             return wanted
-        if time.time() >= self._look_at:
-            self._look_at = time.time() + GRACE
+        if time.time() >= self._scan_at:
+            self._scan_at = time.time() + GRACE
             self._adopted = [job_id for queue in wanted.queues for job_id in self._orphans(queue)]
         return replace(wanted, jobs=self._adopted, limit=1 if self._adopted else 0)
 
     def _orphans(self, queue: str) -> list[str]:
-        waiting = JobFilter(states=(JobState.QUEUED, JobState.RETRYING), queue=queue, limit=1000)
+        waiting = JobFilter(
+            states=(JobState.QUEUED, JobState.RETRYING), queue=queue, limit=SCAN_LIMIT
+        )
         overdue = [job for job in self.inner.find(waiting) if job.visible_at < time.time() - GRACE]
         foreign = [job.id for job in overdue if not job.deliveries]
         if foreign and not self._has_warned:

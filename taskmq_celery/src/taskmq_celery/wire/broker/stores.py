@@ -30,7 +30,7 @@ from .transport import QueueTransport
 __all__ = ["chosen_store", "implicit_stores"]
 
 SERVER_INTERVAL = 10.0
-"""Seconds between two looks for a store that is on a server."""
+"""Seconds between two checks for a store on a server."""
 REDIS_INTERVAL = 1.0
 ISOLATING_OPTIONS = ("queue_name_prefix", "region", "data_folder_in", "data_folder_out")
 
@@ -85,7 +85,8 @@ def _scheme(conf: Any) -> str:
 
 
 def _addresses(conf: Any) -> list[str]:
-    """What local files are named after: the broker, and the settings that separate deployments."""
+    """The names for local store files, derived from the broker and the settings that separate
+    deployments."""
     url, options = first_url(conf.broker_write_url), conf.broker_transport_options or {}
     released = [url.partition("://")[2].partition("?")[0]] if _scheme(conf) in BROKERS else []
     if released and not (conf.broker_vhost or conf.broker_port):

@@ -41,7 +41,11 @@ __all__ = ["QueueTransport"]
 
 NEEDS_STORE = "needs a job store: set broker_transport_options={'state': 'postgresql://…'}"
 BACKEND_INTERVAL = 2.0
-"""Seconds between two looks in the result backend for running tasks that were revoked."""
+"""Seconds between two checks of the result backend for revoked running tasks."""
+CONTROL_STARTUP = 4.0
+"""Seconds after connecting until remote control can be assumed to listen."""
+ENDED_RECORD_TTL = 60.0
+"""Seconds for which `get` returns a job that ended without a run."""
 CAPABILITIES = Capabilities(
     durable=True,
     shared=True,
@@ -68,7 +72,7 @@ class QueueTransport(ForwardingTransport):
         self._app = app
         self._revocations = Revocations(app, self.admin)
         self._dead = DeadLetterQueue(app, self.admin)
-        self._consumers: dict[str, QueueConsumer] = {}  # replaced, never changed
+        self._consumers: dict[str, QueueConsumer] = {}  # copied on write
         self._listeners: weakref.WeakSet[Listener] = weakref.WeakSet()
         self._lock = threading.Lock()
 
@@ -114,14 +118,14 @@ class QueueTransport(ForwardingTransport):
         if reservation is not None and reservation.worker not in self._consumers:
             with self.admin.driver() as driver:
                 driver.warn_once("This worker does not read Celery's queues: use `celery worker`.")
-        answer = Exchange()
+        result = Exchange()
         for name, consumer in self._consumers.items():
             running = consumer.dispatcher.jobs.running
             if reservation is not None and reservation.worker == name:
-                answer = consumer.exchange(settlements, reservation)
+                result = consumer.exchange(settlements, reservation)
             elif any(each.delivery.token in running for each in settlements):
                 consumer.exchange(settlements, None)
-        return replace(answer, settled=[Settled.DONE] * len(settlements))
+        return replace(result, settled=[Settled.DONE] * len(settlements))
 
     def extend(self, deliveries: Sequence[Delivery], lease: float) -> list[LeaseStatus]:
         return self.check(deliveries)  # the consumer's thread renews the messages
@@ -160,7 +164,8 @@ class QueueTransport(ForwardingTransport):
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
     ) -> list[bool]:
-        """True only for the jobs that this process holds. The revocation holds for all."""
+        """Returns true only for the jobs that this process holds. The revocation applies to all
+        workers."""
         status = LeaseStatus.TERMINATE_REQUESTED if terminate else LeaseStatus.CANCEL_REQUESTED
         consumers = self._consumers.values()
         held = {each for consumer in consumers for each in consumer.revoke(set(job_ids), status)}
@@ -171,7 +176,7 @@ class QueueTransport(ForwardingTransport):
         return [job_id in held for job_id in job_ids]
 
     def _watch_revocations(self, consumer: QueueConsumer) -> None:
-        """Apply the stored revocations that remote control does not bring."""
+        """Apply the stored revocations that remote control does not deliver."""
         conf, revocations = self._app.conf, self._revocations
         is_reliable = carries_control(conf.broker_read_url, reliably=True)
         has_control = conf.worker_enable_remote_control and is_reliable
@@ -179,10 +184,9 @@ class QueueTransport(ForwardingTransport):
             consumer.connected.wait(self.admin.kind.revocation_interval or BACKEND_INTERVAL)
             consumer.connected.clear()
             now = time.monotonic()
-            # After each connection, remote control needs a moment until it listens.
-            is_current = consumer.revocations_read_at > consumer.connected_at + 4
-            is_told = has_control and is_current and not revocations.is_stale
-            if is_told or consumer.stopped.is_set() or not consumer.is_connected:
+            is_current = consumer.revocations_read_at > consumer.connected_at + CONTROL_STARTUP
+            is_covered = has_control and is_current and not revocations.is_stale
+            if is_covered or consumer.stopped.is_set() or not consumer.is_connected:
                 self.admin.close_if_idle()
                 continue
             revocations.refresh()
@@ -205,7 +209,7 @@ class QueueTransport(ForwardingTransport):
             if job is not None and (job.token or not job.is_revoked):
                 return job.record()
             ended: JobRecord | None = consumer.dispatcher.ended.get(job_id)
-            if ended is not None and time.time() < (ended.finished_at or 0.0) + 60:
+            if ended is not None and time.time() < (ended.finished_at or 0.0) + ENDED_RECORD_TTL:
                 return ended
         return None
 
@@ -213,10 +217,12 @@ class QueueTransport(ForwardingTransport):
         if filter.dead or (JobState.FAILED in filter.states and not filter.workflow):
             return matching(self._dead.records(), filter)
         consumers = self._consumers.values()
-        return matching([job.record() for one in consumers for job in one.dispatcher.jobs], filter)
+        return matching(
+            [job.record() for item in consumers for job in item.dispatcher.jobs], filter
+        )
 
     def stats(self, queues: Sequence[str] | None = None) -> list[QueueStats]:
-        """Workers ask often, so they do not count dead letters."""
+        """The queue statistics. Workers call this often, so they skip the dead letters."""
         counts = Counter[tuple[str, str]]()
         for consumer in self._consumers.values():
             for job in consumer.dispatcher.jobs:
@@ -227,14 +233,19 @@ class QueueTransport(ForwardingTransport):
         names = queues if queues is not None else {*self._known_queues(), *(q for q, _ in counts)}
         with self.admin.driver() as driver:
             found = [_stats(name, driver.depth(name), counts) for name in sorted(names)]
-        return [one for one in found if queues is not None or one != QueueStats(queue=one.queue)]
+        return [
+            item for item in found if queues is not None or item != QueueStats(queue=item.queue)
+        ]
 
     def _known_queues(self) -> set[str]:
-        """A broker cannot list its queues: these are the declared and statically routed ones."""
+        """The declared and statically routed queues, since a broker cannot list its own."""
         routes = self._app.conf.task_routes
         named = [getattr(task, "queue", None) for task in list(self._app._tasks.values())]
         if isinstance(routes, Mapping):
-            named += [to.get("queue") if isinstance(to, Mapping) else to for to in routes.values()]
+            named += [
+                route.get("queue") if isinstance(route, Mapping) else route
+                for route in routes.values()
+            ]
         return {*self._app.amqp.queues, *(name for name in named if isinstance(name, str))}
 
     def purge(self, queue: str) -> int:

@@ -31,7 +31,8 @@ __all__ = [
 logger = logging.getLogger("celery.worker.consumer.consumer")
 
 SUSPECT = 3
-"""Jobs that met this many crashes run one at a time, so that only the culprit reaches the cap."""
+"""Jobs with this many crashes run one at a time, so that only the culprit reaches the cap."""
+PERSISTENT = 2  # AMQP's delivery mode
 BEAT_QUEUE = "taskmq.beat"
 DEAD_QUEUE = "taskmq.dead"
 REVOKED_QUEUE = "taskmq.revoked"
@@ -43,7 +44,7 @@ OnSent = Callable[[Exception | None], None]
 
 
 class NotPermitted(TransportUnavailable):
-    """The broker refuses a command or a message of ours, although it is reachable."""
+    """The broker is reachable, but refuses a command or a message."""
 
 
 class Demand(NamedTuple):
@@ -58,13 +59,13 @@ class Demand(NamedTuple):
     ready: int
     """Held messages that wait for a slot."""
     minimum: int = 0
-    """The part of `window` that is not prefetched on a guess."""
+    """The part of `window` that is not speculative prefetch."""
     acked: int = 0
     """Running tasks whose message is no longer held."""
 
     @property
     def free(self) -> int:
-        """`room`, if tasks that were acknowledged early are to cause no prefetching."""
+        """`room`, minus the running tasks that were acknowledged early."""
         return max(0, self.room - self.acked)
 
     @property
@@ -75,12 +76,12 @@ class Demand(NamedTuple):
 class Driver(ABC):
     """One connection to a broker. It is replaced after an error.
 
-    The caller serializes all calls except `wait` and `wake`. ``learned`` outlives the connection:
-    it has what earlier drivers found out about the broker.
+    The caller serializes all calls except `wait` and `wake`. ``learned`` outlives the connection,
+    and holds the facts that earlier drivers discovered about the broker.
     """
 
     revocation_interval: ClassVar[float | None] = None
-    """Seconds between reads of `REVOKED_QUEUE`; ``None`` if workers cannot share a queue so."""
+    """Seconds between reads of `REVOKED_QUEUE`; ``None`` if workers cannot all read one queue."""
     is_pushed: ClassVar[bool] = False
     """The broker sends messages up to a limit, so a fetch is needed only when that changes."""
     counts_prefetch: ClassVar[bool] = False
@@ -119,9 +120,9 @@ class Driver(ABC):
         return True
 
     def keep_alive(self, held: Sequence[Fetched]) -> list[Fetched]:
-        """Keep the broker from taking messages back. Returns those that it cannot keep.
+        """Renew the held messages, and return the ones that cannot be renewed.
 
-        They are given to `republish`, or acknowledged if their task runs and permits that.
+        Those go to `republish`, or are acknowledged if their task is running and permits that.
         """
         return []
 
@@ -153,7 +154,7 @@ class Driver(ABC):
         return True
 
     def retry(self, fetched: Fetched) -> None:
-        """`requeue` at the wish of a task that ran."""
+        """Requeue a message at the request of its task."""
         self.requeue([fetched])
 
     @abstractmethod
@@ -161,7 +162,7 @@ class Driver(ABC):
         """Discard a message, through its queue's own dead-letter policy if there is one."""
 
     def abandon(self, fetched: Fetched) -> None:
-        """Give up a dead letter that `DEAD_QUEUE` does not take."""
+        """Dispose of a dead letter that `DEAD_QUEUE` refuses."""
         self.reject(fetched)
 
     def republish(self, fetched: Fetched, **notes: Any) -> None:
@@ -170,7 +171,7 @@ class Driver(ABC):
         self.ack([fetched])
 
     def postpone(self, fetched: Fetched, crashes: int) -> bool:
-        """Return a message with its count of `crashes` set, if the broker allows it."""
+        """Requeue a message with its `crashes` count set, if the broker allows it."""
         return False
 
     def load_crashes(self, fetched: Fetched) -> bool:
@@ -182,10 +183,10 @@ class Driver(ABC):
         return int(fetched.notes.get("crashes", 1))
 
     def record_start(self, fetched: Fetched) -> None:  # noqa: B027  # optional
-        """Raise `crashes` durably. Settling the message takes that back."""
+        """Increment `crashes` durably. Settling the message undoes that."""
 
     def save_starts(self) -> bool:
-        """Whether the tasks given to `record_start` may start. If not, that is being stored."""
+        """Whether the starts given to `record_start` are stored, so that their tasks may run."""
         return True
 
     def send(self, queue: str, message: BrokerMessage, then: OnSent) -> None:
@@ -218,15 +219,16 @@ class Driver(ABC):
     def purge(self, queue: str) -> int: ...
 
     def reclaim(self) -> int:
-        """Return the messages of dead workers, if that takes a client. Returns how many live
-        workers are known to hold messages."""
+        """Requeue the messages of dead workers, on brokers that leave this to clients. Returns how
+        many live workers are known to hold messages."""
         return 0
 
     def has_exchange(self, name: str) -> bool:
         return False
 
     def risks(self) -> list[str]:
-        """Sentences on the guarantees that do not hold here. Workers log them at start."""
+        """Warnings about the guarantees that do not hold on this broker. Workers log them at
+        start."""
         return []
 
     def findings(self) -> list[str]:
@@ -251,7 +253,7 @@ class Driver(ABC):
 
 def prepared(channel: Any, message: BrokerMessage) -> Any:
     """A persistent message in the form that ``channel.basic_publish`` takes."""
-    properties = {**message.properties, "delivery_mode": 2}
+    properties = {**message.properties, "delivery_mode": PERSISTENT}
     return channel.prepare_message(
         message.body,
         priority=properties.pop("priority", None),

@@ -34,7 +34,7 @@ class ClaimingDriver(ChannelDriver):
 
     @abstractmethod
     def release(self, fetched: Fetched) -> None:
-        """End a claim: the message has its old place again."""
+        """End a claim, and restore the message's position in its queue."""
 
     @abstractmethod
     def recover(self) -> None:

@@ -34,7 +34,7 @@ class DeletingDriver(ChannelDriver):
 
     def on_subscribe(self, name: str) -> None:
         if self.connection.transport.driver_name == "consul":
-            self.channel.timeout = "20ms"  # of a read, during which no task can start
+            self.channel.timeout = "20ms"  # a read blocks task starts for this long
 
     def fetch(self, demand: Demand) -> list[Fetched]:
         # One at a time, as an error in a later read would lose the earlier ones.
@@ -60,7 +60,7 @@ class DeletingDriver(ChannelDriver):
 
     def requeue(self, messages: Sequence[Fetched]) -> None:
         for fetched in messages:
-            if fetched in self._held:  # an error may have interrupted this batch before
+            if fetched in self._held:  # an earlier, interrupted call may have sent it
                 self.republish(fetched)
 
     def republish(self, fetched: Fetched, **notes: Any) -> None:
@@ -80,7 +80,8 @@ class DeletingDriver(ChannelDriver):
             self.requeue(found)
 
     def depth(self, queue: str) -> int:
-        """A passive declaration would reset the queue's arguments on MongoDB."""
+        """The queue's size. Avoids a passive declaration, which resets the queue's arguments on
+        MongoDB."""
         return int(self.channel._size(queue) or 0) if self.channel._has_queue(queue) else 0
 
     def can_recover(self, error: Exception) -> bool:

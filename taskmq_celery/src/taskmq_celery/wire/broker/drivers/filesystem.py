@@ -38,7 +38,7 @@ class FilesystemDriver(ClaimingDriver):
 
     @cached_property
     def _claims(self) -> Path:
-        """Created under a name that `recover` skips, until it is locked."""
+        """This worker's claims folder. Until it is locked, it has a name that `recover` skips."""
         folder = self._folder / CLAIMS / uuid.uuid4().hex
         folder.mkdir(parents=True)
         self._resources.enter_context(_locked(folder))
@@ -116,7 +116,7 @@ class FilesystemDriver(ClaimingDriver):
 
 @contextmanager
 def _locked(folder: Path) -> Iterator[None]:
-    """Raises `BlockingIOError` while the folder's worker lives."""
+    """Lock a claims folder. Raises `BlockingIOError` while its worker is alive."""
     with (folder / "lock").open("ab") as file:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         yield

@@ -70,7 +70,7 @@ class ChannelDriver(Driver):
         pass
 
     def take_in_turns(self, room: int, take: Callable[[str, int], list[Fetched]]) -> list[Fetched]:
-        """Ask one queue after the other, unless all were empty within the polling interval."""
+        """Poll the queues in rotation, unless all were empty within the polling interval."""
         found: list[Fetched] = []
         if not room or time.monotonic() < self._poll_at:
             return found
@@ -109,7 +109,7 @@ class ChannelDriver(Driver):
     def put(self, queue: str, message: BrokerMessage) -> None:
         try:
             self.publish(queue, message)
-        except Exception as error:  # of any client library
+        except Exception as error:  # any client library's error
             if queue != DEAD_QUEUE:
                 raise
             raise NotPermitted(repr(error)) from error

@@ -21,6 +21,7 @@ __all__ = ["KafkaDriver"]
 POLL_INTERVAL = 0.05
 """A poll reads the client's buffer, and sends no request."""
 PAUSE_AFTER = 1.0
+BROWSE_LIMIT = 1_000_000
 BROWSE_WAIT = 2.0
 
 
@@ -43,7 +44,8 @@ class KafkaDriver(ChannelDriver):
 
     def on_subscribe(self, name: str) -> None:
         def on_revoke(consumer: Any, partitions: list[Any]) -> None:
-            """This worker runs what it has received, so the next owner starts after that."""
+            """Commit the received messages: this worker runs them, so the next owner starts after
+            them."""
             spans, lost = self._uncommitted[name], {each.partition for each in partitions}
             if name in self.queues:
                 self._commit(name, {number: spans[number].stop - 1 for number in lost & {*spans}})
@@ -95,7 +97,9 @@ class KafkaDriver(ChannelDriver):
 
     def ack(self, messages: Sequence[Fetched]) -> None:
         for queue in {fetched.queue for fetched in messages}:
-            self._commit(queue, dict(sorted(one.handle for one in messages if one.queue == queue)))
+            self._commit(
+                queue, dict(sorted(item.handle for item in messages if item.queue == queue))
+            )
 
     def _commit(self, queue: str, offsets: Mapping[int, int]) -> None:
         spans, topic = self._uncommitted[queue], self.channel.sanitize_queue_name(queue)
@@ -116,7 +120,7 @@ class KafkaDriver(ChannelDriver):
         self.ack(messages)
 
     def publish(self, queue: str, message: BrokerMessage) -> None:
-        """kombu does not check that Kafka has stored a message."""
+        """Publish and wait for Kafka's confirmation, which kombu does not check."""
         self.declare(queue)
         producer, errors = self.channel._get_producer(queue), []
         topic, value = self.channel.sanitize_queue_name(queue), self.encode(queue, message).encode()
@@ -134,7 +138,7 @@ class KafkaDriver(ChannelDriver):
             consumer.unsubscribe()  # joining the group would take seconds
             partitions = consumer.list_topics(queue).topics[queue].partitions
             consumer.assign([TopicPartition(queue, number) for number in partitions])
-            found = self._poll(queue, 1_000_000, BROWSE_WAIT)
+            found = self._poll(queue, BROWSE_LIMIT, BROWSE_WAIT)
         yield found
         if not self._removed.isdisjoint(found):
             for fetched in found:

@@ -18,6 +18,8 @@ from .generic import ChannelDriver
 
 __all__ = ["PollingDriver", "Receipt", "by_queue"]
 
+LOCK_MARGIN = 600
+"""Seconds before ``max_lock`` at which a message counts as expiring."""
 BROWSE_BATCH = 10
 
 
@@ -68,7 +70,7 @@ class PollingDriver(ChannelDriver):
 
     @abstractmethod
     def hide(self, messages: Sequence[Fetched], seconds: int) -> None:
-        """Let the locks end so many seconds from now. Raises `NotPermitted`."""
+        """Make the locks expire ``seconds`` from now. Raises `NotPermitted`."""
 
     def has_delivery_limit(self, fetched: Fetched) -> bool:
         """Whether the user has configured the broker to limit this message's deliveries."""
@@ -137,7 +139,8 @@ class PollingDriver(ChannelDriver):
         if held is not fetched:  # its lock expired while it was here
             held.handle, held.renewed_at = fetched.handle, fetched.renewed_at
             return False
-        # Celery workers receive a long ETA task many times. Only count on from a known state.
+        # Celery workers receive a long ETA task many times, so reset an untrusted count to a known
+        # one.
         is_unverified = "crashes" not in fetched.notes and self.crashes(fetched) >= SUSPECT
         return not (is_unverified and self.postpone(fetched, SUSPECT))
 
@@ -152,7 +155,7 @@ class PollingDriver(ChannelDriver):
         for fetched in held:
             timeout = fetched.handle.lock_timeout
             left = self.max_lock - (now - fetched.handle.received_at)
-            if left < 600:
+            if left < LOCK_MARGIN:
                 expiring.append(fetched)
             elif now - fetched.renewed_at > timeout / 3:
                 due[int(min(timeout, left))].append(fetched)
@@ -180,7 +183,8 @@ class PollingDriver(ChannelDriver):
         self.release([fetched for fetched in messages if not self._replace_uncounted(fetched)])
 
     def _replace_uncounted(self, fetched: Fetched) -> bool:
-        """Keep a return that is no failure from leading to either dead-letter queue."""
+        """Replace a message with a copy, so that a requeue without a failure does not count towards
+        either dead-letter limit."""
         is_limited = self.has_delivery_limit(fetched) and not self.is_ordered(fetched.queue)
         return (is_limited or self.crashes(fetched) >= 2) and self.postpone(fetched, 0)
 
@@ -250,7 +254,8 @@ class PollingDriver(ChannelDriver):
         self.abandon(fetched)
 
     def close(self) -> None:
-        """Waits for the open polls: a message that one receives would stay hidden otherwise."""
+        """Close after the open polls end, because a message that one of them receives would stay
+        hidden."""
         with self._changed:
             self.queues.clear()
             self._changed.notify_all()
@@ -258,7 +263,7 @@ class PollingDriver(ChannelDriver):
             poller.join(self.close_timeout)
         try:
             self.requeue([each for each in self._arrived if _key(each) not in self.held])
-        except Exception as error:  # of the client library, or of the network
+        except Exception as error:  # a client library or network error
             logger.warning("Messages return only when their lock expires: %r", error)
         self.disconnect()
 

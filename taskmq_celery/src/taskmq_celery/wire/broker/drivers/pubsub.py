@@ -55,7 +55,8 @@ class PubSubDriver(PollingDriver):
         return bool(getattr(fetched.handle.raw, "delivery_attempt", 0))
 
     def can_hold(self, fetched: Fetched) -> bool:
-        """Without a count, the age limits the crashes: each costs an acknowledgement deadline."""
+        """Without a delivery count, the message's age limits its crashes: each costs one
+        acknowledgement deadline."""
         published = timestamp(getattr(fetched.handle.raw.message, "publish_time", None))
         due_at = max(published or time.time(), timestamp(fetched.message.headers.get("eta")) or 0)
         is_recent = time.time() - due_at < HELD_DEADLINES * fetched.handle.lock_timeout

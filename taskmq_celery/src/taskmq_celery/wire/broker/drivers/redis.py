@@ -65,7 +65,7 @@ class RedisDriver(ClaimingDriver):
 
     @cached_property
     def channel(self) -> Any:
-        """It only encodes and decodes messages, so it needs no socket."""
+        """The kombu channel. It only encodes and decodes messages, so its socket is closed."""
         self.connection.ensure_connection(max_retries=len(self.connection.alt), interval_start=0)
         close_idle_sockets(self.connection.default_channel)
         return self.connection.default_channel
@@ -131,8 +131,10 @@ class RedisDriver(ClaimingDriver):
         if claimed:
             self._order.rotate(sources[claimed[0][0].source][1])
         elif wanted := self._share(lengths, sources, limit):
-            most = min(self._sizes.most(key, lengths[key]) for key in wanted)
-            wanted = self._share(lengths, sources, most) if most < wanted.total() else wanted
+            max_count = min(self._sizes.most(key, lengths[key]) for key in wanted)
+            wanted = (
+                self._share(lengths, sources, max_count) if max_count < wanted.total() else wanted
+            )
             claimed = self._claims.take(self._redis, wanted)
             left -= len(claimed)
         self._sizes.record([(slot.source, len(payload)) for slot, payload in claimed], lengths)
@@ -199,7 +201,7 @@ class RedisDriver(ClaimingDriver):
         is_overdue = self._others and time.monotonic() >= self._others_at
         if is_due or is_overdue or any(other.has_exited() for other in self._others):
             alive = recover(self._redis, self._lists.prefix)
-            self._others = [one for name, one in alive.items() if name != self._claims.owner]
+            self._others = [item for name, item in alive.items() if name != self._claims.owner]
             interval = max(self._lease / 4, 6 * (polling_interval(self.app.conf) or 0))
             self._others_at = time.monotonic() + interval
         if is_due and time.monotonic() >= self._stranded_at:
@@ -253,7 +255,9 @@ class RedisDriver(ClaimingDriver):
             del keys[1:]
         self._redis.refresh()
         lists = zip(keys, self._redis.send([("LRANGE", key, 0, -1) for key in keys]), strict=True)
-        yield [self.decode(queue, one, (key, one)) for key, items in lists for one in items[::-1]]
+        yield [
+            self.decode(queue, item, (key, item)) for key, items in lists for item in items[::-1]
+        ]
 
     def remove(self, fetched: Fetched) -> None:
         key, payload = fetched.handle

@@ -36,7 +36,8 @@ class ServiceBusDriver(PollingDriver):
         return self.channel._get_asb_receiver(self._entity(queue)).receiver
 
     def room(self, demand: Demand, arrived: int) -> int:
-        """No poll while a task is about to start: its acknowledgement would wait for the poll."""
+        """Do not poll while a task is about to start: its acknowledgement would wait for the
+        poll."""
         return 0 if arrived or demand.ready else demand.free
 
     def receive(self, queue: str, limit: int) -> list[Fetched]:

@@ -26,6 +26,9 @@ from .claiming import ClaimingDriver
 
 __all__ = ["SqlDriver"]
 
+MAX_CLAIM_VERSION = 32_000  # the column is a SMALLINT
+RECOVERY_BATCH = 500
+
 
 class SqlDriver(ClaimingDriver):
     """A message's handle is the id and the version of its row."""
@@ -60,7 +63,7 @@ class SqlDriver(ClaimingDriver):
             return list(database.execute(query))
 
     def _take(self, queue: str, condition: Any, limit: int) -> list[Fetched]:
-        version, found = -1 - secrets.randbelow(32_000), list[Fetched]()
+        version, found = -1 - secrets.randbelow(MAX_CLAIM_VERSION), list[Fetched]()
         claim = self._table.update().values(visible=False, version=version)
         while not found and (rows := self._select(condition, limit)):
             with self._transaction() as database:
@@ -96,7 +99,7 @@ class SqlDriver(ClaimingDriver):
     def recover(self) -> None:
         expired = (self._table.c.version < 0) & (self._table.c.timestamp < _after(0))
         for queue in self.queues:
-            self.requeue(self._take(queue, self._in_queue(queue) & expired, 500))
+            self.requeue(self._take(queue, self._in_queue(queue) & expired, RECOVERY_BATCH))
 
     def ack(self, messages: Sequence[Fetched]) -> None:
         self._apply(self._table.delete(), messages)
@@ -124,6 +127,6 @@ class SqlDriver(ClaimingDriver):
 
 
 def _after(seconds: float) -> datetime.datetime:
-    """A time in UTC, without a zone as the column has none."""
+    """A UTC time ``seconds`` from now. It is naive, because the column has no time zone."""
     moment = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=seconds)
     return moment.replace(tzinfo=None)

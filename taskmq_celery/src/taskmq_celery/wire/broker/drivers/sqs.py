@@ -21,11 +21,12 @@ from .sqs_queue import BATCH, RECEIVE_COUNT, SqsQueue, permission_checked
 
 __all__ = ["SqsDriver"]
 
+BROWSE_VISIBILITY = 300
 MAX_RETENTION = 14 * 86_400
 
 
 class SqsDriver(PollingDriver):
-    max_lock = 12 * 3600 - 60
+    max_lock = 12 * 3600 - 60  # SQS's limit, less a margin
 
     def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
         super().__init__(app, connection, learned)
@@ -140,7 +141,8 @@ class SqsDriver(PollingDriver):
             with permission_checked():
                 self.channel.basic_publish(prepared(self.channel, message), "", queue)
         except ClientError as error:
-            if error.response["Error"].get("Code", "").startswith("Invalid"):  # too large, say
+            # For example, too large.
+            if error.response["Error"].get("Code", "").startswith("Invalid"):
                 raise NotPermitted(str(error)) from error
             raise
         if is_new and queue == DEAD_QUEUE:
@@ -151,7 +153,7 @@ class SqsDriver(PollingDriver):
 
     def read_own_queue(self, queue: str) -> list[Fetched]:
         source = self._find(queue)
-        received = source.receive(BATCH, 1, VisibilityTimeout=300) if source else []
+        received = source.receive(BATCH, 1, VisibilityTimeout=BROWSE_VISIBILITY) if source else []
         return [self._decode(queue, raw) for raw in received]
 
     def depth(self, queue: str) -> int:

@@ -56,8 +56,8 @@ class SqsQueue:
             return getattr(client, operation)(QueueUrl=self.url, **parameters)
 
     def attributes(self, *names: str) -> dict[str, str]:
-        answer = self.call("get_queue_attributes", AttributeNames=list(names))
-        return dict(answer.get("Attributes", {}))
+        response = self.call("get_queue_attributes", AttributeNames=list(names))
+        return dict(response.get("Attributes", {}))
 
     @cached_property
     def _settings(self) -> dict[str, str]:
@@ -67,7 +67,8 @@ class SqsQueue:
 
     @property
     def visibility_timeout(self) -> int:
-        """The queue's own: the transport option applies only to queues that kombu creates."""
+        """The queue's own timeout. The transport option applies only to queues that kombu
+        creates."""
         return max(1, int(self._settings.get("VisibilityTimeout", SQS_DEFAULT_VISIBILITY)))
 
     @property
@@ -76,7 +77,8 @@ class SqsQueue:
 
     @cached_property
     def can_hide(self) -> bool:
-        """IAM checks the permission before SQS finds that this receipt handle is invalid."""
+        """Whether visibility may be changed. IAM checks that before SQS rejects the dummy receipt
+        handle."""
         entry = {"Id": "0", "ReceiptHandle": "permission-check", "VisibilityTimeout": 0}
         try:
             with suppress(ClientError):
@@ -91,7 +93,7 @@ class SqsQueue:
 
     def receive(self, limit: int, wait: int, **parameters: Any) -> list[dict[str, Any]]:
         wanted = getattr(self._channel, "get_message_attributes", {})  # since kombu 5.6
-        answer = self.call(
+        response = self.call(
             "receive_message",
             MaxNumberOfMessages=min(limit, BATCH),
             WaitTimeSeconds=wait,
@@ -99,7 +101,7 @@ class SqsQueue:
             MessageAttributeNames=wanted.get("MessageAttributeNames") or [],
             **parameters,
         )
-        return list(answer.get("Messages", ()))
+        return list(response.get("Messages", ()))
 
     def delete(self, messages: Sequence[dict[str, Any]]) -> None:
         self._in_batches("delete_message_batch", messages)
@@ -107,14 +109,14 @@ class SqsQueue:
     def hide(self, messages: Sequence[dict[str, Any]], seconds: int) -> None:
         self._in_batches("change_message_visibility_batch", messages, VisibilityTimeout=seconds)
 
-    def _in_batches(self, operation: str, messages: Sequence[dict[str, Any]], **more: int) -> None:
+    def _in_batches(self, operation: str, messages: Sequence[dict[str, Any]], **extra: int) -> None:
         entries = [
-            {"Id": str(index), "ReceiptHandle": message["ReceiptHandle"], **more}
+            {"Id": str(index), "ReceiptHandle": message["ReceiptHandle"], **extra}
             for index, message in enumerate(messages)
         ]
         for start in range(0, len(entries), BATCH):
-            answer = self.call(operation, Entries=entries[start : start + BATCH])
-            for failure in answer.get("Failed", ()):
+            response = self.call(operation, Entries=entries[start : start + BATCH])
+            for failure in response.get("Failed", ()):
                 if not failure.get("SenderFault"):
                     raise ConnectionError(f"SQS failed in {operation}: {failure}")
                 logger.warning("SQS refused %s, so a task may run twice: %s", operation, failure)

@@ -119,30 +119,30 @@ class AdminConnection:
         """Returns for each message whether the queue has taken it. Raises ``NotFound``."""
         if time.monotonic() < self._blocked_until:
             raise NotPermitted(ALARM)
-        unanswered: set[int] = set()
+        unconfirmed: set[int] = set()
         refused: set[int] = set()
         returned: list[object] = []
 
-        def answer(tag: int, multiple: bool) -> set[int]:
-            tags = unanswered.intersection(range(1 if multiple else tag, tag + 1))
-            unanswered.difference_update(tags)
+        def confirm(tag: int, multiple: bool) -> set[int]:
+            tags = unconfirmed.intersection(range(1 if multiple else tag, tag + 1))
+            unconfirmed.difference_update(tags)
             return tags
 
         with self.channel() as channel:
-            channel.events["basic_ack"].add(answer)
-            channel.events["basic_nack"].add(lambda *nack: refused.update(answer(*nack)))
+            channel.events["basic_ack"].add(confirm)
+            channel.events["basic_nack"].add(lambda *nack: refused.update(confirm(*nack)))
             channel.events["basic_return"].add(lambda *_: returned.append(queue))
             channel.confirm_select(nowait=True)
-            # An alarm holds up a publish, which then succeeds after we have given up on it.
-            # So the first message is one that goes nowhere.
-            unanswered.add(1)
+            # An alarm blocks a publish, which may then succeed after its timeout. So probe first
+            # with a message that is routed nowhere.
+            unconfirmed.add(1)
             channel.basic_publish(prepared(channel, json_message(None)), "", "")
-            while unanswered:
+            while unconfirmed:
                 self._drain(TIMEOUT)
             for tag, message in enumerate(messages, 2):
-                unanswered.add(tag)
+                unconfirmed.add(tag)
                 channel.basic_publish(prepared(channel, message), "", queue, mandatory=True)
-            while unanswered:
+            while unconfirmed:
                 self._drain(TIMEOUT)
         if returned:
             raise NotFound(f"no queue {queue!r}")
@@ -152,7 +152,7 @@ class AdminConnection:
     def browse(self, queue: str, timeout: float = TIMEOUT) -> Iterator[list[Fetched]]:
         """Every message of a queue. Raises ``TimeoutError`` if other readers keep holding some.
 
-        A reader is a consumer for as long as it holds messages, so the only one has them all.
+        A reader stays a consumer while it holds messages, so a sole consumer has all of them.
         """
         deadline = time.monotonic() + timeout
         while time.monotonic() < deadline:

@@ -31,7 +31,7 @@ class Background:
         self._is_closed = False
 
     def submit(self, call: Callable[[], T], then: Callable[[T | Exception], None]) -> None:
-        """``then`` gets what ``call`` returns or raises."""
+        """Run ``call`` in the thread, and pass its result or exception to ``then``."""
 
         def run() -> None:
             outcome: T | Exception

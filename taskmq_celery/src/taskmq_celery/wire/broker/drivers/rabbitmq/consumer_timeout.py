@@ -36,9 +36,10 @@ class ConsumerTimeout:
         return float(min(own / 1000 if own else self._configured, self._learned))
 
     def learn(self, error: Exception, age: int) -> bool:
-        """Returns whether an error was the timeout. ``age`` is that of the oldest held message.
+        """Return whether an error was the consumer timeout. ``age`` is the age of the oldest held
+        message.
 
-        Since 4.3, RabbitMQ does not name the value, and cancels the consumer if it can.
+        Since 4.3, RabbitMQ does not report the value, and cancels the consumer if it can.
         """
         if named := re.search(r"Timeout value used: (-?\d+) ms", str(error)):
             self._learned = int(named[1]) / 1000 if int(named[1]) > 0 else max(1, age)

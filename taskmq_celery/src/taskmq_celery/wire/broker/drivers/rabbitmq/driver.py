@@ -43,7 +43,7 @@ NOT_RENEWED = "Cannot renew the messages of long tasks at present: %s"
 
 
 class RabbitMQDriver(Driver):
-    """See the module."""
+    """Consumes from RabbitMQ; the package's docstring describes the design."""
 
     revocation_interval = 2.0
     is_pushed = True
@@ -114,7 +114,7 @@ class RabbitMQDriver(Driver):
         return isinstance(error, transient) or super().can_recover(error)
 
     def _oldest_age(self) -> int:
-        ages = [int(time.monotonic() - one.renewed_at) for one in self._holding.held]
+        ages = [int(time.monotonic() - item.renewed_at) for item in self._holding.held]
         return max([self._tasks.oldest_age(), *ages])
 
     # -- holding
@@ -125,12 +125,13 @@ class RabbitMQDriver(Driver):
         expiring = []
         for name in {fetched.queue for fetched in held}:
             before = time.monotonic() - self._timeout.of(name) * RENEW_AFTER
-            if due := [one for one in held if one.renewed_at < before and one.queue == name]:
+            if due := [item for item in held if item.renewed_at < before and item.queue == name]:
                 expiring += self._renew(name, due)
         return expiring
 
     def _renew(self, name: str, due: list[Fetched]) -> list[Fetched]:
-        """Returns the messages to `republish`, and the running ones that cannot be renewed.
+        """Renew messages. Returns the ones to `republish`, and the running ones that cannot be
+        renewed.
 
         Copies of waiting tasks go through their own queue if they would come straight back.
         A requeue is the last resort: it is subject to the queue's TTL and delivery limit.
@@ -139,8 +140,8 @@ class RabbitMQDriver(Driver):
         if self._background.pending or self._publisher.waiting:
             return overdue
         # From a holding queue, a message returns minutes late if its own queue is full by then.
-        to_hold = [one for one in due if one.is_running or one in self._holding.held]
-        waiting = [one for one in due if not (one.is_running or one in self._holding.held)]
+        to_hold = [item for item in due if item.is_running or item in self._holding.held]
+        waiting = [item for item in due if not (item.is_running or item in self._holding.held)]
         if not waiting or self._is_bounded(name):
             direct = []
         elif self._tasks.takes_more(name):
@@ -203,7 +204,7 @@ class RabbitMQDriver(Driver):
 
     def retry(self, fetched: Fetched) -> None:
         requeue = partial(self._reject, fetched, requeue=True)
-        if self._starts.end(fetched):  # the next worker must not take this run for a crash
+        if self._starts.end(fetched):  # the next worker must not count this run as a crash
             self._starts.prune(then=requeue)
         else:
             requeue()
@@ -316,7 +317,7 @@ class RabbitMQDriver(Driver):
         return found
 
     def leave(self) -> None:
-        """Finish publishing. A batch that is under way is awaited, or its tasks could run twice."""
+        """Finish publishing. A batch in flight is awaited, or its tasks could run twice."""
         self._starts.prune()
         deadline = time.monotonic() + LEAVE_TIMEOUT
         while self._background.pending or (self._publisher.waiting and time.monotonic() < deadline):

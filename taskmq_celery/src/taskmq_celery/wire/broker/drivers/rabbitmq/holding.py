@@ -43,7 +43,7 @@ class HoldingQueues:
         on_copy: Callable[[Fetched, int], None],
         on_error: Callable[[Exception], None],
     ) -> None:
-        """``on_copy`` gets a message and the delivery tag on `channel` that replaces it."""
+        """``on_copy`` receives a message and the delivery tag, on `channel`, of its replacement."""
         self.channel: Any = None
         self.held: set[Fetched] = set()
         self._connection, self._background, self._writer = connection, background, writer
@@ -64,7 +64,7 @@ class HoldingQueues:
             declare = partial(self._writer.declare, name, arguments)
             self._background.submit(declare, partial(self._on_declared, queue, name))
             return
-        due = [one for one in due if one in self.held or len(self.held) < MAX_COPIES]
+        due = [message for message in due if message in self.held or len(self.held) < MAX_COPIES]
         due = due[: batch_size(fetched.message for fetched in due)]
         self._awaited.update((_key(fetched), fetched) for fetched in due)
         copies = [fetched.copy(id=_key(fetched), redelivered=True) for fetched in due]

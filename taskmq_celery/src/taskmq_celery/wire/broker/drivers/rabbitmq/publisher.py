@@ -45,7 +45,7 @@ class Publisher:
         self._writer, self._background, self._queue_named = writer, background, queue_named
 
     def publish(self, queue: str, messages: Sequence[BrokerMessage]) -> Sequence[Exception | None]:
-        """Returns the error of each message, if it has one."""
+        """Publish messages, and return each one's error or ``None``."""
         try:
             taken = self._writer.publish(queue, messages)
         except NotFound:

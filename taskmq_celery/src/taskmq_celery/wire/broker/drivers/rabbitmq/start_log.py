@@ -1,7 +1,8 @@
 """Count how often a redelivered task has started, in one queue that all workers share.
 
 RabbitMQ does not know whether a redelivered message had started. So a worker adds an entry before
-it starts one, and deletes the task's entries when it ends. Those that remain are crashes.
+it starts such a task, and deletes the task's entries when it ends. The remaining entries are
+crashes.
 
 After a broker restart a whole backlog is redelivered, so a worker has a budget for this. A task
 that kills its worker returns to the head of its queue, where the next worker's budget is unspent.
@@ -27,9 +28,9 @@ __all__ = ["StartLog"]
 T = TypeVar("T")
 
 BUDGET = 12
-"""Reads and writes that a worker may do in a row."""
+"""The burst size: reads and writes that a worker may do in a row."""
 REFILL = 0.5
-"""Further ones for each second."""
+"""The reads and writes that are added to the budget per second."""
 MAX_WAIT = 4.0
 """Seconds after which tasks start without being counted."""
 PAUSE = 30.0
@@ -47,7 +48,7 @@ class StartLog:
         on_error: Callable[[Exception], None],
         own: set[bytes],
     ) -> None:
-        """``own``: the tasks that this worker has counted and not ended, on any connection."""
+        """``own`` holds the tasks that this worker has counted and not ended, on any connection."""
         self._background, self._reader = background, reader
         self._publish, self._on_error, self._own = publish, on_error, own
         self._counts = Counter[bytes]()
@@ -91,7 +92,7 @@ class StartLog:
         return True
 
     def prune_if_idle(self) -> None:
-        """While redelivered tasks keep coming, `load` does it at no further cost."""
+        """Prune when no redeliveries arrive. While they do, `load` prunes at no extra cost."""
         if not self._background.pending and time.monotonic() > self._read_at + 2 / REFILL:
             self.prune()
 

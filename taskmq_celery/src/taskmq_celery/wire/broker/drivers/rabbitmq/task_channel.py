@@ -158,9 +158,10 @@ class TaskChannel:
         self._queues[name].consume(consumer.tag, callback, no_ack=False, on_cancel=on_cancel)
 
     def _on_cancel(self, name: str, tag: str) -> None:
-        """The queue was deleted, its node is down, or since RabbitMQ 4.3 a message timed out.
+        """Handle a cancelled consumer: the queue was deleted, its node is down, or (since RabbitMQ
+        4.3) a message timed out.
 
-        Only the last needs a new connection, which makes RabbitMQ deliver running tasks again.
+        Only a timeout needs a new connection, which makes RabbitMQ redeliver the running tasks.
         """
         if self.server_version() >= (4, 3) and self.oldest_age():
             raise ConsumerCancelled(tag, spec.Basic.Cancel)
@@ -191,7 +192,7 @@ class TaskChannel:
             self._arrived_bytes += len(fetched.message.body)
 
     def server_version(self) -> tuple[int, ...]:
-        """Empty for another AMQP server."""
+        """RabbitMQ's major and minor version; empty for another AMQP server."""
         server = self.channel.connection.server_properties
         text = server.get("version", "") if server.get("product") == "RabbitMQ" else ""
         return tuple(map(int, re.findall(r"\d+", text)[:2]))
@@ -216,7 +217,7 @@ class TaskChannel:
         return not (is_limited or fetched.message.headers.get("x-delivery-count"))
 
     def ack(self, messages: Sequence[Fetched]) -> None:
-        """One command acknowledges those that no other unsettled message precedes."""
+        """Acknowledge messages, with a single command for the oldest contiguous run."""
         tags = {fetched.handle.tag for fetched in messages}
         oldest = list(takewhile(tags.__contains__, self._open_tags))
         if oldest:
@@ -227,7 +228,7 @@ class TaskChannel:
             self._forget(fetched)
 
     def round_trip(self) -> None:
-        """Wait until RabbitMQ has read the commands so far. An ack has no answer of its own."""
+        """Wait until RabbitMQ has read the commands so far, since an ack has no reply."""
         self._set_qos(*self._qos)
 
     def requeue(self, fetched: Fetched) -> None:
@@ -235,7 +236,8 @@ class TaskChannel:
         self._forget(fetched)
 
     def _nack(self, tag: int) -> None:
-        """Since RabbitMQ 4.3 this does not count towards a delivery limit, unlike a reject."""
+        """Requeue with a nack, which since RabbitMQ 4.3 does not count towards a delivery limit as
+        a reject does."""
         self.channel.send_method(spec.Basic.Nack, "Lbb", (tag, False, True))
         self._open_tags.pop(tag, None)
 
