@@ -53,7 +53,7 @@ def app() -> Iterator[Celery]:
 @pytest.fixture(autouse=True)
 def memory_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
     """Apps of one process share what is in memory: not those of two tests."""
-    monkeypatch.setattr(engine, "_memories", {})
+    monkeypatch.setattr(engine, "_memory_stores", {})
 
 
 @contextmanager

@@ -114,9 +114,9 @@ class JsonCodec:
                 return _decode_quickly(data)
             except ValueError:
                 pass
-        return self.decode_kept(data).value
+        return self.decode_with_children(data).value
 
-    def decode_kept(self, data: bytes) -> StoredResult:
+    def decode_with_children(self, data: bytes) -> StoredResult:
         """Decode the value together with its children."""
         text = data.decode()
         children: list[Any] = []
@@ -160,9 +160,9 @@ class KombuCodec:
         return data.encode() if isinstance(data, str) else bytes(data)
 
     def decode(self, data: bytes) -> Any:
-        return self.decode_kept(data).value
+        return self.decode_with_children(data).value
 
-    def decode_kept(self, data: bytes) -> StoredResult:
+    def decode_with_children(self, data: bytes) -> StoredResult:
         """Decode the value together with its children."""
         content_type = registry.name_to_type.get(self._serializer, self._serializer)
         if self._serializer not in self._accept and content_type not in self._accept:

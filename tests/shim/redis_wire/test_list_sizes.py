@@ -6,7 +6,7 @@ from tests import services
 
 from taskmq.transport import MAX_BATCH_BYTES
 from taskmq.transports.redis.options import parse
-from taskmq_celery.wire.redis.list_sizes import FEW, ListSizes
+from taskmq_celery.wire.redis.list_sizes import CAUTIOUS_COUNT, ListSizes
 from taskmq_celery.wire.redis.pipelines import Pipelines
 
 pytestmark = pytest.mark.integration
@@ -17,10 +17,10 @@ def allowed_after_small_messages(url, *more):
         client.lpush("list", *["x" * 1000] * 500, *more)
     sizes, connection = ListSizes(), Pipelines(parse(url))
     length, empty = sizes.lengths(connection, ["list", "empty"])
-    assert (sizes.most("list", length), empty) == (FEW, 0)
-    sizes.record([("list", 1000)] * FEW, {"list": length, "empty": 0})
+    assert (sizes.claim_limit("list", length), empty) == (CAUTIOUS_COUNT, 0)
+    sizes.record([("list", 1000)] * CAUTIOUS_COUNT, {"list": length, "empty": 0})
     sizes.lengths(connection, ["list", "empty"])
-    allowed = min(length, sizes.most("list", length))
+    allowed = min(length, sizes.claim_limit("list", length))
     connection.close()
     return allowed
 
@@ -30,7 +30,7 @@ def test_small_messages_are_taken_together(redis_url):
 
 
 def test_a_large_message_further_back_keeps_claims_small(redis_url):
-    assert allowed_after_small_messages(redis_url, "x" * 2 * MAX_BATCH_BYTES) == FEW
+    assert allowed_after_small_messages(redis_url, "x" * 2 * MAX_BATCH_BYTES) == CAUTIOUS_COUNT
 
 
 def test_a_server_that_does_not_tell_sizes_is_judged_by_the_last_messages(start_service):

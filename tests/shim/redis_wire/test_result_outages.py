@@ -138,7 +138,7 @@ def test_reads_survive_an_idle_cut(site, proxy):
 
 @pytest.mark.parametrize("backend", ["redis", "file"])
 def test_a_silent_broker_is_asked_once(site, proxy, backend, tmp_path, monkeypatch):
-    monkeypatch.setattr(fallback, "REST_FACTOR", 1000)
+    monkeypatch.setattr(fallback, "BACKOFF_FACTOR", 1000)
     app = site.app(
         broker_url=proxy.url,
         result_backend=site.url if backend == "redis" else f"file://{tmp_path}",

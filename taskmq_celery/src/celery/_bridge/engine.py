@@ -69,7 +69,7 @@ class CeleryJob(taskmq.Task[..., Any]):
 
     def __init__(self, app: Celery, name: str) -> None:
         self.name = name
-        self.rate_limit = rate_of_task(app, name)  # type: ignore[misc]  # of one task
+        self.rate_limit = rate_of_task(app, name)  # type: ignore[misc]  # per task
         super().__init__()
         self._celery_app = app
         self._late: set[str] = set()
@@ -92,7 +92,7 @@ class CeleryJob(taskmq.Task[..., Any]):
             return run_job(task, ctx, args, kwargs, exits)
         except SystemExit as error:
             if ctx.app.child_index is not None and ctx.cancelled:
-                raise  # terminated: the worker reports it
+                raise  # terminated; the worker reports it
             raise self._exited(task, ctx, error) from None
         finally:
             if exits:
@@ -110,7 +110,7 @@ class CeleryJob(taskmq.Task[..., Any]):
         lost = lost_error(f"exit code {code}", ctx)
         from celery.worker.task_reporting import report_lost
 
-        report_lost(*self._subject(ctx), lost)
+        report_lost(*self._report_arguments(ctx), lost)
         return lost
 
     def on_failure(self, ctx: taskmq.TaskContext, error: BaseException) -> None:
@@ -118,11 +118,11 @@ class CeleryJob(taskmq.Task[..., Any]):
         if isinstance(error, errors.HardTimeLimit):
             from celery.worker.task_reporting import report_hard_limit
 
-            report_hard_limit(*self._subject(ctx), error.seconds)
+            report_hard_limit(*self._report_arguments(ctx), error.seconds)
         elif isinstance(error, errors.WorkerLost):
             from celery.worker.task_reporting import report_lost
 
-            report_lost(*self._subject(ctx), lost_error(error, ctx))
+            report_lost(*self._report_arguments(ctx), lost_error(error, ctx))
 
     def on_lost(self, ctx: taskmq.TaskContext, error: BaseException) -> None:
         self._losses[ctx.id] = lost_error(error, ctx)
@@ -136,9 +136,9 @@ class CeleryJob(taskmq.Task[..., Any]):
             self._late.discard(ctx.id)
             from celery.worker.task_reporting import report_revoked
 
-            report_revoked(*self._subject(ctx), signum)
+            report_revoked(*self._report_arguments(ctx), signum)
 
-    def _subject(self, ctx: taskmq.TaskContext) -> tuple[Any, ReceivedJob, str]:
+    def _report_arguments(self, ctx: taskmq.TaskContext) -> tuple[Any, ReceivedJob, str]:
         job = ReceivedJob(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
         return self._celery_app._tasks[self.name], job, ctx.worker
 
@@ -154,9 +154,9 @@ def _act_on_exit(ctx: taskmq.TaskContext, error: SystemExit) -> bool:
     return False
 
 
-def lost_error(told: object, ctx: taskmq.TaskContext) -> Exception:
+def lost_error(detail: object, ctx: taskmq.TaskContext) -> Exception:
     """Convert the engine's report of a dead child to Celery's ``WorkerLostError``."""
-    error: Exception = WorkerLostError(f"{worker_lost_message(told)} Job: {ctx.id}.")
+    error: Exception = WorkerLostError(f"{worker_lost_message(detail)} Job: {ctx.id}.")
     return error
 
 
@@ -177,15 +177,17 @@ class ErrbacksJob(taskmq.Task[..., None]):
         request: dict[str, Any],
         before: list[str],
         joins: int,
-        told: dict[str, list[int]] | None = None,
+        shared_errbacks: dict[str, list[int]] | None = None,
     ) -> None:
         from .execution.run_job import call_unreached
 
-        call_unreached(self._celery_app, current_task(), request, before, joins, told or {})
+        call_unreached(
+            self._celery_app, current_task(), request, before, joins, shared_errbacks or {}
+        )
 
 
 class MemberJob(taskmq.Task[..., Any]):
-    """Stands for a canvas that a task has added to its group."""
+    """A placeholder for a canvas that a task has added to its group."""
 
     def __init__(self, app: Celery) -> None:
         self.name = MEMBER_TASK
@@ -279,13 +281,13 @@ class CeleryEngine(taskmq.App):
         for name in list(self._celery_app._tasks):
             self.add_job(name)
 
-    def kept(self, payload: Payload) -> StoredResult:
+    def stored_result(self, payload: Payload) -> StoredResult:
         """Decode a result together with its children. Raises `taskmq.errors.DecodeError`."""
         codec = self._result_codecs.get(payload.codec)
         if codec is None:  # this codec stores no children
             return StoredResult(self.codecs.decode(payload), [])
         try:
-            return codec.decode_kept(payload.data)
+            return codec.decode_with_children(payload.data)
         except Exception as error:
             raise errors.DecodeError(f"{payload.codec} cannot read a result: {error}") from error
 
@@ -318,7 +320,7 @@ def engine_for(app: Celery, **changes: Any) -> CeleryEngine:
     conf, built = app.conf, app._engine
     key = (os.getpid(), conf.revision, _url_of(conf))
     if built is None or (built.pid, built.revision, built.url) != key:
-        with app._finalize_mutex:  # two threads must not make two stores in memory
+        with app._finalize_mutex:  # two threads must not create two in-memory stores
             built = app._engine
             if built is None or (built.pid, built.revision, built.url) != key:
                 built = app._engine = _build(app, built)
@@ -368,7 +370,7 @@ def job_named(app: Celery, engine: taskmq.App, name: str) -> taskmq.Task[..., An
     return found or CeleryJob(app, name)
 
 
-class translated:  # noqa: N801  # read as a statement
+class translated:  # noqa: N801  # used like a statement
     """A ``with`` block that converts the engine's errors to kombu's."""
 
     # A class is cheaper than a generator, and every publish uses it.
@@ -382,7 +384,7 @@ class translated:  # noqa: N801  # read as a statement
             raise OperationalError(str(error)) from error
 
 
-_memories: WeakValueDictionary[tuple[int, str], taskmq.Transport] = WeakValueDictionary()
+_memory_stores: WeakValueDictionary[tuple[int, str], taskmq.Transport] = WeakValueDictionary()
 """In-memory stores by process and URL. As with kombu, apps with the same URL share their queues. A
 store lives as long as an app uses it."""
 
@@ -404,14 +406,14 @@ def _build(app: Celery, before: _Built | None) -> _Built:
             before.engine.close()
     in_memory = config.transport.startswith("memory://")
     if in_memory and transport is None:
-        transport = _memories.get((os.getpid(), config.transport))
+        transport = _memory_stores.get((os.getpid(), config.transport))
     if transport is None:
         transport = open_transport(app, wire)
         writer = getattr(transport, "result_writer", None)
     engine = CeleryEngine(app, config, transport, writer)
     opened = engine.transport  # opens the store, while no other thread can
     if in_memory:
-        _memories[os.getpid(), config.transport] = opened
+        _memory_stores[os.getpid(), config.transport] = opened
     key = os.getpid(), conf.revision, _url_of(conf)
     return _Built(*key, engine, workers, connection, wire.broker, is_provisional)
 
@@ -426,6 +428,9 @@ def _codecs(conf: Any, accept: Sequence[str] | None) -> dict[str, JsonCodec | Ko
     """A codec for each of kombu's serializers. Any can encode; only accepted ones decode."""
     allowed = tuple(accept or ())
     configured = (*allowed, conf.task_serializer, conf.result_serializer)
-    names = {*registry.name_to_type, *(registry.type_to_name.get(one, one) for one in configured)}
+    names = {
+        *registry.name_to_type,
+        *(registry.type_to_name.get(each, each) for each in configured),
+    }
     codecs = {codec_name(name): KombuCodec(name, allowed) for name in names if name}
     return {**codecs, JsonCodec.name: JsonCodec()}

@@ -46,7 +46,7 @@ __all__ = [
 
 logger = logging.getLogger("celery.worker")
 
-RUN = (Ack, DeadLetter, Delegate, Nack, RetryLater)
+STARTED_SETTLEMENTS = (Ack, DeadLetter, Delegate, Nack, RetryLater)
 """The settlements of jobs that were started."""
 
 POOLS = {
@@ -234,11 +234,11 @@ class EngineWorker:
         return sum(self.engine.transport.purge(queue) for queue in self._worker.queues)
 
     def consume(self, queues: Sequence[str]) -> None:
-        """Take jobs from these queues from now on. From any thread."""
+        """Consume from these queues from now on. Thread-safe."""
         self._worker.consume(queues)
 
     def announce(self, deliveries: Sequence[Delivery]) -> None:
-        """Tell the observer of jobs before they are handed to the pool. From any thread."""
+        """Report jobs to the observer before they are handed to the pool. Thread-safe."""
         try:
             self._hook.announce(self._worker.name, deliveries)
         except Exception:  # an application's handler must not end the consumer
@@ -255,7 +255,7 @@ class EngineWorker:
         self._worker.limit_time(task, soft, hard)
 
     def restart_pool(self) -> None:
-        """Replace the child processes. From any thread."""
+        """Replace the child processes. Thread-safe."""
         self._worker.restart_pool()
 
     @property
@@ -368,15 +368,15 @@ class _Hook(_ChildHook):
         self._observer.on_leaving(len(self._taken))
 
     def on_settled(self, worker: Worker, settlements: Sequence[Settlement]) -> None:
-        ran = [one for one in settlements if isinstance(one, RUN)]
+        ran = [item for item in settlements if isinstance(item, STARTED_SETTLEMENTS)]
         names = [
-            name for one in ran if (name := limits_of(one.delivery.envelope)[0]) not in OWN_TASKS
+            name for item in ran if (name := limits_of(item.delivery.envelope)[0]) not in OWN_TASKS
         ]
         self._observer.on_ended(
-            names, [one.delivery.job_id for one in settlements if type(one) is Ack]
+            names, [item.delivery.job_id for item in settlements if type(item) is Ack]
         )
-        failed = [one.delivery for one in ran if type(one) in (DeadLetter, Nack)]
-        if steps := [one.job_id for one in failed if b'"workflow"' in one.envelope]:
+        failed = [item.delivery for item in ran if type(item) in (DeadLetter, Nack)]
+        if steps := [item.job_id for item in failed if b'"workflow"' in item.envelope]:
             report_skipped(self._celery_app, steps)
 
     def on_dropped(self, worker: Worker, dropped: Sequence[Dropped]) -> None:

@@ -208,7 +208,7 @@ class NativeBackend(StoreChords):
                 timeout=timeout,
                 interval=interval,
                 on_interval=on_interval,
-                told=self._get_task_meta_for,
+                stored_meta=self._get_task_meta_for,
             )
 
     def _forget(self, task_id: str) -> None:

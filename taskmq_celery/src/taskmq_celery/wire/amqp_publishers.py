@@ -1,7 +1,7 @@
 """Keep a worker's publishing connections to RabbitMQ from waiting forever.
 
-A worker waits for publisher confirms where Celery does not, so it has to notice the two cases in
-which none comes: the connection is half-open, or an alarm has blocked it.
+A worker waits for publisher confirms, which Celery does not. So it has to detect the two cases in
+which no confirm arrives: the connection is half-open, or an alarm has blocked it.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ __all__ = ["round_trip", "watch_connections"]
 
 logger = logging.getLogger("celery.worker.consumer.consumer")
 
-SILENCE = 3.0
-"""Seconds without an answer after which a connection is tested, and for which the test waits."""
+SILENCE_TIMEOUT = 3.0
+"""Seconds without a reply after which a connection is tested. Also the test's timeout."""
 BLOCKED = (
     "RabbitMQ blocks publishers during a memory or disk alarm. Until it ends, tasks publish "
     "without confirms, as in Celery: their messages are lost if RabbitMQ restarts meanwhile."
@@ -26,7 +26,7 @@ BLOCKED = (
 
 
 def watch_connections(template: Any, *, confirm: bool) -> None:
-    """Apply to every connection that a kombu connection, or a clone of it, opens from now on.
+    """Watch every connection that ``template``, or a clone of it, opens from now on.
 
     ``confirm`` turns on publisher confirms that are not awaited during an alarm. The app's own
     ``confirm_publish`` option keeps its meaning.
@@ -48,13 +48,13 @@ def round_trip(channel: Any) -> None:
         watch.ends_when_blocked = True
         try:
             with suppress(_BlockedError):
-                channel.basic_qos(0, 0, False)  # changes nothing for a publisher, but answers
+                channel.basic_qos(0, 0, False)  # a no-op for a publisher, but it has a reply
         finally:
             watch.ends_when_blocked = False
 
 
 class _BlockedError(Exception):
-    """Ends a wait."""
+    """Interrupts a wait when RabbitMQ blocks the connection."""
 
 
 class _Watch:
@@ -68,18 +68,18 @@ class _Watch:
 
     def __call__(self, timeout: float | None = None) -> None:
         if timeout is not None or self._is_testing:
-            self._drain(timeout=SILENCE if timeout is None else timeout)
+            self._drain(timeout=SILENCE_TIMEOUT if timeout is None else timeout)
             return
-        while not self._hears_anything():
-            # A broker that is silent for everybody may yet accept the message, so a retry could
+        while not self._receives_anything():
+            # If the whole broker is unresponsive it may still accept the message, so a retry could
             # make a duplicate.
             if not self.is_blocked and self._is_broker_up():
                 self._test()
                 return
 
-    def _hears_anything(self) -> bool:
+    def _receives_anything(self) -> bool:
         with suppress(TimeoutError):
-            self._drain(timeout=SILENCE)
+            self._drain(timeout=SILENCE_TIMEOUT)
             return True
         return False
 
@@ -90,7 +90,7 @@ class _Watch:
         return False
 
     def _test(self) -> None:
-        """Tell a slow answer from a half-open connection."""
+        """Distinguish a slow reply from a half-open connection."""
         self._is_testing = True
         try:
             self._connection.channel().close()
@@ -111,13 +111,13 @@ class _Watch:
 
 
 class _ConfirmedChannel(Channel):
-    _published = _answered = 0
+    _published = _confirmed = 0
     """Sequence numbers of messages. They start again when py-amqp reopens the channel."""
     _refused: int | None = None
     _has_warned = False
 
     def open(self) -> Any:
-        self._published = self._answered = 0
+        self._published = self._confirmed = 0
         return super().open()
 
     def basic_publish_confirm(self, *args: Any, **kwargs: Any) -> None:
@@ -125,22 +125,22 @@ class _ConfirmedChannel(Channel):
         watch: _Watch = self.connection.drain_events
         timeout = kwargs.pop("confirm_timeout", None) or kwargs.get("timeout")
         if not self._published:
-            self.events["basic_ack"].add(self._on_answer)
+            self.events["basic_ack"].add(self._on_confirm)
             self.events["basic_nack"].add(self._on_refusal)
             self.confirm_select(nowait=True)
         super().basic_publish(*args, **kwargs)
         self._published, self._refused = self._published + 1, None
-        while self._answered < self._published and not watch.is_blocked:
+        while self._confirmed < self._published and not watch.is_blocked:
             watch(timeout)
         if self._refused == self._published:
             raise MessageNacked
-        if self._answered < self._published and not self._has_warned:
+        if self._confirmed < self._published and not self._has_warned:
             self._has_warned = True
             logger.warning(BLOCKED)
 
-    def _on_answer(self, tag: int, _multiple: bool) -> None:
-        self._answered = max(self._answered, tag)
+    def _on_confirm(self, tag: int, _multiple: bool) -> None:
+        self._confirmed = max(self._confirmed, tag)
 
     def _on_refusal(self, tag: int, multiple: bool) -> None:
         self._refused = tag
-        self._on_answer(tag, multiple)
+        self._on_confirm(tag, multiple)

@@ -17,10 +17,10 @@ MAX_REVOKED = 50_000
 PAGE = 1000
 
 
-def pages(store: Transport, wanted: JobFilter, most: int | None = None) -> Iterator[JobRecord]:
-    """Yield the matching jobs; stop after the page that reaches ``most``."""
+def pages(store: Transport, wanted: JobFilter, limit: int | None = None) -> Iterator[JobRecord]:
+    """Yield the matching jobs; stop after the page that reaches ``limit``."""
     after, seen = None, 0
-    while most is None or seen < most:
+    while limit is None or seen < limit:
         page = store.find(replace(wanted, after=after, limit=PAGE))
         yield from page
         if len(page) < PAGE:

@@ -1,4 +1,4 @@
-"""Open a kombu channel that other channels of the process do not disturb."""
+"""Open a kombu channel that is isolated from the process's other channels."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keep a worker's kombu connections few, and notice when they go silent."""
+"""Limit the number of a worker's kombu connections, and detect unresponsive ones."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def socket_options(conf: Any) -> dict[str, Any]:
 
 
 def close_idle_sockets(channel: Any, *, keep_one: bool = False) -> None:
-    """A Redis channel has two pools, and each keeps a socket that it reopens on demand.
+    """Close the idle sockets of a Redis channel's two pools. They reopen on demand.
 
     ``keep_one`` spares the pool that publishes.
     """

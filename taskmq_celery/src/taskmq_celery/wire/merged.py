@@ -185,17 +185,17 @@ class MergedTransport(ForwardingTransport):
     def _statuses(
         self,
         deliveries: Sequence[Delivery],
-        ask: Callable[[Transport, list[Delivery]], list[LeaseStatus]],
+        query: Callable[[Transport, list[Delivery]], list[LeaseStatus]],
     ) -> list[LeaseStatus]:
         owners = [self._owners.get(_key(delivery)) for delivery in deliveries]
 
-        def of(owner: _Secondary | None) -> Iterator[LeaseStatus]:
+        def statuses_of(owner: _Secondary | None) -> Iterator[LeaseStatus]:
             own = _owned_by(owner, deliveries, owners)
             if owner is None:
-                return iter(ask(self.inner, own))
-            return iter(owner.call(lambda transport: ask(transport, own)) or ())
+                return iter(query(self.inner, own))
+            return iter(owner.call(lambda transport: query(transport, own)) or ())
 
-        found = {owner: of(owner) for owner in (*self._others, None) if owner in owners}
+        found = {owner: statuses_of(owner) for owner in (*self._others, None) if owner in owners}
         return [next(found[owner], LeaseStatus.HELD) for owner in owners]
 
     def listen(
@@ -353,4 +353,4 @@ def _key(delivery: Delivery) -> tuple[str, int, float]:
 
 
 def _owned_by(owner: object, items: Sequence[T], owners: Sequence[object]) -> list[T]:
-    return [item for item, its in zip(items, owners, strict=True) if its is owner]
+    return [item for item, item_owner in zip(items, owners, strict=True) if item_owner is owner]

@@ -249,14 +249,15 @@ def _metadata(message: BrokerMessage, headers: Mapping[str, Any], embed: msgspec
     }
     fields = [headers, properties, delivery_info]
     if (message.is_plain and headers is message.headers) or _is_plain(fields):
-        with suppress(ValueError):  # half of a surrogate pair
+        with suppress(ValueError):  # a lone surrogate
             return _encode_plain([*fields, embed]).decode()
     text = json.dumps(fields, separators=(",", ":"), default=_tagged_or_repr)
     return f"{text[:-1]},{bytes(embed).decode()}]"
 
 
 def _tagged_or_repr(value: Any) -> Any:
-    """Transports put their client library's objects into a message's properties."""
+    """Encode a value as tagged JSON, or as its repr: transports put client objects into
+    properties."""
     try:
         return _tagged(value)
     except TypeError:

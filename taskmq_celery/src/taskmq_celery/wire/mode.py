@@ -44,7 +44,7 @@ class Wire(NamedTuple):
     canvases: bool
     """Chains, chords, links and retries."""
     reason: str
-    """Why, for ``celery doctor``."""
+    """The explanation that ``celery doctor`` prints."""
 
 
 def wire_of(app: Any) -> Wire:

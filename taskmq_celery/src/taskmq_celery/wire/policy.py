@@ -54,7 +54,7 @@ def acks_failure(task: Any, setting: str) -> bool:
 
 
 def _lost_run_limit(task: Any) -> int | None:
-    """After how many killed child processes the task's own settings fail it, if they say so."""
+    """The number of lost runs after which the task fails, if its settings give one."""
     if task.retry_on_worker_lost:
         return None if task.max_retries is None else int(task.max_retries) + 1
     return 1 if task.reject_on_worker_lost is False else None
@@ -89,7 +89,9 @@ class WorkerPolicy(ForwardingTransport):
         answer = self.inner.exchange([self._final(each) for each in settlements], reservation)
         checked = [self._check(delivery) for delivery in answer.deliveries]
         refused = [each for each in checked if isinstance(each, DeadLetter)]
-        answer = replace(answer, deliveries=[one for one in checked if isinstance(one, Delivery)])
+        answer = replace(
+            answer, deliveries=[item for item in checked if isinstance(item, Delivery)]
+        )
         if not refused:
             return answer
         self.inner.settle(refused)

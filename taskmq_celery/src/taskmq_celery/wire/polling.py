@@ -1,6 +1,7 @@
 """A worker's lease, and how often it may send commands to a Redis broker while idle.
 
-Celery's worker sends one command per ``polling_interval``. These intervals add up to no more.
+Celery's worker sends one command per ``polling_interval``. These intervals are chosen so that their
+combined rate is no higher.
 """
 
 from __future__ import annotations
@@ -12,6 +13,8 @@ from taskmq import ConfigError
 
 __all__ = ["check_interval", "idle_interval", "lease_settings", "polling_interval"]
 
+MIN_CHECK_INTERVAL = 10.0
+MIN_IDLE_INTERVAL, MAX_IDLE_INTERVAL = 100.0, 3600.0
 HEARTBEAT = 10.0
 """The longest time in seconds between two heartbeats."""
 
@@ -32,12 +35,12 @@ def polling_interval(conf: Any) -> float | None:
 
 def check_interval(conf: Any) -> float:
     """Seconds of silence after which a connection that waits for messages is tested."""
-    return max(10.0, 3 * (polling_interval(conf) or 0))
+    return max(MIN_CHECK_INTERVAL, 3 * (polling_interval(conf) or 0))
 
 
 def idle_interval(conf: Any) -> float:
-    """Seconds between two rounds of maintenance and heartbeats of a worker that nothing wakes."""
-    return min(max(100.0, 30 * (polling_interval(conf) or 0)), 3600.0)
+    """Seconds between the maintenance and heartbeat rounds of an idle worker."""
+    return min(max(MIN_IDLE_INTERVAL, 30 * (polling_interval(conf) or 0)), MAX_IDLE_INTERVAL)
 
 
 def lease_settings(conf: Any) -> dict[str, float]:

@@ -10,7 +10,7 @@ __all__ = ["pool_timeout_error"]
 
 
 def pool_timeout_error(conf: Any) -> OperationalError:
-    """Names the two settings that decide it, with their values."""
+    """An error that names the two relevant settings and their values."""
     return OperationalError(
         f"Timed out waiting for a broker connection: all {conf.broker_pool_limit} stayed busy for "
         f"{conf.broker_pool_acquire_timeout} s. "

@@ -9,6 +9,7 @@ from .mode import is_redis, wire_of
 
 __all__ = ["engine_priority", "priority_step", "priority_steps"]
 
+MAX_PRIORITY = 9
 DEFAULT_STEPS = (0, 3, 6, 9)
 
 
@@ -19,12 +20,13 @@ def priority_steps(conf: Any) -> tuple[int, ...]:
 
 def priority_step(steps: Sequence[int], priority: Any) -> int:
     """The step that a message's priority falls into."""
-    wanted = min(9, max(0, int(priority or 0)))
-    return max((step for step in steps if step <= wanted), default=steps[-1])
+    clamped = min(MAX_PRIORITY, max(0, int(priority or 0)))
+    return max((step for step in steps if step <= clamped), default=steps[-1])
 
 
 def engine_priority(app: Any, priority: Any) -> Any:
-    """The priority of a native job that takes turns with the messages of the app's broker."""
+    """The priority for a native job, so that it is ordered consistently with the broker's
+    messages."""
     if not priority:
         return priority
     if is_redis(app.conf) and wire_of(app).tasks:

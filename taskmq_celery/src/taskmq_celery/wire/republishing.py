@@ -18,6 +18,7 @@ from .messages import EMBEDDED
 
 __all__ = ["publish_job"]
 
+PERSISTENT = 2  # AMQP's delivery mode
 NOT_HEADERS = RUN_STATE_KEYS | {
     "args",
     "kwargs",
@@ -40,7 +41,7 @@ NOT_PROPERTIES = frozenset(
 def publish_job(app: Any, producer: Any, record: JobRecord, job: ReceivedJob) -> None:
     """Send a job straight to its queue. Routers and publish signals have seen it already.
 
-    Raises `taskmq.errors.DecodeError`, and what kombu raises.
+    Raises `taskmq.errors.DecodeError`; kombu's errors propagate.
     """
     request = job.full_request
     headers = {name: value for name, value in request.items() if name not in NOT_HEADERS}
@@ -59,5 +60,5 @@ def publish_job(app: Any, producer: Any, record: JobRecord, job: ReceivedJob) ->
         declare=[queues.get(record.queue) or queues.new_missing(record.queue)],
         serializer=serializer,
         headers=headers,
-        **{"delivery_mode": 2, **properties},
+        **{"delivery_mode": PERSISTENT, **properties},
     )

@@ -134,11 +134,11 @@ class Configured:
         related_name: str | None = "tasks",
         force: bool = False,
     ) -> None:
-        """Import the ``tasks`` module of each package, when a worker imports the rest.
+        """Import the ``tasks`` module of each package when a worker imports its task modules.
 
-        ``packages`` is a list or a function that gives one; ``related_name`` another name than
-        ``tasks``, or ``None`` for the packages themselves. With ``force`` it happens now. Without
-        ``packages`` the fixups are asked, such as Django's for the installed apps.
+        ``packages`` is a list, or a function that returns one; by default the fixups supply it,
+        such as Django's installed apps. ``related_name`` replaces ``tasks``, or is ``None`` for the
+        packages themselves. With ``force``, the import happens now.
         """
 
         def discover() -> None:

@@ -8,10 +8,10 @@ from taskmq_celery.configuration.engine_config import SettingsError
 __all__ = ("properly_configured",)
 
 
-class properly_configured:  # noqa: N801  # read as a statement
+class properly_configured:  # noqa: N801  # used like a statement
     """Turns the engine's error about a setting into `ImproperlyConfigured`."""
 
-    # A class, not a generator: every task that is sent is sent in such a block.
+    # A class is cheaper than a generator, and every publish uses it.
     def __enter__(self) -> None:
         pass
 

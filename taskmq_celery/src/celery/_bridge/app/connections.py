@@ -36,8 +36,8 @@ class Connected:
     @cached_property
     def amqp(self) -> AMQP:
         """Queues, routes and messages."""
-        made: AMQP = symbol_by_name(self.amqp_cls)(app=self)
-        return made
+        amqp: AMQP = symbol_by_name(self.amqp_cls)(app=self)
+        return amqp
 
     def connection_for_read(self, url: str | None = None, **kwargs: Any) -> Any:
         """A connection for consuming messages: to ``broker_read_url``, or ``url``."""
@@ -65,7 +65,7 @@ class Connected:
     ) -> Any:
         """A connection that is not yet open; see `connection_for_read` and its counterpart.
 
-        What is not given comes from the settings ``broker_…``. ``hostname`` may be a URL.
+        Missing arguments come from the ``broker_*`` settings. ``hostname`` may be a URL.
         """
         return self._connection(
             hostname or self.conf.broker_write_url,
@@ -109,16 +109,18 @@ class Connected:
         from taskmq_celery.configuration.url_options import url_options
 
         conf, either = self.conf, self.either
-        make: Callable[..., Any] = self.amqp.Connection
+        connection_cls: Callable[..., Any] = self.amqp.Connection
         if store := store_connection(self, url):
-            return make(transport="celery._bridge.control.store_channel:Transport", **store)
+            return connection_cls(
+                transport="celery._bridge.control.store_channel:Transport", **store
+            )
         login: dict[str, Any] = {
             "userid": userid or conf.broker_user,
             "password": password or conf.broker_password,
             "login_method": login_method or conf.broker_login_method,
             "ssl": either("broker_use_ssl", ssl) or tls_from_url(url) or False,
         }
-        place = {
+        address = {
             "port": port or conf.broker_port,
             "virtual_host": virtual_host or conf.broker_vhost,
             "transport": transport or conf.broker_transport,
@@ -126,21 +128,21 @@ class Connected:
         }
         options = {**(conf.broker_transport_options or {}), **(transport_options or {})}
         url_timeout, options = url_options(url, options)
-        times: dict[str, Any] = {
+        timeouts: dict[str, Any] = {
             "connect_timeout": either("broker_connection_timeout", url_timeout, connect_timeout),
-            "heartbeat": heartbeat,  # only for callers that send them
+            "heartbeat": heartbeat,  # only if the caller will send them
         }
         if str(url).startswith("sqla"):  # SQLAlchemy refuses options that it does not know
             options = {k: v for k, v in options.items() if k not in ("lease", "state")}
-        connection = make(
-            connection_url(url), transport_options=options, **login, **place, **times, **kwargs
+        connection = connection_cls(
+            connection_url(url), transport_options=options, **login, **address, **timeouts, **kwargs
         )
         if connection.transport_cls in REDIS_TRANSPORTS:
             tolerate_denied_scripts()
         if connection.ssl is True and connection.transport_cls in REDIS_TRANSPORTS:
             # kombu ignores a bare True for Redis, and would send the password in clear text.
             login["ssl"] = {"ssl_cert_reqs": "required"}
-            return self._connection(url, transport_options=options, **login, **place, **times)
+            return self._connection(url, transport_options=options, **login, **address, **timeouts)
         return connection
 
     def either(self, default_key: str, *defaults: Any) -> Any:

@@ -58,7 +58,7 @@ class Declared:
             raise RuntimeError("Contract breach: app not finalized")
         name = name or self.gen_task_name(fun.__name__, fun.__module__)
         if name in self._tasks:
-            return self._tasks[name]  # type: ignore[no-any-return]  # a registry holds tasks
+            return self._tasks[name]  # type: ignore[no-any-return]  # the registry is untyped
         original = fun
         if pydantic:
             options["pydantic"] = True
@@ -72,7 +72,7 @@ class Declared:
                 pydantic_context,
                 pydantic_dump_kwargs,
             )
-            fun.__models__.first_of_caller = int(bind)  # type: ignore[attr-defined]  # it has them
+            fun.__models__.bound_parameters = int(bind)  # type: ignore[attr-defined]  # set by pydantic_wrapper
         base = base or self.Task
         kind = type(
             fun.__name__,
@@ -91,8 +91,8 @@ class Declared:
             },
         )
         task: tasks_module.Task = kind()
-        # On the instance: a class takes no property of that name.
-        task.__qualname__ = fun.__qualname__  # type: ignore[attr-defined]  # as of a function
+        # Set on the instance, because a class cannot have a property of that name.
+        task.__qualname__ = fun.__qualname__  # type: ignore[attr-defined]  # like a function
         self._tasks.register(task)
         kind.bind(self)  # type: ignore[attr-defined]  # a class method of Task
         add_autoretry_behaviour(task, **options)
@@ -131,7 +131,7 @@ class Declared:
             while self._pending:
                 maybe_evaluate(self._pending.popleft())
             # Shared tasks come second, so that the app's own task keeps its name.
-            _announce_app_finalized(self)  # type: ignore[arg-type]  # the whole is told of
+            _announce_app_finalized(self)  # type: ignore[arg-type]  # self is the whole app
             for task in list(self._tasks.values()):
                 task.bind(self)
             self.on_after_finalize.send(sender=self)

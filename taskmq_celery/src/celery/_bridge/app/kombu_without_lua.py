@@ -1,8 +1,8 @@
 """Let kombu work on a Redis that runs no Lua.
 
 Remote control, events and ``rpc://`` consume through kombu, which uses scripts to release a lock
-and, since 5.7, to expire bindings. kombu has no hook for either, and programs open connections of
-their own, so its methods are wrapped.
+and, since 5.7, to expire bindings. kombu has no hook for either, and applications open their own
+connections, so its methods are wrapped.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ def tolerate_denied_scripts() -> None:
 
 
 def _leaving_lock(restore: Callable[..., Any]) -> Callable[..., Any]:
-    """The messages are restored before the release fails, and the lock expires by itself."""
+    """Ignore a denied lock release. The messages are already restored, and the lock expires by
+    itself."""
 
     @wraps(restore)
     def call(qos: Any, *args: Any, **kwargs: Any) -> Any:
@@ -41,7 +42,8 @@ def _leaving_lock(restore: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _without_expiry(method: Callable[..., Any]) -> Callable[..., Any]:
-    """The bindings are then permanent, as in earlier kombu releases."""
+    """Retry without expiry if scripts are denied. The bindings are then permanent, as before kombu
+    5.7."""
 
     @wraps(method)
     def call(channel: Any, *args: Any, **kwargs: Any) -> Any:

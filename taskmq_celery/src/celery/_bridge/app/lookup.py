@@ -20,11 +20,11 @@ def find_app(
     symbol_by_name: Callable[..., Any] = symbol_by_name,
     imp: Callable[..., ModuleType] = import_from_cwd,
 ) -> Any:
-    """The app that ``module``, ``module:attribute`` or ``module.attribute`` means.
+    """Find the app that ``module``, ``module:attribute`` or ``module.attribute`` names.
 
-    A module stands for its ``app`` or ``celery``, else a package for what its sub-module
-    ``celery`` stands for, else for any app that it has under another name. Raises
-    ``AttributeError`` if there is none, and what importing raises.
+    In a module, the attributes ``app`` and ``celery`` are tried first, then a package's ``celery``
+    submodule, then any app under another name. Raises ``AttributeError`` if there is none. Import
+    errors propagate.
 
     >>> find_app("proj")
     """
@@ -37,7 +37,7 @@ def find_app(
     return found
 
 
-def _app_in(module: ModuleType, path: str, *how: Callable[..., Any]) -> Any:
+def _app_in(module: ModuleType, path: str, *importers: Callable[..., Any]) -> Any:
     for name in NAMES:
         found = getattr(module, name, None)
         # ``from .celery import something`` leaves the sub-module behind under this name.
@@ -46,7 +46,7 @@ def _app_in(module: ModuleType, path: str, *how: Callable[..., Any]) -> Any:
     if hasattr(module, "__path__"):
         submodule = f"{path}.celery"
         try:
-            return find_app(submodule, *how)
+            return find_app(submodule, *importers)
         except ModuleNotFoundError as error:
             if error.name != submodule:
                 raise

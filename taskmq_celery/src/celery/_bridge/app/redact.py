@@ -18,9 +18,10 @@ ACCOUNT_SECRETS = ("accountkey", "sharedaccesssignature")
 
 
 def sanitize_url(url: Any) -> Any:
-    """A URL, or several in one, with stars for the passwords; what is no text as it is.
+    """Mask the passwords in a URL or a list of URLs in one string. Other types are returned
+    unchanged.
 
-    Where it is not clear what belongs to a password, more is hidden rather than less.
+    If the extent of a password is ambiguous, more is hidden rather than less.
 
     >>> sanitize_url("redis://ann:secret@one:6379,bob:secret@two:6379/0")
     'redis://ann:********@one:6379,bob:********@two:6379/0'

@@ -1,8 +1,7 @@
 """``@app.task(pydantic=True)``: arguments and results that are pydantic models.
 
-Messages hold plain values. A model that a caller passes is sent as what `model_dump` gives; before
-the task's function runs, the parameters that are annotated as models are validated, and a model
-that it returns is dumped again.
+Messages hold plain values, so a model argument is sent as the result of `model_dump`. Before the
+task's function runs, the parameters annotated as models are validated. A returned model is dumped.
 """
 
 from __future__ import annotations
@@ -55,11 +54,11 @@ def pydantic_wrapper(
 
 
 def dump_arguments(run: Any, args: Any, kwargs: Any) -> tuple[Any, Any]:
-    """The arguments of a call, with models as plain values where the task will get them back.
+    """Dump the model arguments of a call that the task can restore exactly.
 
-    A model is left as it is if the task would not get an equal one: a field that is not dumped, a
-    subclass of what the task expects, a validator that fails here. Arguments without models come
-    back as the objects that they are.
+    A model is left unchanged if the task would not get an equal one: a field is not dumped, it is a
+    subclass of the expected model, or a validator fails here. Other arguments are returned as they
+    are.
     """
     models: _Models | None = getattr(run, "__models__", None)
     if models is None or not models.in_use:
@@ -90,7 +89,7 @@ class _Models:
     ) -> None:
         self.function = function
         self.signature = inspect.signature(function)
-        self.how = {
+        self.validate_options = {
             "strict": strict,
             "context": {
                 "celery_app": app,
@@ -139,7 +138,7 @@ class _Models:
         return self._model(name) if name in self.signature.parameters else None
 
     def validated(self, model: Any, value: Any) -> Any:
-        return model.model_validate(value, **self.how)
+        return model.model_validate(value, **self.validate_options)
 
     def dumped_result(self, value: Any) -> Any:
         if isinstance(value, self.pydantic.BaseModel) and self._model("return"):
@@ -149,15 +148,20 @@ class _Models:
     def positional(self, args: Any) -> list[tuple[str, Any]]:
         """The arguments that have a parameter of their own, with its name."""
         kinds = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
-        names = [one.name for one in self.signature.parameters.values() if one.kind in kinds]
-        bound = names[self.first_of_caller :]
+        names = [
+            parameter.name
+            for parameter in self.signature.parameters.values()
+            if parameter.kind in kinds
+        ]
+        bound = names[self.bound_parameters :]
         return list(zip(bound, args, strict=False))
 
-    first_of_caller = 0
-    """1 for a bound task, whose first parameter is the task."""
+    bound_parameters = 0
+    """The number of leading parameters that the caller does not pass: 1 for a bound task."""
 
     def plain(self, name: str, value: Any) -> Any:
-        """A model as a plain value, if that makes an equal model again; else ``value``."""
+        """A model as a plain value, if validating that gives an equal model; otherwise
+        ``value``."""
         if not isinstance(value, self.pydantic.BaseModel) or hasattr(value, "__json__"):
             return value
         model = self.of_parameter(name, value)
@@ -165,7 +169,7 @@ class _Models:
             return value
         try:
             dumped = value.model_dump(**self.dump_kwargs)
-            again = self.validated(model, dumped)
+            restored = self.validated(model, dumped)
         except Exception:  # the serializer will report the error
             return value
-        return dumped if type(again) is type(value) and again == value else value
+        return dumped if type(restored) is type(value) and restored == value else value

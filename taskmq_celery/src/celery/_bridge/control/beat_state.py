@@ -29,7 +29,7 @@ FORMAT = 1
 """The format version of a stored run. A run without one has version 1."""
 
 
-class _Note(msgspec.Struct, array_like=True):
+class _StoredRun(msgspec.Struct, array_like=True):
     at: float
     count: int
     format: int = FORMAT
@@ -41,12 +41,12 @@ class _Header(msgspec.Struct, array_like=True):
     format: int = 1
 
 
-_pack, _unpack = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(_Note).decode
+_pack, _unpack = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(_StoredRun).decode
 
 
 @dataclass(frozen=True)
 class Run:
-    """The last run of an entry: ``at`` is epoch seconds, ``count`` how many there were."""
+    """The last run of an entry: its time in epoch seconds, and the total number of runs."""
 
     at: float
     count: int
@@ -54,9 +54,11 @@ class Run:
 
 
 class LastRuns:
-    """The last runs of the entries of one app: an app of another name, on the same store, has its
-    own. An entry is known by its name and its task. All methods raise
-    `kombu.exceptions.OperationalError` when the store does not answer."""
+    """The last runs of one app's entries.
+
+    Apps with different names on one store are kept apart, and an entry is identified by its name
+    and task. All methods raise `kombu.exceptions.OperationalError` if the store is unavailable.
+    """
 
     def __init__(self, app: Celery) -> None:
         self._app = app
@@ -76,7 +78,7 @@ class LastRuns:
             return self._log is None or self._log.claim(self.key_of(entry, before))
 
     def name_of(self, entry: Any) -> str:
-        """The name of an entry among those of all apps."""
+        """An entry's name, qualified by its app and task."""
         return f"{self._app.main or ''}/{entry.name}/{entry.task}"
 
     def key_of(self, entry: Any, before: Run | None) -> str:
@@ -96,7 +98,7 @@ class LastRuns:
         names = [self.name_of(entry) for entry in entries]
         with translated():
             found = self._documents.documents(KIND, names)
-        known = {one.name: _run(one) for one in found}
+        known = {document.name: _run(document) for document in found}
         return [known.get(name) for name in names]
 
     def note(self, entry: Any, at: float, before: Run | None) -> bool:
@@ -105,7 +107,7 @@ class LastRuns:
         change = DocumentChange(
             kind=KIND,
             name=self.name_of(entry),
-            data=_pack(_Note(at, count)),
+            data=_pack(_StoredRun(at, count)),
             revision=new_id(),
             expected=before.revision if before else None,
         )

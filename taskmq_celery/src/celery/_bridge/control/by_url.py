@@ -12,7 +12,7 @@ __all__ = ["open_queues"]
 
 
 def open_queues(url: str) -> Transport | None:
-    """The entry point in ``taskmq.brokers``. ``None``: the URL has no queues of Celery's."""
+    """The ``taskmq.brokers`` entry point. Returns ``None`` if the URL has no Celery queues."""
     if url.partition(":")[0] not in ("redis", "rediss", *BROKERS):
         return None
     app = Celery(set_as_current=False, fixups=[])

@@ -79,12 +79,12 @@ def _tasks(app: Celery) -> Iterator[Finding]:
         text = (
             "a task can now run again after its worker dies or loses its broker connection; "
             f"set {setting} = False for Celery's behaviour, in which it is lost instead. "
-            f"This applies to {_some(repeated)}"
+            f"This applies to {_summarize_names(repeated)}"
         )
         yield Finding("differs", "delivery", text)
     if once := list(at_most_once_tasks(app) & tasks.keys()):
         text = "run at most once (acks_late=False), so their workers do not prefetch"
-        yield Finding("differs", "delivery", f"these tasks {text}: {_some(once)}")
+        yield Finding("differs", "delivery", f"these tasks {text}: {_summarize_names(once)}")
 
 
 def _routes(app: Celery) -> Iterator[Finding]:
@@ -95,7 +95,7 @@ def _routes(app: Celery) -> Iterator[Finding]:
     yield _route_finding(app, "chains, chords and links", chains)
     if chains.form is Form.JOB and (hooks := task_hooks(app)):
         stepwise = Route(Form.STEP, next(iter(hooks.values())))
-        yield _route_finding(app, f"canvases with {_some(list(hooks))}", stepwise)
+        yield _route_finding(app, f"canvases with {_summarize_names(list(hooks))}", stepwise)
 
 
 def _route_finding(app: Celery, subject: str, route: Route) -> Finding:
@@ -123,7 +123,7 @@ def _broker(app: Celery) -> Iterator[Finding]:
 
 
 def _broker_risks(app: Celery, kind: str) -> list[str]:
-    """Each package needs its broker's client library, so only one is imported."""
+    """The broker's findings. Each package needs its own client library, so only one is imported."""
     if kind == "redis":
         from taskmq_celery.wire import redis
 
@@ -141,6 +141,6 @@ def _backend(app: Celery) -> Iterator[Finding]:
         yield Finding("ok", "result backend", f"{type(app.backend).__name__} answers")
 
 
-def _some(names: list[str]) -> str:
+def _summarize_names(names: list[str]) -> str:
     more = f" and {len(names) - MAX_NAMES} more" if len(names) > MAX_NAMES else ""
     return ", ".join(sorted(names)[:MAX_NAMES]) + more

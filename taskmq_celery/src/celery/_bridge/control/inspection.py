@@ -77,8 +77,10 @@ class Inspection:
         """The delayed jobs in this worker's queues that have these ids."""
         with translated():
             records = self._engine.transport.get(ids)
-        mine = [each for each in records if each is not None and each.queue in self._worker.queues]
-        return [job for each in mine if (job := self._waiting(each)) is not None]
+        own_records = [
+            each for each in records if each is not None and each.queue in self._worker.queues
+        ]
+        return [job for each in own_records if (job := self._waiting(each)) is not None]
 
     @property
     def is_busy(self) -> bool:
@@ -86,7 +88,7 @@ class Inspection:
         return bool(self._worker.in_flight())
 
     def load(self) -> tuple[int, int]:
-        """How many tasks run, and how many have run since it was started."""
+        """The number of running tasks, and the total since the worker started."""
         return len(self._worker.running()), self._worker.processed()
 
     def waiting(self) -> int:

@@ -35,6 +35,7 @@ __all__ = [
 ]
 
 SIGNALS, UNANNOUNCED = "celery.signal", "celery.unannounced"
+POLL_INTERVAL = 0.01
 DEFER_TIMEOUT = 1.0
 
 
@@ -55,7 +56,7 @@ def revoke(
 
 
 def _ended_records(app: Celery, job_ids: list[str]) -> list[JobRecord]:
-    """The jobs that their revocation has ended without a run.
+    """The jobs that the revocation has ended without a run.
 
     A worker leases an ETA message for a moment, to store it for later. If it is revoked in that
     moment it ends right afterwards, and the worker does not learn of it.
@@ -67,7 +68,7 @@ def _ended_records(app: Celery, job_ids: list[str]) -> list[JobRecord]:
         is_deferring = any(job and (job.eta or 0.0) > time.time() for job in leased)
         if not is_deferring or time.monotonic() >= deadline:
             return [record for record in records if record.state is JobState.REVOKED]
-        time.sleep(0.01)
+        time.sleep(POLL_INTERVAL)
 
 
 def requested_signal(app: Celery, job_id: str) -> int:

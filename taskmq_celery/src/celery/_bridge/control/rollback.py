@@ -48,7 +48,10 @@ class Report:
 
 
 def roll_back(app: Celery, *, dry_run: bool = False) -> Report:
-    """Raises `ConfigError` without a broker of Celery's, `TaskmqError` while workers still run."""
+    """Return the engine's jobs to Celery's queues.
+
+    Raises `ConfigError` if the broker is a job store, and `TaskmqError` while workers are running.
+    """
     kind = wire_of(app).broker
     if kind == "store":
         raise ConfigError(

@@ -61,10 +61,12 @@ class Channel(virtual.Channel):
 
     def get_table(self, exchange: str) -> list[Any]:
         bindings = self._store.documents(BINDINGS(exchange))
-        expired = remove(self._store, [one for one in bindings if float(one.data) < time.time()])
+        expired = remove(
+            self._store, [document for document in bindings if float(document.data) < time.time()]
+        )
         for binding in expired:
             self._purge(loads(binding.name)[-1])
-        return [tuple(loads(one.name)) for one in bindings if one not in expired]
+        return [tuple(loads(document.name)) for document in bindings if document not in expired]
 
     def _put(self, queue: str, message: Any, **options: Any) -> None:
         if {"task", "id"} <= message["headers"].keys():

@@ -22,8 +22,8 @@ from .outcomes import is_from_message
 
 __all__ = ("batch_result", "has_result_observers", "note_written")
 
-LARGEST = 64 * 1024
-"""Bytes. A larger record gains nothing from a batch."""
+MAX_BATCHED_BYTES = 64 * 1024
+"""The largest record that is batched, in bytes. A larger one gains nothing from it."""
 _write_path = attrgetter(
     "mark_as_done",
     "store_result",
@@ -66,12 +66,12 @@ def batch_result(slot: ResultSlot, backend: Any, request: Any, value: Any, encod
         return False
     if request.delivery_info.get("redelivered") is not False:  # It must not overwrite a success.
         return False
-    if encoded is not None and len(encoded.data) > LARGEST:
+    if encoded is not None and len(encoded.data) > MAX_BATCHED_BYTES:
         return False
-    if type(value) is str and len(value) > LARGEST:
+    if type(value) is str and len(value) > MAX_BATCHED_BYTES:
         return False
     data, expires = _encode_record(backend, request, value, encoded), backend.expires or 0
-    if len(data) > LARGEST or not isinstance(expires, int):
+    if len(data) > MAX_BATCHED_BYTES or not isinstance(expires, int):
         return False
     db, key = int(backend.connparams.get("db") or 0), backend.get_key_for_task(request.id)
     slot.record = BackendRecord(in_message, db, key, data, expires)
@@ -101,11 +101,11 @@ def _is_shared(slot: ResultSlot, backend: Any) -> bool:
         return False
     methods = _write_path(backend)
     state = methods, tuple(map(type, methods))  # A wrapt proxy equals the method that it wraps.
-    checked, answer = vars(backend).get("_shares_server", (None, False))
+    checked, is_shared = vars(backend).get("_shares_server", (None, False))
     if state != checked:
-        answer = slot.shares_server(backend.connparams) and all(map(_is_unpatched, methods))
-        backend._shares_server = state, answer
-    return bool(answer)
+        is_shared = slot.shares_server(backend.connparams) and all(map(_is_unpatched, methods))
+        backend._shares_server = state, is_shared
+    return bool(is_shared)
 
 
 def _is_unpatched(method: Any) -> bool:

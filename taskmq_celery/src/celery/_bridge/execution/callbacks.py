@@ -76,9 +76,9 @@ def _send_successors(app: Any, request: Any, retval: Any, task_id: str) -> None:
     options = {"parent_id": task_id, "root_id": request.root_id or task_id, "priority": None}
     if app.conf.task_inherit_parent_priority:
         options["priority"] = (request.delivery_info or {}).get("priority")
-    # Looked up at each use, here and below, because libraries replace it.
-    called = [canvas.maybe_signature(each, app=app) for each in request.callbacks or ()]
-    for callback in _together(called, app):
+    # Looked up on each use, here and below, because libraries patch it.
+    callbacks = [canvas.maybe_signature(each, app=app) for each in request.callbacks or ()]
+    for callback in _grouped(callbacks, app):
         _send(app, request, callback, retval, **options)
     if request.chain and ADDITIONS in vars(request):  # as written, not yet in message form
         _send(app, request, canvas._chain(request.chain[::-1], app=app), retval, **options)
@@ -96,7 +96,7 @@ def _send(app: Any, request: Any, signature: Any, argument: Any, **options: Any)
     return continue_canvas(request, publish)
 
 
-def _together(callbacks: list[Any], app: Any) -> list[Any]:
+def _grouped(callbacks: list[Any], app: Any) -> list[Any]:
     """Combine several single tasks into one group, so that they are stored in one step. Existing
     groups are left as they are."""
     single = [each for each in callbacks if not isinstance(each, canvas.group)]

@@ -29,7 +29,7 @@ class _Successors:
 class Context:
     """``task.request``. Custom headers of the message are attributes too, beside ``headers``."""
 
-    __module__ = "celery.app.task"  # where Celery has it, and pickles look for it
+    __module__ = "celery.app.task"  # Celery's module, which pickles record
 
     _children: list[Any] | None = None
     _protected = 0
@@ -117,7 +117,7 @@ class Context:
         return self._children
 
     def as_execution_options(self) -> dict[str, Any]:
-        """Options for ``apply_async`` with which the task would run like this again."""
+        """The ``apply_async`` options that would repeat this run."""
         limit, soft_limit = self.timelimit or (None, None)
         is_native = SUCCESSORS in vars(self)  # the store starts its successors
         stamps = self.stamps or {}

@@ -98,7 +98,7 @@ class TakenJobs:
     def end_of(self, job: TakenJob) -> Settlement:
         """A job succeeds unless the application has stored a failure for it."""
         received = job.received
-        meta = self._noted(received.id)
+        meta = self._stored_meta(received.id)
         if meta.get("status") == "FAILURE" and isinstance(meta["result"], BaseException):
             return DeadLetter(received.delivery, "error", describe(meta["result"]))
         payload: Payload | None = None
@@ -109,9 +109,9 @@ class TakenJobs:
                 return DeadLetter(received.delivery, "unencodable_result", describe(error))
         return Ack(received.delivery, payload)
 
-    def _noted(self, task_id: str) -> dict[str, Any]:
+    def _stored_meta(self, task_id: str) -> dict[str, Any]:
         backend = self._celery_app.backend
         if getattr(backend, "written_by_worker", True):
             return {}  # the application reads and writes that backend
-        noted = custom_states.read(self._celery_app, CUSTOM_STATE_KIND, task_id)
-        return {} if noted is None else dict(backend.decode_result(noted))
+        stored = custom_states.read(self._celery_app, CUSTOM_STATE_KIND, task_id)
+        return {} if stored is None else dict(backend.decode_result(stored))

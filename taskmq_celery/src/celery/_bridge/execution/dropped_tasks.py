@@ -63,12 +63,14 @@ def report_skipped(app: Celery, job_ids: Sequence[str]) -> None:
     if not getattr(app.backend, "written_by_worker", False):
         return
     engine = engine_for(app)
-    ended = [one for one in records_of(app, job_ids) if one and one.workflow and one.state in LOST]
+    ended = [
+        item for item in records_of(app, job_ids) if item and item.workflow and item.state in LOST
+    ]
     for workflow in {record.workflow for record in ended}:
-        since = min(one.finished_at or 0.0 for one in ended if one.workflow == workflow)
+        since = min(item.finished_at or 0.0 for item in ended if item.workflow == workflow)
         found = pages(engine.transport, JobFilter(workflow=workflow, states=(JobState.SKIPPED,)))
         skipped = [record for record in found if (record.finished_at or 0.0) >= since]
-        jobs = {one.id: job for one in (*ended, *skipped) if (job := job_of(app, one))}
+        jobs = {item.id: job for item in (*ended, *skipped) if (job := job_of(app, item))}
         links = {link for job in jobs.values() for link in job.headers.get(LINKS, ((), ()))[1]}
         for record in skipped:
             job = jobs.get(record.id)

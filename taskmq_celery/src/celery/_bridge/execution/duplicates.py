@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-__all__ = ("SUCCESSFUL_MAX", "Latest", "successful_requests")
+__all__ = ("SUCCESSFUL_MAX", "RecentIds", "successful_requests")
 
 SUCCESSFUL_MAX = 1_000
 
 
-class Latest:
+class RecentIds:
     """A bounded set of the most recently added ids. Every task uses it, so it must be cheap."""
 
     def __init__(self, limit: int) -> None:
@@ -42,5 +42,5 @@ class Latest:
         return len(self._items)
 
 
-successful_requests = Latest(SUCCESSFUL_MAX)
-"""Ids of tasks that have returned in this worker."""
+successful_requests = RecentIds(SUCCESSFUL_MAX)
+"""The ids of the tasks that have succeeded in this worker."""

@@ -82,12 +82,12 @@ def stores_errors(task: Any, request: Any, *, eager: bool = False) -> bool:
 
 def publish_retry(task: Any, request: Any, retry: Any) -> None:
     """If a publish hook applies to the task, publish its retry now, in the task's context."""
-    growth = vars(request).get(ADDITIONS)
-    if growth is not None and growth.is_in_workflow:
+    additions = vars(request).get(ADDITIONS)
+    if additions is not None and additions.is_in_workflow:
         return
     if not publish_hook(task.app, [{"task": task.name}]):
         return
-    if growth is not None or is_step(request):
+    if additions is not None or is_step(request):
         retry.next_attempt = capture_step(request.id, retry.sig.apply_async)
         return
     # Once the message is out, a write of RETRY could replace the next attempt's outcome.
@@ -130,10 +130,10 @@ def record(backend: Any, method: str, task_id: str, *args: Any, **kwargs: Any) -
 def record_success(backend: Any, request: Any, task_id: str, value: Any, *, store: bool) -> bool:
     """Return whether the backend was written. Raises `Reject` if the message has to be requeued;
     any other error fails the task."""
-    seen = _for_backend(backend, request)
+    backend_request = _for_backend(backend, request)
     if _is_read_by_chord(backend, request):
-        seen, store = Context(vars(seen), ignore_result=False), True
-    write = partial(backend.mark_as_done, task_id, value, seen, store)
+        backend_request, store = Context(vars(backend_request), ignore_result=False), True
+    write = partial(backend.mark_as_done, task_id, value, backend_request, store)
     if _is_only_record(backend, request):
         return _write_with_retries(request, write, can_stall=bool(request.chord))
     return record(backend, "mark_as_done", *write.args)
@@ -190,7 +190,8 @@ def send_failure(task: Any, request: Any, exc: BaseException, einfo: Any = None)
 
 
 def _write_with_retries(request: Any, write: Callable[[], Any], *, can_stall: bool) -> bool:
-    """A result alone does not justify running the task, and its successors, again and again."""
+    """Write with retries. If they run out, requeue the task only when a canvas would stall: a lost
+    result alone does not justify running it again."""
     try:
         call_bounded(partial(requeue_on_outage, request, write))
     except Reject:

@@ -46,9 +46,9 @@ def replacement(task: Any, sig: Any) -> Any:
     """
     request, app = task.request, task.app
     sig = maybe_signature(sig, app=app)
-    if _is_nothing(sig):
+    if _is_empty_chain(sig):
         raise ImproperlyConfigured("Cannot replace with an empty chain")
-    sig = _with_one_end(app, sig)
+    sig = _with_single_result(app, sig)
     take_over_successors(app, request)
     for callback in maybe_list(request.callbacks) or ():
         sig.link(callback)
@@ -90,8 +90,8 @@ def start_replacement(task: Any, sig: Any) -> Any:
 
 def _is_replaced_in_engine(app: Celery, request: Any, sig: Any) -> bool:
     if not is_from_message(request):
-        growth = vars(request).get(ADDITIONS)
-        return growth is not None and (growth.is_in_workflow or not publish_hook(app, [sig]))
+        additions = vars(request).get(ADDITIONS)
+        return additions is not None and (additions.is_in_workflow or not publish_hook(app, [sig]))
     if is_step(request) or publish_hook(app, [sig]):
         return False
     wire = wire_of(app)
@@ -108,18 +108,18 @@ def add_member(task: Any, sig: Any, *, lazy: bool) -> Any:
     if not request.chord:
         raise ValueError("Current task is not member of any chord")
     if is_from_message(request):
-        return _add_message(task, _with_one_end(app, sig), lazy=lazy)
+        return _add_message(task, _with_single_result(app, sig), lazy=lazy)
     sig.set(group_id=request.group, chord=request.chord, root_id=request.root_id)
     result = sig.freeze()
-    growth = vars(request).get(ADDITIONS)
-    if growth is None:
+    additions = vars(request).get(ADDITIONS)
+    if additions is None:
         app.backend.add_to_chord(request.group, result)
         return sig if lazy else sig.delay()
     place = _place(request)
 
     def join(args: Any = (), kwargs: Any = None, **options: Any) -> Any:
         given = sig.clone(args, kwargs, **options)
-        growth.add(Member(dumps(_with_one_end(app, given)), place))
+        additions.add(Member(dumps(_with_single_result(app, given)), place))
         return result
 
     if not lazy:
@@ -146,12 +146,12 @@ def member_graph(app: Celery, signature: str, place: dict[str, Any]) -> Any:
     return graph_of(app, maybe_signature(loads(signature), app=app), place=Place(**place))
 
 
-def _is_nothing(sig: Any) -> bool:
-    """Whether it is an empty chain, or a chain of empty chains."""
-    return isinstance(sig, _chain) and all(map(_is_nothing, sig.tasks))
+def _is_empty_chain(sig: Any) -> bool:
+    """Whether this is an empty chain, or a chain of empty chains."""
+    return isinstance(sig, _chain) and all(map(_is_empty_chain, sig.tasks))
 
 
-def _with_one_end(app: Celery, sig: Any) -> Any:
+def _with_single_result(app: Celery, sig: Any) -> Any:
     """Make a canvas produce a single result; for a group, that is the list of its results."""
     return sig | app.tasks["celery.accumulate"].s(index=0) if _ends_as_group(sig) else sig
 
@@ -162,7 +162,7 @@ def _ends_as_group(sig: Any) -> bool:
     if isinstance(sig, _chain):
         return bool(sig.tasks) and _ends_as_group(sig.tasks[-1])
     if isinstance(sig, _chord):
-        return _is_nothing(sig.body) or _ends_as_group(sig.body)
+        return _is_empty_chain(sig.body) or _ends_as_group(sig.body)
     return isinstance(sig, group)
 
 

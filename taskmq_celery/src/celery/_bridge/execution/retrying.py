@@ -16,9 +16,9 @@ X_DEATH_HEADERS = frozenset(
     {
         "x-death",
         *(
-            f"x-{which}-death-{what}"
+            f"x-{which}-death-{field}"
             for which in ("first", "last")
-            for what in ("exchange", "queue", "reason")
+            for field in ("exchange", "queue", "reason")
         ),
     }
 )
@@ -63,20 +63,24 @@ def _arguments(task: Any, request: Any, args: Any, kwargs: Any) -> tuple[Any, An
     if (args is None) == (kwargs is None):
         return (request.args, request.kwargs) if args is None else (args, kwargs)
     try:
-        taken = list(inspect.signature(task.run).parameters.values())
+        parameters = list(inspect.signature(task.run).parameters.values())
     except (TypeError, ValueError):  # the function's signature is unknown
-        taken = []
-    positional = [one for one in taken if one.kind in POSITIONAL]
+        parameters = []
+    positional = [parameter for parameter in parameters if parameter.kind in POSITIONAL]
     by_keyword_too = POSITIONAL[1]
     if kwargs is None:
-        filled = {one.name for one in positional[: len(args)] if one.kind == by_keyword_too}
+        filled = {
+            parameter.name
+            for parameter in positional[: len(args)]
+            if parameter.kind == by_keyword_too
+        }
         kwargs = {name: v for name, v in (request.kwargs or {}).items() if name not in filled}
         return args, kwargs
-    before, left = list(request.args or ()), dict(kwargs)
-    for index, one in enumerate(positional[: len(before)]):
-        if one.kind == by_keyword_too and one.name in left:
-            before[index] = left.pop(one.name)
-    return tuple(before), left
+    new_args, new_kwargs = list(request.args or ()), dict(kwargs)
+    for index, parameter in enumerate(positional[: len(new_args)]):
+        if parameter.kind == by_keyword_too and parameter.name in new_kwargs:
+            new_args[index] = new_kwargs.pop(parameter.name)
+    return tuple(new_args), new_kwargs
 
 
 def changes_of(args: Any, kwargs: Any, options: Mapping[str, Any]) -> dict[str, Any]:

@@ -1,12 +1,12 @@
 """Run one engine job as a Celery task, and return its outcome to the engine.
 
-The engine's task for a Celery task is `run_job`. It lets Celery's tracer do everything that
-Celery promises around the body, and says what came of it in the engine's terms:
+`run_job` is the engine's task for every Celery task. It runs the body through Celery's tracer, and
+converts the outcome to the engine's terms:
 
 | Celery | engine |
 |---|---|
 | success | the return value, with the results of the tasks that it called |
-| `Ignore` | the job delegates to `NO_JOB_ID`: there is no result, and nothing behind it runs |
+| `Ignore` | the job delegates to `NO_JOB_ID`: there is no result, and no successor runs |
 | ``Task.replace`` | the job delegates |
 | ``Task.add_to_chord`` | the job succeeds, and is extended |
 | `Retry` | `RetryJob`, with the envelope of the next attempt; or a new Celery message |
@@ -117,49 +117,55 @@ def run_job(
         request["ignore_result"] = bool(celery_task.ignore_result)
     encoder = ResultEncoder(ctx, ignored=request["ignore_result"])
     request[CHECK_RESULT] = encoder.check
-    growth = request.get(ADDITIONS) or WorkflowAdditions()
-    request[TRAIL] = growth.trail
+    additions = request.get(ADDITIONS) or WorkflowAdditions()
+    request[TRAIL] = additions.trail
     eventer = celery_task.app._eventers.get(ctx.worker)
-    told = eventer is not None and eventer.sends_events_for(celery_task)
-    own = None
+    sends_events = eventer is not None and eventer.sends_events_for(celery_task)
+    custom_request = None
     if celery_task.Request != REQUEST:
-        own = celery_task, ReceivedJob(ctx.app, ctx.delivery, ctx.envelope, ctx.worker), ctx.worker
+        custom_request = (
+            celery_task,
+            ReceivedJob(ctx.app, ctx.delivery, ctx.envelope, ctx.worker),
+            ctx.worker,
+        )
         from celery.worker.custom_requests import report_accepted
 
-        report_accepted(*own)
-    slot = request[RESULT_SLOT] = _result_slot(ctx, is_observed=own is not None)
-    if told:
+        report_accepted(*custom_request)
+    slot = request[RESULT_SLOT] = _result_slot(ctx, is_observed=custom_request is not None)
+    if sends_events:
         eventer.emit("task-started", uuid=request["id"])
     try:
-        answer = trace(request["id"], list(args), kwargs, request)
-    except Reject as reject:  # by a hook, or a duplicate
+        traced = trace(request["id"], list(args), kwargs, request)
+    except Reject as reject:  # raised by a hook, or by deduplication
         raise _rejection(ctx, reject) from reject
-    if ctx.envelope.timeout and _reached_soft_limit(ctx, answer):
+    if ctx.envelope.timeout and _reached_soft_limit(ctx, traced):
         job = ReceivedJob(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
         from celery.worker.task_reporting import report_soft_limit
 
         report_soft_limit(celery_task, job, ctx.worker, ctx.envelope.timeout)
     record = None if slot is None else slot.record
-    if told:
+    if sends_events:
         if record is not None and record.value:
             eventer.hold_for(celery_task.backend, record.key)
-        eventer.ended(request["id"], answer, acked=celery_task.acks_late is False)
-    if own is not None:
+        eventer.ended(request["id"], traced, acked=celery_task.acks_late is False)
+    if custom_request is not None:
         from celery.worker.custom_requests import report_outcome
 
-        report_outcome(*own, answer)
-    growth.is_over = True
-    outcome = answer.info
+        report_outcome(*custom_request, traced)
+    additions.is_over = True
+    outcome = traced.info
     if outcome is not None and outcome.state == "RETRY":
         return _retry(ctx, celery_task, outcome.retval)
     if request[PENDING_RETRY]:  # retry(throw=False), or the body caught the exception
         return _retry(ctx, celery_task, request[PENDING_RETRY][-1])
     if outcome is None:
-        if answer.runtime is None:  # something around the body failed
-            raise _exception_in(answer.retval)
-        children = [result.as_tuple() for result in growth.trail]
-        kept = encoder.encode(done[0] if done else answer.retval, children)
-        return _extended(ctx, growth, kept if record is None else backend_record.pack(record, kept))
+        if traced.runtime is None:  # an error outside the task body
+            raise _exception_in(traced.retval)
+        children = [result.as_tuple() for result in additions.trail]
+        encoded = encoder.encode(done[0] if done else traced.retval, children)
+        return _extended(
+            ctx, additions, encoded if record is None else backend_record.pack(record, encoded)
+        )
     if outcome.state == "REJECTED":
         raise _rejection(ctx, outcome.retval)
     if outcome.state == "IGNORED":
@@ -171,7 +177,8 @@ def run_job(
 
 
 def _result_slot(ctx: TaskContext, *, is_observed: bool) -> ResultSlot | None:
-    """With one slot, a task can rely on the stored result of the task before it."""
+    """The slot for a batched result, if batching applies. A worker with one slot writes at once,
+    because a task may rely on its predecessor's stored result."""
     engine: Any = ctx.app
     writer = getattr(engine, "result_writer", None)
     if writer is None or engine.offload is not None or not ctx.envelope.store_result:
@@ -179,11 +186,12 @@ def _result_slot(ctx: TaskContext, *, is_observed: bool) -> ResultSlot | None:
     return ResultSlot(writer.shares_server, engine.runs_in_parallel and not is_observed)
 
 
-def _reached_soft_limit(ctx: TaskContext, answer: Any) -> bool:
-    """Only for green pools: the processes pool reports it at the time, and the rest has none."""
+def _reached_soft_limit(ctx: TaskContext, traced: Any) -> bool:
+    """Whether a task in a green pool reached its soft limit. The process pool reports that itself,
+    and other pools have no limits."""
     if ctx.app.config.pool not in ("eventlet", "gevent"):
         return False
-    error = getattr(answer.info, "retval", None)
+    error = getattr(traced.info, "retval", None)
     return isinstance(error, SoftTimeLimitExceeded) or (ctx.remaining() or 0.0) <= TIMER_SLACK
 
 
@@ -197,17 +205,17 @@ def _calls_of(app: Celery, ctx: TaskContext, graph: Graph) -> list[Call[Any]]:
     return graph.calls(partial(job_named, app, ctx.app), ctx.app, ctx.envelope.workflow or ctx.id)
 
 
-def _extended(ctx: TaskContext, growth: WorkflowAdditions, kept: Payload | None) -> Any:
+def _extended(ctx: TaskContext, additions: WorkflowAdditions, encoded: Payload | None) -> Any:
     """The result of a task, with the jobs that it has added to its workflow."""
-    if not growth.members and not growth.calls:
-        return kept
-    members = (_member_call(ctx, member) for member in growth.members)
-    return Extension((*members, *growth.calls), kept)
+    if not additions.members and not additions.calls:
+        return encoded
+    members = (_member_call(ctx, member) for member in additions.members)
+    return Extension((*members, *additions.calls), encoded)
 
 
 def _member_call(ctx: TaskContext, member: Member) -> Call[Any]:
-    """One job for a canvas, whatever is in it: it delegates to the canvas. For the engine, all
-    jobs that extend another one are members of its group."""
+    """One job that stands in for a whole canvas and delegates to it, because the engine treats
+    every job that extends another as a member of its group."""
     options = Options(id=new_id(), queue=ctx.queue, codec=codec_name("json"))
     return Call(
         ctx.app.tasks[MEMBER_TASK],
@@ -231,16 +239,16 @@ def call_unreached(
     request: dict[str, Any],
     before: list[str],
     joins: int,
-    told: Mapping[str, Sequence[int]],
+    shared_errbacks: Mapping[str, Sequence[int]],
 ) -> None:
     """Call the error callbacks of a task that could not run because the group before it failed.
 
     Nothing is called if the group never started: the failed job in ``before`` has called them
     already. Nothing is called either if a task was ignored and none failed.
 
-    ``told`` maps the body of each chord inside the group to the indexes of the callbacks that it
-    shares. If all lost jobs are such bodies that never ran, they call the shared callbacks, and
-    this function skips them. For a replaced body, its replacement counts.
+    ``shared_errbacks`` maps the body of each chord inside the group to the indexes of the
+    callbacks that it shares. If all lost jobs are such bodies that never ran, they call the shared
+    callbacks, and this function skips them. For a replaced body, its replacement counts.
     """
     losses = ctx.delivery.losses or {}
     if any(job in losses for job in before):
@@ -248,7 +256,10 @@ def call_unreached(
     error = upstream_error(app, list(losses), joins)
     if error is not None:
         called = [
-            set(told[job]) if job in told and _never_ran(ctx, job) else set[int]() for job in losses
+            set(shared_errbacks[job])
+            if job in shared_errbacks and _never_ran(ctx, job)
+            else set[int]()
+            for job in losses
         ]
         if done := set.intersection(*called) if called else None:
             left = [each for n, each in enumerate(request["errbacks"]) if n not in done]
@@ -265,7 +276,7 @@ def _never_ran(ctx: TaskContext, job: str) -> bool:
 
 
 def _tracer(celery_task: Any, worker: str) -> Any:
-    from celery.app.trace import build_tracer  # at each use, since libraries replace it
+    from celery.app.trace import build_tracer  # looked up on each use, because libraries patch it
 
     celery_task.__trace__ = build_tracer(
         celery_task.name, celery_task, hostname=worker, app=celery_task.app

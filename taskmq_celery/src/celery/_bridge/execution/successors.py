@@ -1,9 +1,9 @@
 """``request.chain`` and ``request.callbacks`` of a job in a native workflow.
 
-The store starts a job's successors by itself. So that a task can still read and edit them, each
-job has its links and its next steps as signatures. The rest of the chain is read from the jobs of
-those steps, on demand. After an edit the stored successors are removed, and the worker publishes
-the edited ones.
+The store starts a job's successors itself. So that a task can still read and edit them, each job
+carries its links and next steps as signatures. The rest of the chain is read from those steps' jobs
+on demand. After an edit, the stored successors are removed and the worker publishes the edited
+ones.
 """
 
 from __future__ import annotations
@@ -46,10 +46,10 @@ class Successors:
     def _detached(self) -> dict[str, list[Segment]]:
         """Successors that an earlier delivery began to remove. They must be published, edited or
         not."""
-        noted = self._ctx.deliveries > 1 and custom_states.read(
+        document = self._ctx.deliveries > 1 and custom_states.read(
             self._app, custom_states.CANVAS, self._ctx.id
         )
-        return msgspec.json.decode(noted, type=dict[str, list[Segment]]) if noted else {}
+        return msgspec.json.decode(document, type=dict[str, list[Segment]]) if document else {}
 
     def load(self, field: str) -> list[Any] | None:
         """A fresh copy of the signatures. In a chain the next step comes last, as in Celery."""
@@ -114,4 +114,4 @@ class Successors:
         waiting = [record.id for record in records if record.state is JobState.WAITING]
         store.revoke(waiting[::-1], by=EDITED)
         if forget:
-            store.forget([*waiting, *(one.id for one in records if one.revoked_by == EDITED)])
+            store.forget([*waiting, *(each.id for each in records if each.revoked_by == EDITED)])

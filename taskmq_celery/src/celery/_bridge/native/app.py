@@ -35,7 +35,7 @@ R = TypeVar("R")
 
 
 class BrokerUnavailable(TransportUnavailable, OperationalError):
-    """Caught by converted and unconverted callers alike."""
+    """An outage error that both converted and unconverted callers catch."""
 
 
 class EngineApp(App):
@@ -90,14 +90,14 @@ class EngineApp(App):
     def register(self, task: Any) -> Any:
         if self.tasks.find(getattr(task, "name", "")) is task:
             return task
-        made = super().register(task)
-        add_celery_methods(made)
+        registered = super().register(task)
+        add_celery_methods(registered)
         app = self.celery_app
         if app.finalized:
-            register_counterpart(app, made)
+            register_counterpart(app, registered)
         else:
-            app._pending.append(PromiseProxy(register_counterpart, (app, made)))
-        return made
+            app._pending.append(PromiseProxy(register_counterpart, (app, registered)))
+        return registered
 
     def schedule(self, *schedules: Schedule, default_tz: str = "UTC") -> None:
         """Add native schedules to ``beat_schedule``."""
@@ -138,7 +138,7 @@ class EngineApp(App):
         return results
 
     def _routed(self, call: Call[R]) -> Call[R]:
-        """A shared task is not registered here, so its own router has not been noticed."""
+        """Apply the task's own router, which the app has not seen if the task is shared."""
         return call if call.task.policy.router is None else self.routing.apply(call)
 
     def _send(self, calls: Sequence[Call[R]], connection: object | None) -> list[Result[R]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import argparse
+import logging
 import os
 import sys
 import tempfile
@@ -52,30 +53,30 @@ def run_celery_app(app: Any, command: str, arguments: argparse.Namespace) -> int
         if given.get(name):
             flag = f"--{name.replace('_', '-')}"
             raise ConfigError(f"{flag} needs a taskmq.App, and this is a Celery app: leave it out")
-    words = [f"{flag}={given[name]}" for name, flag in CELERY_FLAGS.items() if name in given]
+    argv = [f"{flag}={given[name]}" for name, flag in CELERY_FLAGS.items() if name in given]
     if command == "beat":
-        return _start(app, ["beat", *words])
+        return _start(app, ["beat", *argv])
     if "metrics" in given:
         os.environ["TASKMQ_METRICS"] = given["metrics"]
     if "queues" in given:
-        words.append(f"--queues={','.join(given['queues'])}")
+        argv.append(f"--queues={','.join(given['queues'])}")
     if "pool" in given:
         if given["pool"] not in POOLS:
             raise ConfigError(f"a Celery app's pool is one of {', '.join(POOLS)}")
-        words.append(f"--pool={POOLS[given['pool']]}")
+        argv.append(f"--pool={POOLS[given['pool']]}")
     if "max_memory_per_child" in given:
-        words.append(f"--max-memory-per-child={given['max_memory_per_child'] // 1024}")
+        argv.append(f"--max-memory-per-child={given['max_memory_per_child'] // 1024}")
     if "autoscale" in given:
-        words.append("--autoscale={1},{0}".format(*given["autoscale"]))
+        argv.append("--autoscale={1},{0}".format(*given["autoscale"]))
     if "no_scheduler" in given or not _has_shared_schedule(app):
-        return _start(app, ["worker", *words])
+        return _start(app, ["worker", *argv])
     # The last runs are in the store, so each worker's schedule file can be a temporary one.
     with tempfile.TemporaryDirectory(prefix="taskmq-beat-") as folder:
-        return _start(app, ["worker", *words, "--beat", f"--schedule={Path(folder, 'schedule')}"])
+        return _start(app, ["worker", *argv, "--beat", f"--schedule={Path(folder, 'schedule')}"])
 
 
-def _start(app: Any, words: list[str]) -> int:
-    return int(app.start(words) or 0)
+def _start(app: Any, argv: list[str]) -> int:
+    return int(app.start(argv) or 0)
 
 
 def _has_shared_schedule(app: Any) -> bool:
@@ -97,23 +98,23 @@ def is_native_app(app: object) -> TypeGuard[App]:
 def run_native_app(app: App, spec: str, command: str, given: Mapping[str, Any]) -> int:
     """``celery worker`` or ``celery beat`` for a native app; ``given`` are the options that were
     set. Raises `ConfigError` for an option that the native command does not have."""
-    words = [command, "--app", _path_of(app, spec)]
+    argv = [command, "--app", _path_of(app, spec)]
     for name, value in given.items():
-        words += _native_words(name, value)
+        argv += _native_arguments(name, value)
     if command == "worker" and not given.get("beat"):
-        words.append("--no-scheduler")
+        argv.append("--no-scheduler")
     from taskmq.cli.main import main
 
-    return int(main(words))
+    return int(main(argv))
 
 
-def _native_words(name: str, value: Any) -> list[str]:
+def _native_arguments(name: str, value: Any) -> list[str]:
     if name in WITHOUT_EFFECT:
         return []
     if name in NATIVE_FLAGS:
         return [f"{NATIVE_FLAGS[name]}={value}"]
     if name == "loglevel":
-        levels = {10: "debug", 20: "info", 30: "warning"}
+        levels = {logging.DEBUG: "debug", logging.INFO: "info", logging.WARNING: "warning"}
         return [f"--log-level={levels.get(value, 'error')}"]
     if name == "queues":
         return [f"--queues={','.join(value)}"]

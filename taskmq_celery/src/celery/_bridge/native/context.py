@@ -71,8 +71,8 @@ class CeleryContext(TaskContext):
 
     @property
     def is_last_attempt(self) -> bool:
-        ceiling = self.celery_task.max_retries
-        return ceiling is not None and self.attempt > ceiling
+        max_retries = self.celery_task.max_retries
+        return max_retries is not None and self.attempt > max_retries
 
     def heartbeat(self) -> bool:
         return self._job is None or self._job.heartbeat()

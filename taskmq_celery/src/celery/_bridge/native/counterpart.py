@@ -1,4 +1,4 @@
-"""Register the Celery task that stands for a native task."""
+"""Register the Celery task that represents a native task."""
 
 from __future__ import annotations
 
@@ -23,7 +23,8 @@ def counterpart_of(app: Celery, task: Task[..., Any]) -> Any:
 
 
 def register_counterpart(app: Celery, task: Task[..., Any]) -> Any:
-    """The counterpart of ``task`` in a Celery app. A task that has its name already is kept."""
+    """Register the counterpart of ``task`` in a Celery app. An existing task of that name is
+    kept."""
     options = task_options(app, task.policy)
     if task.converter is not None or policy_needs_store(task.policy):
         # Only where it is needed: an overridden apply_async makes canvases advance step by step.

@@ -39,7 +39,7 @@ DEFAULT_POLICY = TaskPolicy()
 
 
 def task_options(app: Celery, policy: TaskPolicy) -> dict[str, Any]:
-    """Options of ``@app.task``. What the policy leaves open follows the app's settings."""
+    """The ``@app.task`` options for a policy. Unset ones follow the app's settings."""
     options: dict[str, Any] = {
         "queue": policy.queue,
         "priority": _priority(app, policy.priority) if policy.priority else None,
@@ -124,7 +124,8 @@ def _seconds(when: Any) -> Any:
 
 
 def _priority(app: Celery, priority: int) -> int:
-    """Natively, higher runs first. In Celery's queues on Redis, 0 does."""
+    """Convert a native priority, where higher runs first. In Celery's queues on Redis, 0 runs
+    first."""
     if broker_kind(app.conf) == "store":
         return priority
     return max(0, -priority if is_redis(app.conf) else priority)

@@ -32,7 +32,7 @@ STATES = {
 class CeleryResult(Result[Any]):
     """The handle of a job that travels as a Celery message.
 
-    A backend cannot tell an unknown id from a waiting job, so both are ``QUEUED``.
+    A backend cannot distinguish an unknown id from a waiting job, so both are ``QUEUED``.
     """
 
     __slots__ = ("async_result",)
@@ -94,5 +94,5 @@ class CeleryResult(Result[Any]):
 
     def value_of(self, record: JobRecord) -> Any:
         if record.state is not JobState.SUCCEEDED:
-            return super().value_of(record)  # Raises.
+            return super().value_of(record)  # Raises the job's error.
         return decode_result(self._task, self.async_result.result)

@@ -1,4 +1,4 @@
-"""Let a publish outlast an outage of a Redis result backend, as in Celery.
+"""Let a publish survive an outage of a Redis result backend, as in Celery.
 
 Celery subscribes to a task's result before it publishes the task, and retries that by the backend's
 policy. Where one server is both broker and backend, ``delay()`` therefore survives a restart.
@@ -15,13 +15,13 @@ from kombu.exceptions import OperationalError
 from celery._state import task_join_will_block
 from taskmq_celery.wire.mode import is_redis
 
-__all__ = ("outlasting", "wait_for_backend")
+__all__ = ("retry_after_backend_outage", "wait_for_backend")
 
 T = TypeVar("T")
 
 
 def wait_for_backend(app: Any) -> bool:
-    """After a failed publish. Returns whether it should be tried once more."""
+    """Wait for the backend after a failed publish, and return whether to try once more."""
     if task_join_will_block() or not is_redis(app.conf):
         return False
     backend = app.backend
@@ -33,7 +33,7 @@ def wait_for_backend(app: Any) -> bool:
     return False
 
 
-def outlasting(app: Any, publish: Callable[[], T]) -> T:
+def retry_after_backend_outage(app: Any, publish: Callable[[], T]) -> T:
     """Call ``publish``, and once more if it fails and `wait_for_backend` says so."""
     try:
         return publish()

@@ -23,10 +23,12 @@ def free_ids(app: Celery, ids: Iterable[str]) -> frozenset[str]:
     with translated():
         store = engine_for(app).transport
         found = [
-            one for one in through_pauses(app.conf, lambda: store.get(wanted)) if one is not None
+            record
+            for record in through_pauses(app.conf, lambda: store.get(wanted))
+            if record is not None
         ]
-        done = [one.id for one in found if one.state in TERMINAL]
+        done = [record.id for record in found if record.state in TERMINAL]
         if done:
             store.forget(done)
             store.bury(done)
-    return frozenset(one.id for one in found if one.state not in TERMINAL)
+    return frozenset(record.id for record in found if record.state not in TERMINAL)

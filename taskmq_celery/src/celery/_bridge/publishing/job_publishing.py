@@ -25,7 +25,7 @@ from .patched_producer import is_patched, publish_patched
 from .republishing import policy_with
 from .route import Form
 from .sent_events import send_sent_events
-from .submission import LAST_CHANCE, Policy, like, model_for, submit, submit_call
+from .submission import LAST_CHANCE, Policy, from_template, job_template, submit, submit_call
 from .templates import Sent, keep_template
 
 if TYPE_CHECKING:
@@ -68,17 +68,17 @@ def publish_repeatable_job(
 ) -> Sent:
     """Store a task without successors, and keep its job as the template for later calls."""
     engine, message = engine_for(app), job_message(app, name, args, kwargs, options)
-    model, policy = model_for(app, engine, message), _policy_of(app, options)
+    template, policy = job_template(app, engine, message), _policy_of(app, options)
     ignored, listed = message.ignore_result, are_listed(message.args)
 
     def send(args: Any, kwargs: Any, options: Mapping[str, Any]) -> Sent | None:
         if are_listed(args) != listed:
             return None
-        submit_call(engine, like(model, options["task_id"], args, kwargs), policy)
+        submit_call(engine, from_template(template, options["task_id"], args, kwargs), policy)
         return Sent(options["task_id"], ignored)
 
     keep_template(app, name, options, message.queue, Form.JOB, send)
-    submit_call(engine, like(model, message.id, args, kwargs), policy)
+    submit_call(engine, from_template(template, message.id, args, kwargs), policy)
     return Sent(message.id, ignored)
 
 

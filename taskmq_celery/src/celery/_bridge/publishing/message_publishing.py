@@ -44,7 +44,7 @@ def send_message(
     app: Celery, name: str, message: task_message, routing: dict[str, Any], producer: Any = None
 ) -> None:
     """Publish what `broker_message` returned. Raises `kombu.exceptions.OperationalError`."""
-    with app.producer_or_acquire(producer) as sender:  # noqa: SIM117  # the second needs the first
+    with app.producer_or_acquire(producer) as sender:  # noqa: SIM117  # the inner block needs the producer
         with sender.connection._reraise_as_library_errors():
             if not message.headers.get("ignore_result") and wants_task_calls(app.backend):
                 app.backend.on_task_call(sender, message.properties["correlation_id"])

@@ -1,8 +1,8 @@
-"""Publishing for libraries that have replaced a method of kombu's producers.
+"""Publish through kombu's producer when a library has patched it.
 
-Jobs go to the store without kombu. Tracing libraries replace ``kombu.Producer.publish`` to see
-what a program publishes, and to add headers to it: as soon as one has, each task goes through a
-producer whose channel ends in the store. Whatever is replaced runs, around what stores the job.
+Jobs normally go to the store without kombu. Tracing libraries patch ``kombu.Producer.publish`` to
+observe messages and add headers. Once one has, each task goes through a producer whose channel ends
+in the store, so the patched methods wrap the write.
 """
 
 from __future__ import annotations
@@ -41,21 +41,21 @@ _FILE = messaging.Producer.__init__.__code__.co_filename
 def publish_patched(
     app: Celery, message: Message, headers: Mapping[str, Any], store: Callable[[Message], None]
 ) -> None:
-    """Publish with a producer of kombu's. ``headers`` are those that the signals show; ``store``
-    is called with the message, and with the headers that the replaced methods have added.
+    """Publish through a kombu producer. ``headers`` are the ones that the signals show. ``store``
+    is called with the message, including any headers that the patches have added.
 
-    It is not called if one of them does not publish.
+    It is not called if a patch suppresses the publish.
     """
     known = dict(headers)
 
-    def arrive(sent: BrokerMessage) -> None:
+    def on_publish(sent: BrokerMessage) -> None:
         added = {name: value for name, value in sent.headers.items() if known.get(name) != value}
         for name, value in added.items():
             nonlocal message
             message = message.with_header(name, value)
         store(message)
 
-    producer = messaging.Producer(LocalChannel(app, arrive), auto_declare=False)
+    producer = messaging.Producer(LocalChannel(app, on_publish), auto_declare=False)
     # The engine retries by itself; a producer's retry would connect to the broker.
     producer.publish(
         (message.args, message.kwargs, {}),
@@ -64,19 +64,25 @@ def publish_patched(
         serializer=message.serializer,
         headers=dict(headers),
         retry=False,
-        **{name: value for name, value in message.properties.items() if name not in _PLACE},
+        **{
+            name: value
+            for name, value in message.properties.items()
+            if name not in _ROUTING_PROPERTIES
+        },
     )
 
 
-_PLACE = frozenset({"exchange", "routing_key", "expiration", "declare", "delivery_mode"})
+_ROUTING_PROPERTIES = frozenset(
+    {"exchange", "routing_key", "expiration", "declare", "delivery_mode"}
+)
 
 
 class LocalChannel:
     """The part of a channel that a producer uses. Its connection is never opened."""
 
-    def __init__(self, app: Celery, arrive: Callable[[BrokerMessage], None]) -> None:
+    def __init__(self, app: Celery, on_publish: Callable[[BrokerMessage], None]) -> None:
         self._app = app
-        self._arrive = arrive
+        self._on_publish = on_publish
         self.is_open = True
 
     @property
@@ -102,4 +108,4 @@ class LocalChannel:
         )
 
     def basic_publish(self, message: BrokerMessage, **kwargs: Any) -> None:
-        self._arrive(message)
+        self._on_publish(message)

@@ -1,4 +1,4 @@
-"""Names of ``rpc://`` reply queues: UUIDs, as in Celery, with an ending that marks the shim."""
+"""Names of ``rpc://`` reply queues: UUIDs, as in Celery, with a suffix that marks the shim."""
 
 from __future__ import annotations
 

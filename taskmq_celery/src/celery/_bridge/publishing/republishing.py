@@ -26,19 +26,20 @@ __all__ = ("policy_with", "publish_again", "resuming", "retry_publish", "unless_
 
 logger = logging.getLogger("celery.app.republishing")
 
-MOST = 3
+FALLBACK_MAX_RETRIES = 3
 """The retry limit that replaces an unlimited policy, so that a worker is not blocked forever."""
 
 _callback_publish_retry: ContextVar[bool] = ContextVar("callback_publish_retry", default=False)
 """Whether each message published in this context is retried."""
 _attempt: ContextVar[tuple[Counter[Any], Counter[Any]] | None] = ContextVar("attempt", default=None)
-"""By task id, the messages that all attempts have published, and those that this one has passed."""
+"""Two counts by task id: the messages that all attempts have published, and the ones that this
+attempt has reached."""
 
 
 @contextmanager
 def resuming(published: Counter[Any]) -> Iterator[None]:
-    """One attempt to publish several messages. It skips those that earlier attempts have counted
-    in ``published``, such as the first members of a group."""
+    """Wrap one attempt to publish several messages. It skips the ones that earlier attempts have
+    counted in ``published``, such as the first members of a group."""
     token = _attempt.set((published, Counter()))
     try:
         yield
@@ -52,12 +53,12 @@ def unless_published(task_id: Any, publish: Callable[[], Any]) -> Any:
     if attempt is None:
         return publish()
     published, passed = attempt
-    answer = None
+    result = None
     if passed[task_id] == published[task_id]:
-        answer = publish()
+        result = publish()
         published[task_id] += 1
     passed[task_id] += 1
-    return answer
+    return result
 
 
 def policy_with(conf: Any, changes: Mapping[str, Any] | None) -> dict[str, Any]:
@@ -85,47 +86,47 @@ def publish_again(
     Raises the last connection error, or any other error at once.
     """
     connection = producer.connection
-    lost = tuple(connection.recoverable_connection_errors)
-    endless = policy.get("max_retries") is None
-    most = _most(amqp, policy)
+    connection_errors = tuple(connection.recoverable_connection_errors)
+    is_unlimited = policy.get("max_retries") is None
+    max_retries = _retry_limit(amqp, policy)
     warned, began_at = False, time.monotonic()
 
-    def refused(error: Exception, waits: Iterator[float], count: int) -> float:
+    def on_error(error: Exception, waits: Iterator[float], count: int) -> float:
         nonlocal warned
         if is_overdue(began_at):  # kombu takes seconds for each attempt to connect
             raise error
-        if endless and not warned:
+        if is_unlimited and not warned:
             warned = True
             logger.warning(
                 "Unbounded max_retries for worker callback: the message is sent again %d times, "
                 "after %r",
-                most,
+                max_retries,
                 error,
             )
-        if lost and isinstance(error, lost):
+        if connection_errors and isinstance(error, connection_errors):
             producer.revive(connection)
         return next(waits)
 
     def publish() -> Any:
         return producer.publish(body, retry=False, retry_policy=policy, **message)
 
-    if most <= 0:
+    if max_retries <= 0:
         return publish()
-    waits = {name: policy[name] for name in WAITS if policy.get(name) is not None}
+    waits = {name: policy[name] for name in INTERVAL_KEYS if policy.get(name) is not None}
     return retry_over_time(
         publish,
-        (OperationalError, *lost, *(policy.get("retry_errors") or ())),
-        max_retries=most,
-        errback=refused,
+        (OperationalError, *connection_errors, *(policy.get("retry_errors") or ())),
+        max_retries=max_retries,
+        errback=on_error,
         **waits,
     )
 
 
-WAITS = ("interval_start", "interval_step", "interval_max")
+INTERVAL_KEYS = ("interval_start", "interval_step", "interval_max")
 
 
-def _most(amqp: AMQP, policy: Mapping[str, Any]) -> int:
-    most = policy.get("max_retries")
-    if most is None:
-        most = (amqp.app.conf.task_publish_retry_policy or {}).get("max_retries")
-    return MOST if most is None else int(most)
+def _retry_limit(amqp: AMQP, policy: Mapping[str, Any]) -> int:
+    max_retries = policy.get("max_retries")
+    if max_retries is None:
+        max_retries = (amqp.app.conf.task_publish_retry_policy or {}).get("max_retries")
+    return FALLBACK_MAX_RETRIES if max_retries is None else int(max_retries)

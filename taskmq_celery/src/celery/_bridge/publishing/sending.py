@@ -14,7 +14,7 @@ from celery._bridge.app.connections import REDIS_TRANSPORTS
 from celery.utils.quorum_queues import detect_quorum_queues
 from taskmq_celery.wire.scripting import known
 
-from .backend_outages import outlasting
+from .backend_outages import retry_after_backend_outage
 from .republishing import _callback_publish_retry, policy_with, publish_again, unless_published
 
 if TYPE_CHECKING:
@@ -53,18 +53,18 @@ def send_task_message(
         sent_headers = {**sent_headers, **headers}
     if kwargs:
         properties = {**properties, **kwargs}
-    place = _place(amqp, queue, exchange, routing_key, exchange_type)
-    queue, name_of_exchange, key = place
+    destination = _resolve_destination(amqp, queue, exchange, routing_key, exchange_type)
+    queue, exchange_name, key = destination
     if declare is None and queue is not None and not isinstance(queue, Broadcast):
         declare = [queue]
     eta = sent_headers.get("eta")
-    if isinstance(eta, str) and name_of_exchange and detect_quorum_queues(amqp.app, "amqp")[0]:
-        name_of_exchange, key = _delayed(amqp, producer, place, eta) or (name_of_exchange, key)
+    if isinstance(eta, str) and exchange_name and detect_quorum_queues(amqp.app, "amqp")[0]:
+        exchange_name, key = _delayed(amqp, producer, destination, eta) or (exchange_name, key)
     policy = policy_with(conf, retry_policy)
-    told = {
+    signal_args = {
         "sender": name,
         "body": body,
-        "exchange": name_of_exchange,
+        "exchange": exchange_name,
         "routing_key": key,
     }
     if signals.before_task_publish.receivers:
@@ -73,11 +73,11 @@ def send_task_message(
             headers=sent_headers,
             properties=properties,
             retry_policy=policy,
-            **told,
+            **signal_args,
         )
     retry = conf.task_publish_retry if retry is None else retry
     sent = {
-        "exchange": name_of_exchange,
+        "exchange": exchange_name,
         "routing_key": key,
         "serializer": serializer or conf.task_serializer,
         "compression": compression or conf.task_compression,
@@ -93,11 +93,11 @@ def send_task_message(
                 return publish_again(amqp, producer, policy, body, sent)
             send = partial(producer.publish, body, retry=retry, retry_policy=policy, **sent)
             is_awaited = retry and not sent_headers.get("ignore_result")
-            return outlasting(amqp.app, send) if is_awaited else send()
+            return retry_after_backend_outage(amqp.app, send) if is_awaited else send()
 
     published = unless_published(properties.get("correlation_id"), publish)
     if signals.after_task_publish.receivers:
-        signals.after_task_publish.send(headers=sent_headers, **told)
+        signals.after_task_publish.send(headers=sent_headers, **signal_args)
     if signals.task_sent.receivers:
         _send_task_sent_signal(name, sent_headers, body)
     if sent_event:
@@ -118,10 +118,10 @@ def _deduplicated(conf: Any, producer: Any) -> AbstractContextManager[None]:
     return pushing_once(may_use_lua=known(conf) != "denied")
 
 
-def _place(
+def _resolve_destination(
     amqp: AMQP, queue: Any, exchange: Any, routing_key: str | None, exchange_type: str | None
 ) -> tuple[Any, Any, str | None]:
-    """Queue, exchange and routing key."""
+    """Resolve the queue, exchange and routing key."""
     if queue is None and not (exchange is not None and routing_key):
         queue = amqp.default_queue
     if isinstance(queue, str):
@@ -136,11 +136,13 @@ def _place(
     return queue, queue.exchange.name or amqp.default_exchange, key
 
 
-def _delayed(amqp: AMQP, producer: Any, place: tuple[Any, ...], eta: str) -> tuple[Any, str] | None:
+def _delayed(
+    amqp: AMQP, producer: Any, destination: tuple[Any, ...], eta: str
+) -> tuple[Any, str] | None:
     """The route through RabbitMQ's delay queues, if they lead to the message's queue."""
     from taskmq_celery.wire.broker.delayed_delivery import delayed_route, original_route
 
-    queue, exchange, key = place
+    queue, exchange, key = destination
     route = getattr(exchange, "name", exchange), key
     for each in list(amqp.queues.values()) if queue is None else [queue]:
         if original_route(each) == route:
@@ -151,16 +153,16 @@ def _delayed(amqp: AMQP, producer: Any, place: tuple[Any, ...], eta: str) -> tup
 def _delivery_mode(queue: Any, given: Any, default: Any) -> Any:
     if given is not None:
         return given
-    of_exchange = getattr(getattr(queue, "exchange", None), "delivery_mode", None)
-    return of_exchange or default
+    exchange_mode = getattr(getattr(queue, "exchange", None), "delivery_mode", None)
+    return exchange_mode or default
 
 
 def _send_task_sent_signal(name: str, headers: Mapping[str, Any], body: Any) -> None:
     """Send ``task_sent``, the deprecated predecessor of ``after_task_publish``."""
     if isinstance(body, tuple):
-        about = {"task_id": headers["id"], "args": body[0], "kwargs": body[1]}
-        about.update(eta=headers["eta"], taskset=headers["group"])
+        fields = {"task_id": headers["id"], "args": body[0], "kwargs": body[1]}
+        fields.update(eta=headers["eta"], taskset=headers["group"])
     else:
-        about = {"task_id": body["id"], "args": body["args"], "kwargs": body["kwargs"]}
-        about.update(eta=body["eta"], taskset=body["taskset"])
-    signals.task_sent.send(sender=name, task=name, **about)
+        fields = {"task_id": body["id"], "args": body["args"], "kwargs": body["kwargs"]}
+        fields.update(eta=body["eta"], taskset=body["taskset"])
+    signals.task_sent.send(sender=name, task=name, **fields)

@@ -36,18 +36,18 @@ def send_events(app: Celery, events: Sequence[dict[str, Any]], producer: Any = N
     policy["retry_policy"] = app.conf.task_publish_retry_policy
     try:
         with app.producer_or_acquire(producer) as sender:
-            before = dispatcher.kept
+            buffered = dispatcher.kept
             if len(events) == 1:
                 dispatcher.publish("task-sent", events[0], sender, **policy)
             else:
-                told = [("task-sent", event) for event in events]
-                dispatcher.publish_together(told, sender, **policy)
-            if dispatcher.kept > before:
+                batch = [("task-sent", event) for event in events]
+                dispatcher.publish_together(batch, sender, **policy)
+            if dispatcher.kept > buffered:
                 logger.warning(
                     "The task-sent events of %d tasks are buffered and will be sent later",
                     len(events),
                 )
-            elif before:
+            elif buffered:
                 dispatcher.send_kept(sender)
     except Exception as error:
         logger.warning("Cannot send the task-sent events of %d tasks: %s", len(events), error)

@@ -110,5 +110,5 @@ class _StepProducer(Producer):
         if not options.pop("retry", False):
             return publish(*args, **options)
         policy = options.get("retry_policy") or {}
-        pace = {name: policy[name] for name in RETRY_POLICY_KEYS if name in policy}
-        return retry_over_time(publish, OperationalError, args, options, **pace)
+        retry_options = {name: policy[name] for name in RETRY_POLICY_KEYS if name in policy}
+        return retry_over_time(publish, OperationalError, args, options, **retry_options)

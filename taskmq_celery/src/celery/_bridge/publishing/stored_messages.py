@@ -21,8 +21,9 @@ if TYPE_CHECKING:
 
 __all__ = ["next_attempt", "store_message"]
 
-REMEMBERED = 3600.0
-"""Least seconds that a finished step is kept, so that a redelivered predecessor can find it."""
+MIN_STEP_TTL = 3600.0
+"""The minimum seconds that a finished step is kept, so that a redelivered predecessor can find
+it."""
 
 
 def store_message(app: Celery, message: BrokerMessage, queue: str, *, once: bool = False) -> None:
@@ -68,7 +69,7 @@ def _job(
         envelope,
         priority=job_priority(engine_priority(app, message.properties.get("priority"))) or 0,
         workflow=str(message.headers.get("root_id") or envelope.id),
-        result_ttl=max(envelope.result_ttl, REMEMBERED),
+        result_ttl=max(envelope.result_ttl, MIN_STEP_TTL),
         headers={**envelope.headers, REVOKED_HEADER: True} if revoked else envelope.headers,
     )
     return engine_for(app).seal_envelope(envelope)

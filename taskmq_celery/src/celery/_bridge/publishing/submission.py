@@ -1,7 +1,7 @@
 """Store the jobs of a workflow atomically.
 
-While the store cannot be reached this is tried again, as ``task_publish_retry_policy`` says. A
-repeat after a lost reply stores nothing twice: jobs have ids, and Redis keeps a receipt.
+While the store is unreachable, this is retried according to ``task_publish_retry_policy``. A retry
+after a lost reply stores nothing twice: jobs have ids, and Redis keeps a receipt.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from taskmq_celery.message import Message, call_of, renamed
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ["LAST_CHANCE", "Policy", "like", "model_for", "submit", "submit_call"]
+__all__ = ["LAST_CHANCE", "Policy", "from_template", "job_template", "submit", "submit_call"]
 
 T = TypeVar("T")
 
@@ -61,7 +61,7 @@ def submit(app: Celery, graph: Graph, *, unfinished: bool = False, policy: Polic
             try:
                 store()
             except TransportUnavailable as error:
-                _again(store, error, policy)
+                _retry(store, error, policy)
 
 
 def call_for(app: Celery, engine: taskmq.App, message: Message) -> taskmq.Call[Any]:
@@ -70,18 +70,18 @@ def call_for(app: Celery, engine: taskmq.App, message: Message) -> taskmq.Call[A
     return call_of(job, message, result_ttl=ttl_of(engine, message))
 
 
-def model_for(app: Celery, engine: taskmq.App, message: Message) -> taskmq.Call[Any]:
-    """A template for `like`: this message's job without its id and arguments."""
+def job_template(app: Celery, engine: taskmq.App, message: Message) -> taskmq.Call[Any]:
+    """A template for `from_template`: this message's job without its id and arguments."""
     call = call_for(app, engine, message)
     options = dataclasses.replace(call.with_, id=None)
     return engine.prepared(taskmq.Call(call.task, with_=options))
 
 
-def like(
-    model: taskmq.Call[Any], job_id: str, args: Sequence[Any], kwargs: Mapping[str, Any]
+def from_template(
+    template: taskmq.Call[Any], job_id: str, args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> taskmq.Call[Any]:
     """Fill a template with an id and arguments."""
-    return msgspec.structs.replace(model, id=job_id, args=tuple(args), kwargs=kwargs)
+    return msgspec.structs.replace(template, id=job_id, args=tuple(args), kwargs=kwargs)
 
 
 def submit_call(engine: CeleryEngine, call: taskmq.Call[Any], policy: Policy = once) -> None:
@@ -92,16 +92,16 @@ def submit_call(engine: CeleryEngine, call: taskmq.Call[Any], policy: Policy = o
             created = store().created
         except TransportUnavailable as error:
             # After a retry, "not new" proves nothing: the first attempt may have stored it.
-            _again(store, error, policy)
+            _retry(store, error, policy)
         except IdempotencyConflict:  # another producer has stored it, possibly with other arguments
             if not call.with_.key:
                 raise
         else:
             if not created and not call.with_.key:
-                _submit_anew(engine, call)
+                _submit_reused_id(engine, call)
 
 
-def _submit_anew(engine: taskmq.App, call: taskmq.Call[Any]) -> None:
+def _submit_reused_id(engine: taskmq.App, call: taskmq.Call[Any]) -> None:
     """Handle a reused task id. As in Celery the task runs again: it replaces a finished job, and
     runs beside an unfinished one."""
     store, given = engine.transport, str(call.id or call.with_.id)
@@ -114,10 +114,10 @@ def _submit_anew(engine: taskmq.App, call: taskmq.Call[Any]) -> None:
     engine.submit(call)
 
 
-def _again(store: Callable[[], T], error: TransportUnavailable, policy: Policy) -> T:
+def _retry(store: Callable[[], T], error: TransportUnavailable, policy: Policy) -> T:
     """Retry after a first ``error``. Raises the last error."""
-    said = policy()
-    if said is None:
+    settings = policy()
+    if settings is None:
         raise error
     failed: list[TransportUnavailable] = [error]
 
@@ -126,11 +126,11 @@ def _again(store: Callable[[], T], error: TransportUnavailable, policy: Policy) 
             raise failed.pop()
         return store()
 
-    pace = {name: said[name] for name in RETRY_POLICY_KEYS if name in said}
+    retry_options = {name: settings[name] for name in RETRY_POLICY_KEYS if name in settings}
     try:
-        stored: T = retry_over_time(attempt, TransportUnavailable, **pace)
+        stored: T = retry_over_time(attempt, TransportUnavailable, **retry_options)
     except TransportUnavailable:
-        if LAST_CHANCE not in said or not said[LAST_CHANCE]():
+        if LAST_CHANCE not in settings or not settings[LAST_CHANCE]():
             raise
         return store()
     return stored

@@ -26,7 +26,7 @@ __all__ = ("Sent", "can_have_template", "keep_template", "send_from_template")
 PLAIN = frozenset({str, int, float, bool, type(None)})
 """The option types for which equal values mean the same message."""
 MAX_TEMPLATES = 1000
-"""An application may generate task names without end."""
+"""A bound, because an application may generate unlimited task names."""
 
 SETTINGS = (
     "task_default_priority",
@@ -92,7 +92,7 @@ def can_have_template(app: Celery, options: Mapping[str, Any], form: Form) -> bo
     if type(options["task_id"]) is not str or not PLAIN.issuperset(map(type, shared.values())):
         return False
     if options["eta"] is not None or isinstance(options["expires"], str):
-        return False  # an instant, perhaps in the zone of the app
+        return False  # a point in time, possibly in the app's zone
     router = app.amqp.router
     if type(router) is not Router or any(type(route) is not MapRoute for route in router.routes):
         return False

@@ -73,11 +73,11 @@ def read_many(app: Celery, kind: str, names: list[str]) -> dict[str, str | bytes
     with translated():
         found = engine_for(app).transport.documents(kind, names) if names else []
     oldest = _oldest(app, kind)
-    notes = {each.name: _unpack(each.data) for each in found}
+    states = {each.name: _unpack(each.data) for each in found}
     return {
-        name: note.payload.decode() if note.text else note.payload
-        for name, note in notes.items()
-        if note.at >= oldest
+        name: state.payload.decode() if state.text else state.payload
+        for name, state in states.items()
+        if state.at >= oldest
     }
 
 
@@ -124,5 +124,7 @@ def sweep(app: Celery, kind: str) -> int:
     oldest = _oldest(app, kind)
     with translated():
         transport = engine_for(app).transport
-        old = [one for one in transport.documents(kind) if _unpack(one.data).at < oldest]
+        old = [
+            document for document in transport.documents(kind) if _unpack(document.data).at < oldest
+        ]
         return len(remove(transport, old))

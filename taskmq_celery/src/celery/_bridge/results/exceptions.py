@@ -26,17 +26,17 @@ def rebuild_exception(failure: Failure) -> BaseException:
     if failure.type == "taskmq.errors.EncodeError":
         return EncodeError(failure.message)
     if failure.type == "taskmq.errors.HardTimeLimit":
-        over: BaseException = TimeLimitExceeded(_literal(failure.args[-1]))
-        return over
+        timeout_error: BaseException = TimeLimitExceeded(_literal(failure.args[-1]))
+        return timeout_error
     kind = class_named(failure.type)
     arguments = tuple(_literal(text) for text in failure.args)
-    made = _made(kind, arguments)
-    if made is None or (not arguments and str(made) != failure.message):
-        made = _made(kind, (failure.message,))
-    return made or Exception(f"{failure.type}({failure.message})")
+    error = _instantiate(kind, arguments)
+    if error is None or (not arguments and str(error) != failure.message):
+        error = _instantiate(kind, (failure.message,))
+    return error or Exception(f"{failure.type}({failure.message})")
 
 
-def _made(kind: type[BaseException], arguments: tuple[Any, ...]) -> BaseException | None:
+def _instantiate(kind: type[BaseException], arguments: tuple[Any, ...]) -> BaseException | None:
     try:
         return kind(*arguments)
     except Exception:  # its constructor takes other arguments

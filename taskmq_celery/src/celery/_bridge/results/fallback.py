@@ -1,7 +1,7 @@
 """Consult the engine's records for a caller that has a result backend.
 
-The engine has the outcomes that no worker could write to the backend. They are an extra: a lookup
-never raises an outage and waits only briefly, so reading a result does not need the broker.
+The engine has the outcomes that no worker could write to the backend. They are optional: a lookup
+never raises for an outage and waits only briefly, so reading a result does not need the broker.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ T = TypeVar("T")
 
 TIMEOUT = 0.5
 """Seconds for connecting, and again for each call."""
-REST_FACTOR = 10
-"""After a failed lookup, there is none for this many times its duration."""
+BACKOFF_FACTOR = 10
+"""After a failed lookup, lookups pause for this many times its duration."""
 MIN_INTERVAL, MAX_INTERVAL = 1.0, 15.0
 SETTLE_TIMEOUT = 2.0
 PAGE = 500
@@ -66,7 +66,8 @@ def lookup_interval(app: Celery) -> float:
 
 
 def ask(app: Celery, call: Callable[[CeleryEngine], T]) -> T | None:
-    """The answer of the app's engine; ``None`` if it has none, or gives none in time."""
+    """The result of ``call`` on the app's engine; ``None`` if there is no engine or it is too
+    slow."""
     started_at = time.monotonic()
     state = vars(app.conf)
     if started_at < state.get("_no_lookup_until", 0.0) or not (app._engine or app.conf.broker_url):
@@ -81,7 +82,7 @@ def ask(app: Celery, call: Callable[[CeleryEngine], T]) -> T | None:
     except (OperationalError, TransportError) as error:
         logger.debug("Cannot look up results in the engine: %r", error)
         spent = min(time.monotonic() - started_at, 2 * TIMEOUT)
-        state["_no_lookup_until"] = time.monotonic() + REST_FACTOR * spent
+        state["_no_lookup_until"] = time.monotonic() + BACKOFF_FACTOR * spent
     return None
 
 

@@ -88,8 +88,10 @@ def meta_of(
     if record.result == IGNORED or record.revoked_by == EDITED:
         return found
     if state is JobState.SUCCEEDED:
-        kept = StoredResult(None, []) if record.result is None else engine.kept(record.result)
-        return {**found, "status": SUCCESS, "result": kept.value, "children": kept.children}
+        stored = (
+            StoredResult(None, []) if record.result is None else engine.stored_result(record.result)
+        )
+        return {**found, "status": SUCCESS, "result": stored.value, "children": stored.children}
     if state is JobState.FAILED:
         return {**found, "status": FAILURE, **_failure(record)}
     if state in (JobState.REVOKED, JobState.EXPIRED):
@@ -104,8 +106,8 @@ def _failure(record: JobRecord) -> dict[str, Any]:
     is_described = failure is not None and failure.type.endswith(".WorkerLostError")
     if record.dead_reason == "worker_lost" and not is_described:
         deaths = [each.detail for each in record.history if each.event == "nack" and each.detail]
-        told = deaths[-1] if deaths else f"it was delivered {record.deliveries} times"
-        error: BaseException = WorkerLostError(f"{worker_lost_message(told)} Job: {record.id}.")
+        detail = deaths[-1] if deaths else f"it was delivered {record.deliveries} times"
+        error: BaseException = WorkerLostError(f"{worker_lost_message(detail)} Job: {record.id}.")
         return {"result": error, "traceback": failure.traceback if failure else None}
     if failure is None:
         reason = record.dead_reason or "failed"
@@ -131,9 +133,9 @@ def _skipped(app: Celery, engine: CeleryEngine, record: JobRecord) -> dict[str, 
             break
         if current.delegated_to == NO_JOB_ID:
             return {"status": PENDING}
-        above = _failed_before_group(engine, current)
-        if above is not None:
-            current = above
+        blocker = _failed_before_group(engine, current)
+        if blocker is not None:
+            current = blocker
             continue
         joins, lost = _lost(engine, current)
         if joins in (JOIN_SINGLE, JOIN_NESTED) and lost:
@@ -155,8 +157,8 @@ def _skipped(app: Celery, engine: CeleryEngine, record: JobRecord) -> dict[str, 
 def _failed_before_group(engine: CeleryEngine, record: JobRecord) -> JobRecord | None:
     """The job that prevented the preceding group from starting, if any."""
     envelope = envelope_of(record)
-    above = None if envelope is None else envelope.headers.get(GROUP_PREDECESSOR)
-    return next(iter(_failures_first(engine.transport.get([above]))), None) if above else None
+    blocker = None if envelope is None else envelope.headers.get(GROUP_PREDECESSOR)
+    return next(iter(_failures_first(engine.transport.get([blocker]))), None) if blocker else None
 
 
 def envelope_of(record: JobRecord) -> Envelope | None:
@@ -177,7 +179,7 @@ def _lost(engine: CeleryEngine, record: JobRecord) -> tuple[int, list[JobRecord]
         if envelope is None:
             return 0, []
         joins = envelope.headers.get(JOINS, 0)
-        names = [one.job for one in envelope.after]
+        names = [item.job for item in envelope.after]
     lost = _failures_first(engine.transport.get(names))
     if joins and not lost and record.workflow is not None:
         # It was added to the group later, so only the workflow lists it.
@@ -187,26 +189,26 @@ def _lost(engine: CeleryEngine, record: JobRecord) -> tuple[int, list[JobRecord]
 
 
 def _failures_first(records: Sequence[JobRecord | None]) -> list[JobRecord]:
-    """The jobs that did not succeed. Those that failed themselves come first, earliest first."""
-    lost = [one for one in records if one is not None and one.state in LOST]
+    """The jobs that did not succeed: failed ones before skipped ones, each earliest first."""
+    lost = [item for item in records if item is not None and item.state in LOST]
     return sorted(
-        lost, key=lambda one: (one.state is not JobState.FAILED, one.finished_at or math.inf)
+        lost, key=lambda item: (item.state is not JobState.FAILED, item.finished_at or math.inf)
     )
 
 
 def _upstream_error(
     app: Celery, engine: CeleryEngine, lost: Sequence[JobRecord], joins: int
 ) -> BaseException | None:
-    culprit, is_spread = lost[0], False
+    culprit, is_group_member = lost[0], False
     for _ in range(MAX_ANCESTORS):
         if culprit.task != COLLECT and culprit.state is not JobState.SKIPPED:
             break
-        waits, behind = _lost(engine, culprit)
-        if not behind:
+        culprit_joins, blockers = _lost(engine, culprit)
+        if not blockers:
             break
-        if culprit.task == COLLECT or waits == JOIN_MEMBER:
-            is_spread = waits == JOIN_MEMBER and culprit.task != COLLECT
-            culprit = behind[0]  # that job only forwards results, or was skipped itself
+        if culprit.task == COLLECT or culprit_joins == JOIN_MEMBER:
+            is_group_member = culprit_joins == JOIN_MEMBER and culprit.task != COLLECT
+            culprit = blockers[0]  # that job only forwards results, or was skipped itself
             continue
         first = _start_of(engine, culprit)
         if first is None:
@@ -218,8 +220,8 @@ def _upstream_error(
         return None
     if joins == JOIN_MEMBER or (joins == JOIN_NESTED and _never_started(engine, lost[0])):
         return error
-    if is_spread and culprit.state is JobState.SKIPPED:
-        return error  # the group before the group did not start either
+    if is_group_member and culprit.state is JobState.SKIPPED:
+        return error  # the earlier group did not start either
     return ChordError(f"Dependency {culprit.id} raised {error!r}")
 
 

@@ -14,22 +14,22 @@ if TYPE_CHECKING:
 __all__ = ["append", "read_new"]
 
 KIND = custom_states.PROGRESS
-KEPT = 256
-"""Updates of one task that a slow reader can catch up on."""
+MAX_UPDATES = 256
+"""How many updates of one task are kept for a slow reader."""
 
 
 def append(app: Celery, task_id: str, payload: str | bytes) -> None:
     """Add an update. Only the running task calls this."""
     # After a long pause the counter has expired: restart above any number that a reader has seen.
     count = int(custom_states.read(app, KIND, task_id) or time.time() * 1e6)
-    custom_states.write(app, KIND, f"{task_id}/{count % KEPT}", payload)
+    custom_states.write(app, KIND, f"{task_id}/{count % MAX_UPDATES}", payload)
     custom_states.write(app, KIND, task_id, str(count + 1))
 
 
 def read_new(app: Celery, task_ids: Iterable[str], seen: dict[str, int]) -> Iterator[str | bytes]:
     """The updates since the last call with the same ``seen``, in order for each task."""
     for task_id, text in custom_states.read_many(app, KIND, list(task_ids)).items():
-        numbers = range(seen.get(task_id, 0), int(text))[-KEPT:]
-        names = [f"{task_id}/{number % KEPT}" for number in numbers]
+        numbers = range(seen.get(task_id, 0), int(text))[-MAX_UPDATES:]
+        names = [f"{task_id}/{number % MAX_UPDATES}" for number in numbers]
         found, seen[task_id] = custom_states.read_many(app, KIND, names), int(text)
         yield from (found[name] for name in names if name in found)

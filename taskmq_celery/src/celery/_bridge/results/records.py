@@ -32,7 +32,7 @@ def meta(app: Celery, task_id: str) -> dict[str, Any]:
 
 
 def ended_among(app: Celery, task_ids: Sequence[str]) -> dict[str, dict[str, Any]]:
-    """The records of those tasks that have ended."""
+    """The records of the tasks that have ended."""
     metas = {
         task_id: meta_of(app, engine_for(app), task_id, record)
         for task_id, record in zip(task_ids, records_of(app, task_ids), strict=True)

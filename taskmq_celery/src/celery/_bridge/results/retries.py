@@ -76,5 +76,5 @@ def retried(read: Callable[[], T]) -> T:
     options = wait.backend.app.conf.get("result_backend_transport_options") or {}
     policy = {**wait.backend.retry_policy, **(options.get("retry_policy") or {})}
     errors = TransportUnavailable, OperationalError
-    answer: T = retry_over_time(read, errors, errback=pause, **policy)
-    return answer
+    result: T = retry_over_time(read, errors, errback=pause, **policy)
+    return result

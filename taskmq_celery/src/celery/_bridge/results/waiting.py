@@ -30,10 +30,10 @@ def wait(
     interval: float = RESULT_POLL_INTERVAL,
     on_interval: Callable[[], Any] | None = None,
 ) -> dict[str, Any] | None:
-    """Block until a task is finished and give its record; ``None`` after ``timeout`` seconds.
+    """Block until a task finishes and return its record; ``None`` after ``timeout`` seconds.
 
-    It wakes when the job ends; ``on_interval`` is called every ``interval`` seconds meanwhile. The
-    record of a task that is unknown, ignored or behind an ignored one is ``PENDING``.
+    It wakes when the job ends, and calls ``on_interval`` every ``interval`` seconds meanwhile. A
+    task that is unknown, ignored, or follows an ignored one is ``PENDING``.
     """
     with translated():
         engine = engine_for(app)
@@ -69,12 +69,12 @@ def wait_many(
     timeout: float | None = None,
     interval: float = RESULT_POLL_INTERVAL,
     on_interval: Callable[[], Any] | None = None,
-    told: Callable[[str], dict[str, Any]],
+    stored_meta: Callable[[str], dict[str, Any]],
 ) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yield the ids and records of tasks as they finish. Raises `celery.exceptions.TimeoutError`.
 
-    It wakes when a job ends, and checks all remaining tasks in one round trip. ``told`` returns the
-    state that the application stored for a task, since the engine has none for an ignored one.
+    It wakes when a job ends, and checks all remaining tasks in one round trip. ``stored_meta``
+    returns the state that the application stored, since the engine has none for an ignored task.
     """
     left = list(dict.fromkeys(task_ids))
     deadline = None if timeout is None else time.monotonic() + timeout
@@ -91,7 +91,7 @@ def wait_many(
                 if record is None or record.state in TERMINAL:
                     meta = retried(partial(meta_of, app, engine, task_id, record))
                     if meta["status"] == PENDING:
-                        meta = told(task_id)
+                        meta = stored_meta(task_id)
                     if meta["status"] not in (SUCCESS, FAILURE, REVOKED):
                         ignored = True
                         continue

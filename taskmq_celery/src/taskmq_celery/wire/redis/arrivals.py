@@ -1,4 +1,4 @@
-"""Tell a worker without Lua when its lists may have messages."""
+"""Notify a worker without Lua when its lists may have messages."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class Arrivals:
         return True
 
     def expect(self, *, more: bool) -> None:
-        """Say whether the read has left messages in the lists."""
+        """Record whether the last read has left messages in the lists."""
         if more:
             self._is_due = True
         elif not self._is_waiting:

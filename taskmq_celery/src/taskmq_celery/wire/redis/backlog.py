@@ -22,6 +22,7 @@ from .settings import SEPARATOR
 
 __all__ = ["Backlog"]
 
+SCAN_COUNT = "5000"
 BINDINGS = "_kombu.binding."
 
 
@@ -45,7 +46,7 @@ class Backlog:
         pattern = "".join(f"\\{character}" for character in prefix) + "*"
         cursor, bindings = None, list[bytes]()
         while cursor != b"0":
-            scan = "SCAN", cursor or "0", "MATCH", pattern, "COUNT", "5000", "TYPE", "set"
+            scan = "SCAN", cursor or "0", "MATCH", pattern, "COUNT", SCAN_COUNT, "TYPE", "set"
             cursor, keys = self._store.command(*scan)
             for key in keys:
                 if not key.endswith((b".pidbox", f".{conf.event_exchange}".encode())):

@@ -75,7 +75,7 @@ class Claims:
         self._renewed_at = -math.inf
 
     def resume(self, redis: Pipelines) -> None:
-        """Go on over a new connection, and return the messages whose claim got no reply."""
+        """Continue on a new connection, and requeue the messages whose claim got no reply."""
         # A command of the old connection may still arrive: no slot that it names is used again.
         self._retired = self._counts.copy()
         self._free.clear()
@@ -85,7 +85,7 @@ class Claims:
         self._unanswered = []
 
     def take(self, redis: Pipelines, wanted: Mapping[str, int]) -> list[tuple[Slot, bytes]]:
-        """Claim up to so many of the oldest messages of each list."""
+        """Claim the oldest messages of each list, up to the count in ``wanted``."""
         return self.take_and_count(redis, wanted, ())[0]
 
     def take_and_count(
@@ -123,7 +123,8 @@ class Claims:
         redis.atomically(commands)
 
     def renew(self, redis: Pipelines, *, is_idle: bool = False) -> None:
-        """With no message held, the lease only shows that a worker without Lua is running."""
+        """Renew the lease. With no message held, it only shows that a worker without Lua is
+        running."""
         now = time.monotonic()
         if now < self._renewed_at + self._lease / (2 if is_idle else 4):
             return
@@ -143,12 +144,13 @@ class Claims:
             logger.warning("Cannot record %d finished tasks in a file: %s", len(slots), error)
 
     def end(self, redis: Pipelines) -> None:
-        """Give up the lease, and return whatever is still held."""
+        """Give up the lease, and requeue any messages that are still held."""
         redis.call("DEL", f"{self._key}:lease")
         _recover_owner(redis, self._prefix, self.owner)
 
     def _registration(self) -> list[Command]:
-        """Part of every claim, because the owner may have been taken for dead meanwhile."""
+        """The commands that register this owner. Every claim sends them, since it may have been
+        presumed dead."""
         commands: list[Command] = [
             ("SET", f"{self._key}:lease", self._process, "PX", self._lease_ms),
             ("SADD", self._prefix + OWNERS, self.owner),
@@ -170,7 +172,8 @@ class Claims:
 
 
 def _return_messages(redis: Pipelines, slots: Sequence[Slot]) -> bool:
-    """False if another worker has recovered one of them meanwhile; nothing is returned then."""
+    """Requeue the slots' messages. If another worker has recovered one meanwhile, do nothing and
+    return False."""
     keys = [slot.key for slot in slots]
     _, *payloads = redis.send([("WATCH", *keys), *(("LINDEX", key, 0) for key in keys)])
     pairs = zip(slots, payloads, strict=True)
@@ -190,7 +193,8 @@ def recover(redis: Pipelines, prefix: str) -> dict[str, Owner]:
 
 
 def _recover_owner(redis: Pipelines, prefix: str, owner: str) -> int:
-    """Stops early if the owner returns, or another worker is recovering it."""
+    """Requeue a dead owner's messages. Stops early if the owner comes back, or another worker is
+    recovering it."""
     key, count = f"{prefix}{OWNERS}:{owner}", 0
     lease = f"{key}:lease"
     _delete_finished(redis, owner)
@@ -205,7 +209,9 @@ def _recover_owner(redis: Pipelines, prefix: str, owner: str) -> int:
         source, end = fields[0].decode(), int(fields[1])
         start = max(0, end - BATCH)
         slots = [_slot_of(key, source, number).key for number in reversed(range(start, end))]
-        payloads = [each for each in redis.send([("LINDEX", one, 0) for one in slots]) if each]
+        payloads = [
+            each for each in redis.send([("LINDEX", slot_key, 0) for slot_key in slots]) if each
+        ]
         commands: list[Command] = [
             *(("RPUSH", source, _redelivered(payload)) for payload in payloads),
             ("DEL", *slots),

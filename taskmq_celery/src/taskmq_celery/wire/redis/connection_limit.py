@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class ConnectionLimit:
-    """A ``with`` block that at most ``broker_pool_limit`` threads are in, if that is set."""
+    """A ``with`` block that admits at most ``broker_pool_limit`` threads, if that is set."""
 
     def __init__(self, conf: Any, options: Options) -> None:
         size = conf.broker_pool_limit

@@ -20,7 +20,7 @@ GENERAL_OPTIONS = frozenset(
 
 
 def findings(app: Any, transport: Transport) -> list[str]:
-    """Risks of this configuration on this server, as sentences. Connects."""
+    """Messages about the risks of this configuration on this server. Connects to it."""
     with app.connection_for_read() as connection:
         found = connection_findings(app, connection)
     if not wire_of(app).canvases:
@@ -35,10 +35,10 @@ def findings(app: Any, transport: Transport) -> list[str]:
 
 def connection_findings(app: Any, connection: Any) -> list[str]:
     """The findings that apply with and without Lua."""
-    return [*_of_options(app, connection), *_of_server(connection.default_channel)]
+    return [*_option_findings(app, connection), *_server_findings(connection.default_channel)]
 
 
-def _of_options(app: Any, connection: Any) -> list[str]:
+def _option_findings(app: Any, connection: Any) -> list[str]:
     known = {*connection.default_channel.from_transport_options, *GENERAL_OPTIONS}
     found = [
         f"broker_transport_options[{name!r}] is unknown on Redis; Celery ignores it too"
@@ -50,7 +50,7 @@ def _of_options(app: Any, connection: Any) -> list[str]:
     return found
 
 
-def _of_server(channel: Any) -> list[str]:
+def _server_findings(channel: Any) -> list[str]:
     found = []
     with contextlib.suppress(ResponseError):  # INFO may be forbidden
         policy = channel.client.info("memory").get("maxmemory_policy", "")

@@ -30,5 +30,5 @@ def job_stores(transport: Transport) -> list[Transport]:
 
 
 def delete_revoked_messages(transport: Transport) -> None:
-    """Celery workers do not know what was revoked here, and would run it."""
+    """Delete the revoked messages, which Celery workers would otherwise run."""
     cast("RedisWire", transport).backlog.delete_revoked()

@@ -47,8 +47,8 @@ logger = logging.getLogger("celery.worker.consumer.consumer")
 MAX_ROUNDS = 200
 """Round trips that one exchange spends on messages that cannot run now, such as future ETAs."""
 BEAT_KEY_TTL = 3600.0
-ENVELOPE_WAIT, ENVELOPE_PATIENCE = 5.0, 600.0
-"""Seconds between deliveries of a job without an envelope, and until it is a dead letter."""
+ENVELOPE_WAIT, ENVELOPE_TIMEOUT = 5.0, 600.0
+"""Seconds between deliveries of a job without an envelope, and until it becomes a dead letter."""
 
 
 class _Headers(msgspec.Struct):
@@ -175,7 +175,7 @@ class Intake(ForwardingTransport):
 
     def _admit(self, delivery: Delivery, now: float) -> Delivery | Settlement:
         if not delivery.envelope:  # evicted; the worker that stored the job may restore it
-            return Defer(delivery, ENVELOPE_WAIT, "envelope_lost", ENVELOPE_PATIENCE)
+            return Defer(delivery, ENVELOPE_WAIT, "envelope_lost", ENVELOPE_TIMEOUT)
         payload = wrapped_message(delivery.envelope)
         if payload is None:
             return delivery

@@ -1,4 +1,4 @@
-"""Keep kombu's own keys on Redis in order: queue bindings, and ``unacked``.
+"""Maintain kombu's own keys on Redis: the queue bindings and ``unacked``.
 
 The checks use the worker's connection. A kombu connection is opened only to change something.
 """
@@ -18,11 +18,11 @@ __all__ = ["KombuQueues", "log_reconnect"]
 
 logger = logging.getLogger("celery.worker.consumer.consumer")
 
-RESTORED_AT_ONCE = 1000
+RESTORE_BATCH = 1000
 
 
 def log_reconnect(app: Any) -> None:
-    """Celery's lines for a connection that was lost and is back."""
+    """Log Celery's messages for a connection that was lost and restored."""
     logger.warning("consumer: Connection to broker lost: Redis closed it or stopped responding")
     logger.info("Connected to %s", app.connection_for_read().as_uri())
 
@@ -89,7 +89,8 @@ class KombuQueues:
         self._bindings = bindings
 
     def _has_bindings(self, call: Callable[..., Any]) -> bool:
-        """A server that was flushed or restarted has lost them, and would drop routed messages."""
+        """Whether the bindings exist. A flushed or restarted server has lost them, and would drop
+        routed messages."""
         if self._bindings is None:
             return False
         return all(
@@ -98,14 +99,15 @@ class KombuQueues:
         )
 
     def _restore_unacked(self, call: Callable[..., Any]) -> bool:
-        """Whether a message will be overdue before an idle worker's next sweep."""
+        """Restore overdue messages. Returns whether one will be overdue before an idle worker's
+        next sweep."""
         if self._unacked_index is None:
             return False
         horizon = time.time() - self._visibility_timeout + idle_interval(self._app.conf)
         if not call("ZCOUNT", self._unacked_index, "0", str(horizon)):
             return False
         overdue = str(time.time() - self._visibility_timeout)
-        page = "LIMIT", "0", str(RESTORED_AT_ONCE)
+        page = "LIMIT", "0", str(RESTORE_BATCH)
         tags = call("ZRANGEBYSCORE", self._unacked_index, "0", overdue, *page)
 
         def restore(channel: Any) -> None:

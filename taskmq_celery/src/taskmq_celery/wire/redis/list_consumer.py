@@ -1,4 +1,4 @@
-"""Everything that a worker with Lua keeps for its queues, besides reserving from them."""
+"""The queue maintenance of a worker with Lua: declarations, fanout, list watching and recovery."""
 
 from __future__ import annotations
 
@@ -51,7 +51,8 @@ class ListConsumer:
         self.listener.on_failure = self._on_failure
 
     def _on_failure(self, error: Exception) -> None:
-        """A late reply is no lost connection: Celery's worker waits for a server that pauses."""
+        """Report a lost connection. A timeout is not one: Celery's worker waits for a paused
+        server."""
         is_lost = isinstance(error, (ConnectionError, redis.exceptions.ConnectionError))
         if is_lost or self._lost_at is not None:
             self._lost_at = self._lost_at or time.monotonic()

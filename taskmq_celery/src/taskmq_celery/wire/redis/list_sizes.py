@@ -1,7 +1,8 @@
 """Decide how many messages a claim without Lua may take, so that it stays small in bytes.
 
-A claim gets its messages unseen. So the memory of each list is compared with what it would use if
-all its messages were like the last ones. If that leaves room for large ones, few are taken.
+A claim cannot see its messages in advance. So each list's memory use is compared with what it would
+be if all its messages were like the last ones. If the difference leaves room for large messages,
+only a few are taken.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from .pipelines import Command, Pipelines
 
 __all__ = ["ListSizes"]
 
-FEW = 2
+CAUTIOUS_COUNT = 2
 """Messages that one claim takes from a list that may have large ones."""
 TOLERANCE = 1.5
 SAMPLES = 5000
@@ -32,7 +33,8 @@ class ListSizes:
         self._can_measure: bool | None = None
 
     def lengths(self, redis: Pipelines, keys: Sequence[str]) -> list[int]:
-        """The length of each list. The same round trip measures those that are being drained."""
+        """The length of each list. The same round trip measures the memory of the lists being
+        drained."""
         measured = [key for key in keys if key in self._typical]
         if measured and self._can_measure is None:
             self._can_measure = _is_allowed(redis, _usage(measured[0]))
@@ -41,15 +43,15 @@ class ListSizes:
         self._used = dict(zip(measured, replies[len(keys) :], strict=False))
         return replies[: len(keys)]
 
-    def most(self, key: str, length: int) -> int:
+    def claim_limit(self, key: str, length: int) -> int:
         """How many messages one claim may take from a list."""
         typical, used = self._typical.get(key), self._used.get(key) or 0
         if typical is None or used - length * typical * TOLERANCE > MAX_BATCH_BYTES:
-            return FEW
+            return CAUTIOUS_COUNT
         return max(1, MAX_BATCH_BYTES // typical)
 
     def record(self, claimed: Sequence[tuple[str, int]], lengths: Mapping[str, int]) -> None:
-        """Note the list and the size of each claimed message."""
+        """Record the list and size of each claimed message."""
         for key, length in lengths.items():
             if not length:
                 self._typical.pop(key, None)

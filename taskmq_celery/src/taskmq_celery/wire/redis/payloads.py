@@ -40,7 +40,7 @@ def parse_payload(payload: bytes) -> BrokerMessage:
 
 
 def _fields(payload: bytes) -> tuple[Any, bool]:
-    if b'__"' not in payload:  # Tags of kombu and wrappers of ours are keys that end so.
+    if b'__"' not in payload:  # kombu's tags and our wrappers are keys with this suffix.
         try:
             return _decode_plain(payload), True
         except ValueError:

@@ -22,13 +22,13 @@ IDLE_AFTER = 0.5
 
 
 def is_temporary(error: Exception) -> bool:
-    """Whether an error of redis-py stands for an outage, a failover or a full server."""
+    """Whether a redis-py error indicates an outage, a failover or a full server."""
     temporary = (TransportUnavailable, StoreFull)
     return isinstance(error, FAILURES) and isinstance(translate(error, "", ""), temporary)
 
 
 class Pipelines:
-    """Not thread-safe. Raises what redis-py raises; close it after an error."""
+    """Not thread-safe. redis-py's errors propagate; close the connection after one."""
 
     def __init__(self, options: Options) -> None:
         self._connection = checkout(new_pool(options, 2))

@@ -1,8 +1,8 @@
 """Push a task message to its list exactly once, however often the publish is repeated.
 
-kombu sends a message again after a connection error, although the first push may have arrived.
-Each push therefore leaves a receipt (`taskmq.transports.redis.receipts`). kombu has no hook for
-that, and programs bring producers of their own, so its channel's ``_put`` is wrapped.
+kombu resends a message after a connection error, although the first push may have arrived. Each
+push therefore leaves a receipt (`taskmq.transports.redis.receipts`). kombu has no hook for that,
+and applications bring their own producers, so its channel's ``_put`` is wrapped.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ def push_command(prefix: str, key: str, payload: bytes | str, receipt: Receipt) 
 
 
 def identity_of(key: str, message: Mapping[str, Any]) -> Hashable:
-    """What the repeats of a push have in common. Their delivery tags differ."""
+    """A key that is equal for all repeats of one push, whose delivery tags differ."""
     task_id, retries = (
         message["properties"].get("correlation_id"),
         message["headers"].get("retries"),
@@ -54,7 +54,8 @@ def _receipt_key(prefix: str, receipt: Receipt) -> str:
 class _Publish(NamedTuple):
     may_use_lua: bool
     pushed: set[Hashable]
-    """An exchange may route a message to several lists, and kombu repeats it for all of them."""
+    """The lists already pushed to. An exchange may route to several, and kombu retries all of
+    them."""
 
 
 _publish: ContextVar[_Publish | None] = ContextVar("publish", default=None)
@@ -77,23 +78,23 @@ class _Pusher:
     def __init__(self, channel: Any, *, may_use_lua: bool) -> None:
         self.pool, self._prefix = channel.pool, channel.global_keyprefix or ""
         self._client = Redis(connection_pool=self.pool)
-        self._ways = [self._by_script, self._by_transaction][0 if may_use_lua else 1 :]
+        self._methods = [self._by_script, self._by_transaction][0 if may_use_lua else 1 :]
         self._has_tried_multi = False
         if not channel._consumers:  # kombu has opened this connection for a single PING
             channel.client.connection_pool.disconnect(inuse_connections=False)
 
     def push(self, key: str, payload: str, receipt: Receipt) -> None:
         key, refusals = self._prefix + key, list[ResponseError]()
-        for way in (*self._ways, self._without_receipt):
+        for method in (*self._methods, self._without_receipt):
             try:
-                way(key, payload, receipt)
+                method(key, payload, receipt)
                 break
             except ResponseError as error:
-                if is_temporary(error) or way == self._without_receipt:
+                if is_temporary(error) or method == self._without_receipt:
                     raise
                 refusals.append(error)
-        del self._ways[: len(refusals)]
-        if refusals and not self._ways:
+        del self._methods[: len(refusals)]
+        if refusals and not self._methods:
             logger.info("A repeated publish may run twice: Redis refused %s", refusals[-1])
 
     def expire(self, keys: list[str], milliseconds: int) -> None:

@@ -32,8 +32,8 @@ logger = logging.getLogger("celery.app.trace")
 RECENT_SUCCESSES = 100
 """How many records of succeeded tasks a worker keeps by default, for the dashboard."""
 RECORDS_PER_SECOND = 20.0
-"""Above this rate, those records are a sample."""
-FORGOTTEN_TOGETHER = 20
+"""Above this rate, only a sample of those records is kept."""
+FORGET_BATCH = 20
 WRITE_RESULTS = """
 local selected = ARGV[1]
 for index, key in ipairs(KEYS) do
@@ -185,6 +185,4 @@ class _RecentSuccesses:
 
     def take_surplus(self) -> list[str]:
         surplus = len(self._ids) - self._size
-        return (
-            [self._ids.popleft() for _ in range(surplus)] if surplus >= FORGOTTEN_TOGETHER else []
-        )
+        return [self._ids.popleft() for _ in range(surplus)] if surplus >= FORGET_BATCH else []

@@ -25,7 +25,7 @@ SEPARATOR = "\x06\x16"
 DRIVER_OPTIONS = ("client_name", "socket_keepalive", "socket_keepalive_options")
 """Transport options that redis-py takes under the same name."""
 STRATEGY_SAMPLE = 100
-"""How many choices of a failover strategy are read. A strategy never ends."""
+"""How many items of a failover strategy are read, since it is an infinite iterator."""
 PLACEHOLDER_TAG = "taskmq-workflow-step"
 PLACEHOLDER_TEXT = "A taskmq workflow step waits. Set TASKMQ_WIRE=celery beside Celery workers."
 PLACEHOLDER = json.dumps(
@@ -41,7 +41,7 @@ PLACEHOLDER = json.dumps(
         },
     }
 )
-"""A valid kombu message that is no task: a Celery worker logs its text and discards it."""
+"""A valid kombu message that is not a task: a Celery worker logs its text and discards it."""
 
 
 def list_layout(app: Any) -> Lists:

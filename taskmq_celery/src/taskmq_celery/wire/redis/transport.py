@@ -79,7 +79,7 @@ class RedisWire(ForwardingTransport):
         self._conf, self._may_push = app.conf, True
 
     def pusher(self, queue: str, priority: Any) -> Callable[[Mapping[str, Any], bytes], bool]:
-        """A function that pushes a message, given also as encoded, and says whether it could.
+        """A function that pushes an encoded message, and returns whether it succeeded.
 
         If not, the caller publishes it through kombu, which takes over the receipt.
         """

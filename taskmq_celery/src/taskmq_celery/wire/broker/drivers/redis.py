@@ -131,7 +131,7 @@ class RedisDriver(ClaimingDriver):
         if claimed:
             self._order.rotate(sources[claimed[0][0].source][1])
         elif wanted := self._share(lengths, sources, limit):
-            max_count = min(self._sizes.most(key, lengths[key]) for key in wanted)
+            max_count = min(self._sizes.claim_limit(key, lengths[key]) for key in wanted)
             wanted = (
                 self._share(lengths, sources, max_count) if max_count < wanted.total() else wanted
             )
