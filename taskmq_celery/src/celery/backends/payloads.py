@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.serialization import dumps, loads
 
@@ -15,6 +15,9 @@ from .encoding import (
     exception_as_data,
     exception_from_data,
 )
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("Payloads",)
 
@@ -29,7 +32,7 @@ class Payloads:
     UNREADY_STATES = states.UNREADY_STATES
     EXCEPTION_STATES = states.EXCEPTION_STATES
 
-    app: Any
+    app: Celery
     serializer: str
     content_type: Any
     content_encoding: Any

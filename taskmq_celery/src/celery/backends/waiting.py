@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery._bridge.results import fallback
 from celery.exceptions import ImproperlyConfigured
@@ -13,13 +13,16 @@ from taskmq_celery.wire.mode import first_url
 
 from .payloads import Payloads
 
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
 __all__ = ("EngineWaits", "SyncBackendMixin")
 
 
 class EngineWaits:
     """Waiting that also finds the outcomes which no worker could write to the backend."""
 
-    app: Any
+    app: Celery
     asks_engine = False
     get_many: Callable[..., Iterator[Any]]
     READY_STATES: frozenset[str]

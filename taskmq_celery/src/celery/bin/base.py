@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from functools import update_wrapper
 from inspect import Parameter, signature
 from pprint import pformat as pformat
-from typing import Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 import click
 from click import Context, ParamType
@@ -37,6 +37,9 @@ from .types import (
     JsonObject,
     LogLevel,
 )
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = [
     "COMMA_SEPARATED_LIST",
@@ -71,7 +74,9 @@ F = TypeVar("F", bound=Callable[..., Any])
 class CLIContext:
     """``ctx.obj``: the app, and the output methods."""
 
-    def __init__(self, app: Any, no_color: bool, workdir: str | None, quiet: bool = False) -> None:
+    def __init__(
+        self, app: Celery | None, no_color: bool, workdir: str | None, quiet: bool = False
+    ) -> None:
         self.app = app or get_current_app()
         self.no_color = no_color
         self.quiet = quiet
@@ -191,7 +196,7 @@ def _marked(caller: Callable[..., Any], f: Callable[..., Any]) -> Callable[..., 
     return caller
 
 
-def _preloaded(f: Callable[..., Any], app: Any, given: dict[str, Any]) -> dict[str, Any]:
+def _preloaded(f: Callable[..., Any], app: Celery, given: dict[str, Any]) -> dict[str, Any]:
     """Send the preload signal, and return ``given`` without the options that ``f`` does not
     take."""
     names = [option.name for option in app.user_options.get("preload", ())]

@@ -184,7 +184,7 @@ ENVIRONMENT = {
 }
 
 
-def _load(app: Any, ctx: click.Context) -> Any:
+def _load(app: Celery | str, ctx: click.Context) -> Any:
     """Load the app. Raises ``UsageError`` with a one-line reason."""
     if isinstance(app, Celery):
         return app
@@ -247,7 +247,7 @@ def _check(label: str, name: str | None, load: Callable[[str], Any]) -> None:
         raise UsageError(f"The {label} {name} was not found: {error}") from None
 
 
-def _add_user_options(app: Any) -> None:
+def _add_user_options(app: Celery) -> None:
     """Add the app's own options: ``app.user_options["worker"]``, and ``"preload"`` for every
     command."""
     extra = {name: list(app.user_options.get(name, ())) for name in ("beat", "events", "worker")}

@@ -101,7 +101,7 @@ class _chain(Signature):  # noqa: N801  # Celery's name
         producer: Any = None,
         root_id: str | None = None,
         parent_id: str | None = None,
-        app: Any = None,
+        app: Celery | None = None,
         group_index: int | None = None,
         **options: Any,
     ) -> Any:
@@ -322,7 +322,7 @@ def _fold_chain(steps: Any, combined: Any = None) -> Any:
     return combined
 
 
-def _merge_chain_step(steps: list[Any], step: Any, app: Any = None) -> Any:
+def _merge_chain_step(steps: list[Any], step: Any, app: Celery | None = None) -> Any:
     """Append a step. It joins the body of a trailing chord, or turns a trailing group into a chord.
     Returns ``NotImplemented`` if it is not a signature."""
     kinds = Signature.TYPES
@@ -361,7 +361,7 @@ def _is_plain(step: Any) -> bool:
     )
 
 
-def _with_chord(steps: list[Any], body: Any, app: Any) -> list[Any]:
+def _with_chord(steps: list[Any], body: Any, app: Celery | None) -> list[Any]:
     """Turn the last step, a group, into a chord's header. After another chord, it joins that
     chord's body."""
     *rest, header = steps

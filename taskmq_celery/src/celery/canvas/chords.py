@@ -168,7 +168,7 @@ class _chord(Signature):  # noqa: N801  # Celery's name
         header: Any,
         body: Any,
         partial_args: Any,
-        app: Any = None,
+        app: Celery | None = None,
         interval: float | None = None,
         countdown: Any = None,
         max_retries: int | None = None,
@@ -357,7 +357,7 @@ NOT_ON_HEADER = (
 )
 
 
-def _maybe_group(tasks: Any, app: Any) -> Any:
+def _maybe_group(tasks: Any, app: Celery | None) -> Any:
     """The tasks of a header that was given as a group, a single task or an iterable."""
     if isinstance(tasks, Mapping) and not isinstance(tasks, Signature):
         tasks = signature(tasks, app=app)
@@ -372,7 +372,7 @@ def _maybe_group(tasks: Any, app: Any) -> Any:
     return [_member_of(each, app) for each in tasks or ()]
 
 
-def _member_of(each: Any, app: Any) -> Any:
+def _member_of(each: Any, app: Celery | None) -> Any:
     """A new signature for a task or a signature."""
     if isinstance(each, Mapping):
         return maybe_signature(each, app=app, clone=True)

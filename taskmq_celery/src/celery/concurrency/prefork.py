@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from queue import SimpleQueue
 from signal import SIGTERM
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from billiard.process import current_process
 
@@ -24,6 +24,9 @@ from celery.utils.log import get_logger
 from .base import BasePool
 from .calls import CallProcesses
 from .thread import ApplyResult
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("TaskPool", "process_destructor", "process_initializer")
 
@@ -184,7 +187,7 @@ def process_initializer(app: Any, hostname: str) -> None:
     signals.worker_process_init.send(sender=hostname)
 
 
-def _set_up_logging(app: Any, hostname: str) -> None:
+def _set_up_logging(app: Celery, hostname: str) -> None:
     """Configure logging from the worker's environment variables. A fork inherits the handlers, and
     needs new ones only if the log file's name contains its index."""
     logfile = os.environ.get("CELERY_LOG_FILE") or None

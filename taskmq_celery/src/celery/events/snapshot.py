@@ -35,7 +35,7 @@ class Polaroid:
     With ``clear_after``, the state is cleared after each snapshot.
     """
 
-    app: Any
+    app: Celery
     timer: Any = None
     clear_after: ClassVar[bool] = False
     shutter_signal = Signal(name="shutter_signal", providing_args={"state"})

@@ -43,7 +43,7 @@ def _maybe_close_fd(connection: Any) -> None:
         os.close(connection.fileno())
 
 
-def fixup(app: Any, env: str = "DJANGO_SETTINGS_MODULE") -> DjangoFixup | None:
+def fixup(app: Celery, env: str = "DJANGO_SETTINGS_MODULE") -> DjangoFixup | None:
     """Prepare an app for Django, if this is a Django program."""
     settings = os.environ.get(env)
     if not settings or "django" in str(app.loader_cls).lower():
@@ -62,7 +62,7 @@ def fixup(app: Any, env: str = "DJANGO_SETTINGS_MODULE") -> DjangoFixup | None:
 class DjangoFixup:
     """The Django integration that applies in every process."""
 
-    def __init__(self, app: Any) -> None:
+    def __init__(self, app: Celery) -> None:
         self.app = app
         if _state.default_app is None:
             app.set_default()
@@ -74,7 +74,7 @@ class DjangoFixup:
         """Install the integration."""
         sys.path.insert(0, os.getcwd())  # noqa: PTH109  # sys.path needs a str
         self._settings = symbol_by_name("django.conf:settings")
-        self.app.loader.now = self.now
+        self.app.loader.now = self.now  # type: ignore[method-assign]
         if not self._has_own_task_class():
             self.app.task_cls = DJANGO_TASK
         signals.import_modules.connect(self.on_import_modules, sender=self.app)
@@ -138,7 +138,7 @@ class DjangoWorkerFixup:
 
     _db_recycles = 0
 
-    def __init__(self, app: Any, worker: Any = None) -> None:
+    def __init__(self, app: Celery, worker: Any = None) -> None:
         self.app = app
         self.worker = worker
         self.db_reuse_max = app.conf.get("CELERY_DB_REUSE_MAX", None)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import weakref
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery import signals
 from celery.app.trace import fast_trace_task, trace_task_ret
@@ -12,6 +12,9 @@ from celery.exceptions import Retry, TaskRevokedError
 from celery.platforms import signals as os_signals
 
 from . import state
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("PooledRequest",)
 
@@ -24,7 +27,7 @@ class PooledRequest:
     id: Any
     type: Any
     task: Any
-    app: Any
+    app: Celery
     body: Any
     request_dict: Any
     content_type: Any

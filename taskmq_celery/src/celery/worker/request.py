@@ -13,7 +13,7 @@ from __future__ import annotations
 import datetime
 from collections.abc import Callable
 from time import monotonic, time
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from billiard.einfo import ExceptionWithTraceback
 from kombu.utils.encoding import safe_repr, safe_str
@@ -42,6 +42,9 @@ from taskmq_celery.execution.request_state import as_given
 
 from . import state
 from .pooled import PooledRequest
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ("Request",)
 
@@ -565,7 +568,7 @@ def create_request_cls(
     pool: Any,
     hostname: str | None,
     eventer: Any,
-    app: Any = None,
+    app: Celery | None = None,
     **options: Any,
 ) -> type[Request]:
     """Subclass ``base`` with the task, hostname, eventer and app as defaults.

@@ -8,7 +8,7 @@ import pickle
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from celery import signals, states
 from celery._bridge.control.revocation import claim_unannounced
@@ -37,6 +37,9 @@ from celery.utils.shutdown_requests import request_shutdown
 from .custom_requests import call_hook, running_request, take_request
 from .strategy import revoked_requests
 
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
 __all__ = (
     "announce_dropped",
     "announce_unheld",
@@ -55,7 +58,7 @@ LOST = "lost"
 """The message of a child whose task raised ``SystemExit``. Other messages name a request hook."""
 
 
-def receive_report(app: Any, job: Any, hostname: str, message: bytes) -> None:
+def receive_report(app: Celery, job: Any, hostname: str, message: bytes) -> None:
     """In the worker: act on a message from the child that runs this job."""
     task = app._tasks[job.name]
     kind, args = pickle.loads(message)  # noqa: S301  # from our own child
@@ -111,7 +114,7 @@ def report_revoked(task: Any, job: Any, hostname: str, signum: int | None) -> No
         _call_on_failure(take_request(task, job, hostname), Terminated(-signum))
 
 
-def announce_dropped(app: Any, hostname: str, job_id: str, name: str, reason: str) -> None:
+def announce_dropped(app: Celery, hostname: str, job_id: str, name: str, reason: str) -> None:
     """Send the signal and the event for a job that ended without a run."""
     request = revoked_requests.pop(job_id, None)
     if request is None:
@@ -133,14 +136,14 @@ def announce_dropped(app: Any, hostname: str, job_id: str, name: str, reason: st
     )
 
 
-def announce_unheld(app: Any, hostname: str) -> None:
+def announce_unheld(app: Celery, hostname: str) -> None:
     """Announce the tasks that were revoked while they waited in the store."""
     for record in claim_unannounced(app):
         announce_dropped(app, hostname, record.id, record.task, "revoked")
 
 
 def _announce_revoked(
-    app: Any, hostname: str, request: dict[str, Any], *, signum: int | None, expired: bool
+    app: Celery, hostname: str, request: dict[str, Any], *, signum: int | None, expired: bool
 ) -> None:
     task = app._tasks.get(request["task"])
     details = {"terminated": signum is not None, "signum": signum, "expired": expired}
@@ -148,7 +151,7 @@ def _announce_revoked(
     signals.task_revoked.send(sender=task, request=Context(request), **details)
 
 
-def _send_event(app: Any, hostname: str, task: Any, type: str, **fields: Any) -> None:
+def _send_event(app: Celery, hostname: str, task: Any, type: str, **fields: Any) -> None:
     events = app._eventers.get(hostname)
     if events is not None and events.sends_events_for(task):
         events.emit(type, **fields)

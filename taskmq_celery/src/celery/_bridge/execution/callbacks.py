@@ -7,7 +7,7 @@ publish hooks.
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kombu.utils.uuid import uuid
 
@@ -24,6 +24,9 @@ from celery.utils.log import get_logger
 from taskmq_celery.execution.request_state import ADDITIONS, PENDING_RETRY, SUCCESSORS
 from taskmq_celery.wire.mode import wire_of
 
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
 __all__ = (
     "call_errbacks",
     "call_errbacks_of",
@@ -35,7 +38,7 @@ __all__ = (
 logger = get_logger("celery.app.callbacks")
 
 
-def follow_up(app: Any, request: Any, retval: Any, task_id: str) -> None:
+def follow_up(app: Celery, request: Any, retval: Any, task_id: str) -> None:
     """Publish a successful task's callbacks and the next step of its chain. Successors that the
     engine starts instead are only recorded as the task's children."""
     if vars(request).get(PENDING_RETRY):  # retry(throw=False): the last attempt continues
@@ -56,7 +59,7 @@ def follow_up(app: Any, request: Any, retval: Any, task_id: str) -> None:
         successors.forget_removed()
 
 
-def take_over_successors(app: Any, request: Any, *, has_hooks: bool = False) -> None:
+def take_over_successors(app: Celery, request: Any, *, has_hooks: bool = False) -> None:
     """Leave in ``request.chain`` and ``request.callbacks`` only what the store will not start."""
     fields = vars(request)
     if SUCCESSORS in fields:
@@ -72,7 +75,7 @@ def leave_successors(request: Any) -> None:
         request.chain = request.callbacks = None
 
 
-def _send_successors(app: Any, request: Any, retval: Any, task_id: str) -> None:
+def _send_successors(app: Celery, request: Any, retval: Any, task_id: str) -> None:
     options = {"parent_id": task_id, "root_id": request.root_id or task_id, "priority": None}
     if app.conf.task_inherit_parent_priority:
         options["priority"] = (request.delivery_info or {}).get("priority")
@@ -88,7 +91,7 @@ def _send_successors(app: Any, request: Any, retval: Any, task_id: str) -> None:
         _send(app, request, following, retval, chain=rest, **options)
 
 
-def _send(app: Any, request: Any, signature: Any, argument: Any, **options: Any) -> Any:
+def _send(app: Celery, request: Any, signature: Any, argument: Any, **options: Any) -> Any:
     is_single = type(signature) is canvas.Signature
     if is_single and is_from_message(request) and not signature.options.get("task_id"):
         signature.set(task_id=uuid())  # every attempt must publish the same task
@@ -96,7 +99,7 @@ def _send(app: Any, request: Any, signature: Any, argument: Any, **options: Any)
     return continue_canvas(request, publish)
 
 
-def _grouped(callbacks: list[Any], app: Any) -> list[Any]:
+def _grouped(callbacks: list[Any], app: Celery) -> list[Any]:
     """Combine several single tasks into one group, so that they are stored in one step. Existing
     groups are left as they are."""
     single = [each for each in callbacks if not isinstance(each, canvas.group)]
@@ -123,7 +126,7 @@ def call_errbacks_of(app: Any, request: dict[str, Any], exc: BaseException) -> N
             )
 
 
-def call_errbacks(app: Any, request: Any, exc: BaseException, traceback: str) -> list[Any]:
+def call_errbacks(app: Celery, request: Any, exc: BaseException, traceback: str) -> list[Any]:
     """Call the error callbacks of a failed task, and return the results of those that were sent.
 
     A registered callback that takes request, exception and traceback runs inline. Any other is

@@ -9,9 +9,12 @@ import sys
 import tempfile
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, TypeGuard
+from typing import TYPE_CHECKING, Any, TypeGuard
 
 from taskmq import App, ConfigError
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
 
 __all__ = ["is_native_app", "run_celery_app", "run_native_app"]
 
@@ -46,7 +49,7 @@ WITHOUT_EFFECT = frozenset(
 DEFAULT_SCHEDULER = "celery.beat:PersistentScheduler"
 
 
-def run_celery_app(app: Any, command: str, arguments: argparse.Namespace) -> int:
+def run_celery_app(app: Celery, command: str, arguments: argparse.Namespace) -> int:
     """``taskmq worker`` or ``taskmq beat`` for a Celery app. Raises `ConfigError`."""
     given = {name: value for name, value in vars(arguments).items() if value not in (None, False)}
     for name in NATIVE_ONLY:
@@ -79,7 +82,7 @@ def _start(app: Any, argv: list[str]) -> int:
     return int(app.start(argv) or 0)
 
 
-def _has_shared_schedule(app: Any) -> bool:
+def _has_shared_schedule(app: Celery) -> bool:
     """Whether the app has periodic tasks that several beats can send without duplicates."""
     app.loader.import_default_modules()
     app.finalize(auto=True)

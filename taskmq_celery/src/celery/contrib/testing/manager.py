@@ -38,7 +38,7 @@ class Sentinel(Exception):
 class ManagerMixin:
     """The methods of `Manager`. A subclass sets ``app`` and calls `_init_manager`."""
 
-    app: Any
+    app: Celery
     no_join: bool
     stdout: TextIO
     stderr: TextIO
