@@ -167,11 +167,11 @@ def test_an_event_that_could_not_be_sent_is_sent_with_the_next(
             patch.setattr(producer.channel, "basic_publish", lose)
             first = app.send_task("proj.add", (1,), producer=producer)
         assert tried == ["task.sent"]
-        assert app.amqp._event_dispatcher.kept == 1
+        assert app.amqp._event_dispatcher.buffered_count == 1
         assert "The task-sent events of 1 tasks are buffered and will be sent later" in caplog.text
         last = app.send_task("proj.add", (2,), producer=producer)
     assert [each["uuid"] for each in heard.until("task-sent", 2)] == [last.id, first.id]
-    assert app.amqp._event_dispatcher.kept == 0
+    assert app.amqp._event_dispatcher.buffered_count == 0
 
 
 def test_a_task_is_sent_though_nobody_can_be_told(

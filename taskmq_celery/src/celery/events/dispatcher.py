@@ -202,20 +202,20 @@ class EventDispatcher:
             if self._closed:
                 return
             if errors:
-                self.send_kept(self.producer)
+                self.send_buffered(self.producer)
             if groups:
-                for group, kept in self._group_buffer.items():
-                    self._send_group(group, kept)
+                for group, buffered in self._group_buffer.items():
+                    self._send_group(group, buffered)
 
     @property
-    def kept(self) -> int:
+    def buffered_count(self) -> int:
         """The number of events buffered because they could not be sent."""
         return len(self._outbound_buffer)
 
-    def send_kept(self, producer: Any) -> None:
+    def send_buffered(self, producer: Any) -> None:
         """Retry the events that could not be sent."""
         with self.mutex:
-            for _ in range(self.kept):
+            for _ in range(self.buffered_count):
                 self._resend(producer)
 
     def extend_buffer(self, other: EventDispatcher) -> None:
@@ -227,9 +227,9 @@ class EventDispatcher:
 
     def _add_to_batch(self, group: str, event: dict[str, Any]) -> None:
         with self.mutex:
-            kept = self._group_buffer[group]
-            kept.append(event)
-            full = len(kept) >= self.buffer_limit
+            buffered = self._group_buffer[group]
+            buffered.append(event)
+            full = len(buffered) >= self.buffer_limit
             if full:
                 self.flush()
         if not full and self.on_send_buffered is not None:
@@ -243,12 +243,12 @@ class EventDispatcher:
             self._outbound_buffer.appendleft((event, key))
             raise
 
-    def _send_group(self, group: str, kept: list[dict[str, Any]]) -> None:
+    def _send_group(self, group: str, buffered: list[dict[str, Any]]) -> None:
         """Send a group's batch. Events that arrive meanwhile stay buffered."""
-        batch = kept[:]
+        batch = buffered[:]
         if batch:
             self._publish(batch, self.producer, f"{group}.multi")
-            del kept[: len(batch)]
+            del buffered[: len(batch)]
 
     def _build_event(
         self,

@@ -237,10 +237,10 @@ class AsyncResult(Relatives, Subscriptable):
         """Cache a record if it is final."""
         if not meta or meta.get("status") not in states.READY_STATES:
             return meta
-        kept = self._set_cache(self.backend.meta_from_decoded(meta))
+        cached = self._set_cache(self.backend.meta_from_decoded(meta))
         self.backend.remove_pending_result(self)  # whichever way the outcome arrived
         self.on_ready(self)
-        return kept
+        return cached
 
     def _set_cache(self, meta: dict[str, Any]) -> dict[str, Any]:
         children = meta.get("children")

@@ -38,7 +38,7 @@ CODES: tuple[tuple[type[BaseException], int], ...] = (
 
 
 class Problem(NamedTuple):
-    """One line, and the exit code."""
+    """A one-line error message and its exit code."""
 
     message: str
     exit_code: int

@@ -266,7 +266,7 @@ class Graph:
     ) -> Output | None:
         """Add steps that run one after the other."""
         end: Output | None = None
-        behind: Output | None = None
+        first_output: Output | None = None
         for number, step in enumerate(steps, 1):
             last = number == len(steps)
             given = replace(
@@ -288,9 +288,9 @@ class Graph:
             if found is not None:
                 source, end = Source.of(found), found
                 if number == 1 or (number == 2 and steps[0]["task"] == GROUP):
-                    behind = found
-        if isinstance(behind, TaskOutput) and isinstance(end, TaskOutput):
-            self._retarget_errbacks(end.job, behind.job)
+                    first_output = found
+        if isinstance(first_output, TaskOutput) and isinstance(end, TaskOutput):
+            self._retarget_errbacks(end.job, first_output.job)
         return end
 
     def _retarget_errbacks(self, end: str, body: str) -> None:
@@ -362,9 +362,11 @@ class Graph:
             links=(),
             errbacks=inherited.errbacks if self._errbacks_on_header else (),
         )
-        above = Place(root_id=place.root_id, parent_id=place.parent_id, chord=reference(body))
-        end = self._group(header, source, above, given, adopt)
-        behind = replace(inherited, args=(), kwargs={})
+        header_place = Place(
+            root_id=place.root_id, parent_id=place.parent_id, chord=reference(body)
+        )
+        end = self._group(header, source, header_place, given, adopt)
+        body_inherited = replace(inherited, args=(), kwargs={})
         header_source = Source.of(end)
         if leaves(end) and source is not None and source.joins and not self._errbacks_on_header:
             # No errback has handled a failure of the preceding group, so this body reports it.
@@ -378,9 +380,9 @@ class Graph:
                 follows_group=first or source.follows_group,
                 feeds_group=source.feeds_group,
             )
-        found = self.grow(body, header_source, place, behind)
+        found = self.grow(body, header_source, place, body_inherited)
         if isinstance(found, GroupOutput) and not found.ends:
-            found = found._replace(behind=leaves(end))
+            found = found._replace(awaited_instead=leaves(end))
         return end if found is None else found
 
     # -- edges -------------------------------------------------------------------------------
@@ -398,14 +400,16 @@ class Graph:
         """The jobs to wait for: one for each member of a group."""
         if isinstance(end, TaskOutput):
             return [end.job]
-        return [one.job if isinstance(one, TaskOutput) else self._gather(one) for one in end.ends]
+        return [
+            part.job if isinstance(part, TaskOutput) else self._gather(part) for part in end.ends
+        ]
 
     def _gather(self, end: GroupOutput) -> str:
         """Add a job that returns the list of a group's results."""
         job = self._gathered.get(end)
         if job is None:
-            after = tuple(Dependency(one, 0, collect=True) for one in self._awaited(end))
-            after += tuple(map(Dependency, end.behind))
+            after = tuple(Dependency(part, 0, collect=True) for part in self._awaited(end))
+            after += tuple(map(Dependency, end.awaited_instead))
             job = self._gathered[end] = uuid()
             self._messages[job] = self._last(end) or self.nodes[-1].message
             self.nodes.append(Node(job, self._messages[job], after, "gather"))

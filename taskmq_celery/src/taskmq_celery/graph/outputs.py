@@ -28,7 +28,7 @@ class GroupOutput(NamedTuple):
 
     group: str
     ends: tuple[TaskOutput | GroupOutput, ...]
-    behind: tuple[str, ...] = ()
+    awaited_instead: tuple[str, ...] = ()
     """For an empty group: the jobs that its successor waits for instead."""
     before: tuple[str, ...] = ()
     """Jobs that had to succeed for it to start."""
@@ -63,7 +63,7 @@ class Source:
     def of(cls, end: Output) -> Source:
         if isinstance(end, TaskOutput):
             return cls(end)
-        return cls(end, joins=True, before=end.behind or end.before)
+        return cls(end, joins=True, before=end.awaited_instead or end.before)
 
     def without_header(self, above: Output) -> Source:
         """The source for the body of a chord with an empty header: the chord's own predecessors."""
@@ -87,16 +87,19 @@ def waited_for(end: Output) -> tuple[str, ...]:
     """A group's tasks; for an empty group, the jobs that its successor waits for instead."""
     if isinstance(end, TaskOutput):
         return (end.job,)
-    return leaves(end) or (*end.behind, *(job for member in end.ends for job in waited_for(member)))
+    return leaves(end) or (
+        *end.awaited_instead,
+        *(job for member in end.ends for job in waited_for(member)),
+    )
 
 
 def empty_result_of(end: Output) -> list[Any] | None:
     """The nested empty lists that an empty group returns; ``None`` if it has to wait for any
     job."""
-    if isinstance(end, TaskOutput) or (end.ends and end.behind):
+    if isinstance(end, TaskOutput) or (end.ends and end.awaited_instead):
         return None
     found = [empty_result_of(member) for member in end.ends]
-    waiting = any(isinstance(member, GroupOutput) and member.behind for member in end.ends)
+    waiting = any(isinstance(member, GroupOutput) and member.awaited_instead for member in end.ends)
     return None if waiting or None in found else found
 
 

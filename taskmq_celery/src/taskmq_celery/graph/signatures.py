@@ -79,7 +79,7 @@ class Inherited:
         return result
 
     def within(self, canvas: Signature) -> Inherited:
-        """What the parts of ``canvas`` inherit: these options plus the canvas's own."""
+        """The options that the parts of ``canvas`` inherit: these plus the canvas's own."""
         own = canvas["options"]
         passed = {k: v for k, v in own.items() if k not in NOT_INHERITED and v is not None}
         is_immutable = bool(canvas.get("immutable"))

@@ -36,7 +36,7 @@ __all__ = ["Report", "roll_back"]
 
 @dataclass
 class Report:
-    """What a rollback did, or would do."""
+    """The outcome of a rollback or of its dry run."""
 
     returned: Counter[str] = field(default_factory=Counter)
     """Numbers of jobs, by queue."""

@@ -84,7 +84,7 @@ def _arguments(task: Any, request: Any, args: Any, kwargs: Any) -> tuple[Any, An
 
 
 def changes_of(args: Any, kwargs: Any, options: Mapping[str, Any]) -> dict[str, Any]:
-    """What a retry with these arguments and options changes in the message, beside the time."""
+    """The message fields, apart from the time, that a retry with these arguments changes."""
     changes = {name: options[name] for name in CHANGEABLE if options.get(name) is not None}
     if args is not None:
         changes["args"] = args

@@ -36,19 +36,19 @@ def send_events(app: Celery, events: Sequence[dict[str, Any]], producer: Any = N
     policy["retry_policy"] = app.conf.task_publish_retry_policy
     try:
         with app.producer_or_acquire(producer) as sender:
-            buffered = dispatcher.kept
+            buffered = dispatcher.buffered_count
             if len(events) == 1:
                 dispatcher.publish("task-sent", events[0], sender, **policy)
             else:
                 batch = [("task-sent", event) for event in events]
                 dispatcher.publish_together(batch, sender, **policy)
-            if dispatcher.kept > buffered:
+            if dispatcher.buffered_count > buffered:
                 logger.warning(
                     "The task-sent events of %d tasks are buffered and will be sent later",
                     len(events),
                 )
             elif buffered:
-                dispatcher.send_kept(sender)
+                dispatcher.send_buffered(sender)
     except Exception as error:
         logger.warning("Cannot send the task-sent events of %d tasks: %s", len(events), error)
 

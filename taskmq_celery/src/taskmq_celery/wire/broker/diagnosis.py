@@ -1,4 +1,4 @@
-"""What ``celery doctor`` reports about a kombu broker."""
+"""The ``celery doctor`` checks for a kombu broker."""
 
 from __future__ import annotations
 

@@ -206,8 +206,8 @@ class Dispatcher:
         return [job.delivery(lease_until) for job in chosen]
 
     def _acks_early(self, driver: Driver, job: HeldJob) -> bool:
-        is_asked = job.sealed.envelope.ack == "on_receipt"
-        return is_asked or (not driver.can_hold(job.fetched) and self._may_ack_early(job))
+        acks_on_receipt = job.sealed.envelope.ack == "on_receipt"
+        return acks_on_receipt or (not driver.can_hold(job.fetched) and self._may_ack_early(job))
 
     def _may_ack_early(self, job: HeldJob) -> bool:
         task = self._app._tasks.get(job.sealed.envelope.task)

@@ -1,4 +1,4 @@
-"""What ``celery doctor`` warns about on a Redis broker."""
+"""The ``celery doctor`` checks for a Redis broker."""
 
 from __future__ import annotations
 
