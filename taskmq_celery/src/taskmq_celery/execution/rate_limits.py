@@ -6,6 +6,7 @@ import re
 from typing import Any
 
 from taskmq import ConfigError, Rate
+from taskmq_celery.celery_app import CeleryApp
 
 __all__ = ["rate_for", "rate_of_task"]
 
@@ -28,7 +29,7 @@ def rate_for(limit: Any) -> Rate | None:
     return Rate(1, per=SECONDS[found["unit"]] / amount) if amount else None
 
 
-def rate_of_task(app: Any, name: str) -> Rate | None:
+def rate_of_task(app: CeleryApp, name: str) -> Rate | None:
     """A task's rate limit, unless ``worker_disable_rate_limits`` is set. Raises `ConfigError`."""
     limit = getattr(app._tasks.get(name), "rate_limit", None)
     if not limit or app.conf.worker_disable_rate_limits:

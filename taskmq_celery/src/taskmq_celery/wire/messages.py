@@ -23,6 +23,7 @@ from kombu.utils import json as kombu_json
 from taskmq.codec import FINITE
 from taskmq.envelope import VERSION, Envelope, Sealed
 from taskmq.errors import DecodeError
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.codec import JsonCodec, content_types
 from taskmq_celery.configuration.engine_config import is_wanted, result_ttl
 from taskmq_celery.message import BODY, ID, MESSAGE, limits
@@ -91,7 +92,7 @@ class Body(NamedTuple):
 class MessageReader:
     """Reads messages with the settings and task definitions of one app."""
 
-    def __init__(self, app: Any, *, trusted: bool = False) -> None:
+    def __init__(self, app: CeleryApp, *, trusted: bool = False) -> None:
         """``trusted``: this process wrote the messages, so ``accept_content`` does not apply."""
         self._app, self._trusted = app, trusted
         self._revision: int | None = None

@@ -10,6 +10,7 @@ from urllib.parse import parse_qsl
 from kombu.transport import TRANSPORT_ALIASES
 
 from taskmq import ConfigError
+from taskmq_celery.celery_app import CeleryApp
 
 from .scripting import detect, known
 
@@ -47,7 +48,7 @@ class Wire(NamedTuple):
     """The explanation that ``celery doctor`` prints."""
 
 
-def wire_of(app: Any) -> Wire:
+def wire_of(app: CeleryApp) -> Wire:
     """The mode for the app's settings. Raises `ConfigError`.
 
     The first call connects to a Redis broker, to see whether it runs Lua.
@@ -159,7 +160,7 @@ def _check_scheme(scheme: str) -> None:
         raise ConfigError(f"broker {scheme}:// is not supported: set broker_url to one of {known}")
 
 
-def _kombu_feature(app: Any) -> str | None:
+def _kombu_feature(app: CeleryApp) -> str | None:
     """Describe a feature in use that a native workflow would bypass."""
     conf = app.conf
     if conf.task_serializer == "auth":

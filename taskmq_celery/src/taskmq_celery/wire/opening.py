@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from taskmq import Transport
+from taskmq_celery.celery_app import CeleryApp
 
 from .mode import Wire
 
@@ -22,7 +23,7 @@ CONNECTION_SETTINGS = (
 )
 
 
-def open_transport(app: Any, wire: Wire) -> Transport | None:
+def open_transport(app: CeleryApp, wire: Wire) -> Transport | None:
     """The transport over Celery's queues; ``None`` for a store that the engine opens by URL."""
     if wire.broker == "store":
         return None

@@ -23,6 +23,7 @@ from taskmq.transport import (
     Settlement,
     Transport,
 )
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.codec import JsonCodec, accepts_codec
 from taskmq_celery.execution.worker_lost import worker_lost_message
 from taskmq_celery.message import BODY, MESSAGE
@@ -40,7 +41,7 @@ def runs_at_most_once(task: Any) -> bool:
     return task is not None and task.acks_late is False and not task.retry_on_worker_lost
 
 
-def at_most_once_tasks(app: Any) -> frozenset[str]:
+def at_most_once_tasks(app: CeleryApp) -> frozenset[str]:
     """Names of the tasks that run at most once."""
     return frozenset(name for name, task in list(app._tasks.items()) if runs_at_most_once(task))
 
@@ -63,7 +64,7 @@ def _lost_run_limit(task: Any) -> int | None:
 class WorkerPolicy(ForwardingTransport):
     """Dead-letters the jobs that this worker must not run, whatever their producer assumed."""
 
-    def __init__(self, app: Any, inner: Transport) -> None:
+    def __init__(self, app: CeleryApp, inner: Transport) -> None:
         super().__init__(inner)
         self._app = app
         self._at_most_once = at_most_once_tasks(app)
@@ -77,7 +78,7 @@ class WorkerPolicy(ForwardingTransport):
         self._lost_run_limits = {name: limit for name, limit in limits.items() if limit}
 
     @classmethod
-    def around(cls, app: Any, inner: Transport) -> Transport:
+    def around(cls, app: CeleryApp, inner: Transport) -> Transport:
         """Wrap a transport, if the app has anything to enforce."""
         policy = cls(app, inner)
         by_task = policy._at_most_once or policy._requeued_on_timeout or policy._lost_run_limits

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from taskmq_celery.celery_app import CeleryApp
+
 from .mode import is_redis, wire_of
 
 __all__ = ["engine_priority", "priority_step", "priority_steps"]
@@ -24,7 +26,7 @@ def priority_step(steps: Sequence[int], priority: Any) -> int:
     return max((step for step in steps if step <= clamped), default=steps[-1])
 
 
-def engine_priority(app: Any, priority: Any) -> Any:
+def engine_priority(app: CeleryApp, priority: Any) -> Any:
     """The priority for a native job, so that it is ordered consistently with the broker's
     messages."""
     if not priority:

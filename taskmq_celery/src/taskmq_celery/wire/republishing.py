@@ -9,6 +9,7 @@ from typing import Any
 from kombu.serialization import registry
 
 from taskmq.records import JobRecord
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.codec import PREFIX
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_state import RUN_STATE_KEYS
@@ -38,7 +39,7 @@ NOT_PROPERTIES = frozenset(
 )
 
 
-def publish_job(app: Any, producer: Any, record: JobRecord, job: ReceivedJob) -> None:
+def publish_job(app: CeleryApp, producer: Any, record: JobRecord, job: ReceivedJob) -> None:
     """Send a job straight to its queue. Routers and publish signals have seen it already.
 
     Raises `taskmq.errors.DecodeError`; kombu's errors propagate.

@@ -5,6 +5,8 @@ from __future__ import annotations
 import time
 from typing import Any, Literal, NamedTuple
 
+from taskmq_celery.celery_app import CeleryApp
+
 __all__ = ["Scripting", "detect", "known"]
 
 Scripting = Literal["allowed", "mixed", "denied", "unknown"]
@@ -26,7 +28,7 @@ def known(conf: Any) -> Scripting:
     return answer.scripting if answer else "unknown"
 
 
-def detect(app: Any, *, now: bool = False) -> Scripting:
+def detect(app: CeleryApp, *, now: bool = False) -> Scripting:
     """Ask the server, unless it has answered before. Raises `ConfigError`.
 
     An outage decides nothing: the server is asked again after a backoff, or at once with ``now``.

@@ -10,6 +10,7 @@ from functools import cached_property
 from typing import Any
 
 from taskmq.errors import TaskmqError, TransportUnavailable
+from taskmq_celery.celery_app import CeleryApp
 
 from .drivers import driver_class
 from .drivers.base import Driver
@@ -22,7 +23,7 @@ IDLE_TIMEOUT = 15.0
 class BrokerAdmin:
     """Lends one lazily connected driver to one thread at a time."""
 
-    def __init__(self, app: Any) -> None:
+    def __init__(self, app: CeleryApp) -> None:
         self._app = app
         self._lock = threading.RLock()
         self._driver: Driver | None = None

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
-from typing import Any
 
 from taskmq.envelope import Sealed
 from taskmq.model.documents import Document, DocumentChange
@@ -12,6 +11,7 @@ from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import JobFilter
 from taskmq.states import JobState
 from taskmq.transport import Capabilities, Delivery, Enqueued, Listener, Transport
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.message import SAVED_GROUP
 from taskmq_celery.wire.job_pages import UNFINISHED
 from taskmq_celery.wire.merged import MergedTransport
@@ -38,7 +38,7 @@ class BrokerTransport(MergedTransport):
     """A store that the settings choose takes all native jobs. Otherwise the implicit stores are
     drained, and written only for a workflow that messages cannot carry, or a saved group."""
 
-    def __init__(self, app: Any) -> None:
+    def __init__(self, app: CeleryApp) -> None:
         self.queues = QueueTransport(app)
         self.chosen = chosen_store(app)
         self.implicit = [] if self.chosen else implicit_stores(app, self.queues)
@@ -115,7 +115,7 @@ class BrokerTransport(MergedTransport):
         )
 
 
-def job_stores(app: Any) -> list[Transport]:
+def job_stores(app: CeleryApp) -> list[Transport]:
     """The stores whose jobs are known to be this deployment's."""
     transport = BrokerTransport(app)
     stores = [transport.chosen] if transport.chosen else []

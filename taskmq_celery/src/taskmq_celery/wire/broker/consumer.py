@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import Any, Protocol
 
 from taskmq.transport import Delivery, Exchange, LeaseStatus, Reservation, Settlement
+from taskmq_celery.celery_app import CeleryApp
 
 from .dispatcher import Dispatcher
 from .drivers import driver_class
@@ -69,7 +70,7 @@ class QueueConsumer:
     """Keeps a `Dispatcher` supplied. `lock` guards it and the driver."""
 
     def __init__(
-        self, app: Any, link: WorkerLink, revocations: Revocations, notify: Callable[[], None]
+        self, app: CeleryApp, link: WorkerLink, revocations: Revocations, notify: Callable[[], None]
     ) -> None:
         self.link = link
         self.lock = threading.RLock()

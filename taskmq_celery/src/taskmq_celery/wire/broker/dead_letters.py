@@ -8,7 +8,6 @@ import time
 import uuid
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any
 
 import msgspec
 
@@ -16,6 +15,7 @@ from taskmq import JobState
 from taskmq.envelope import VERSION, Envelope, Sealed
 from taskmq.errors import EncodeError
 from taskmq.records import Failure, JobRecord
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.message import BODY
 from taskmq_celery.wire.messages import BrokerMessage, MalformedMessage, MessageReader
 
@@ -67,7 +67,7 @@ def keep_dead_letter(
 class DeadLetterQueue:
     """Lists, replays and deletes dead letters. Each call reads the whole queue."""
 
-    def __init__(self, app: Any, admin: BrokerAdmin) -> None:
+    def __init__(self, app: CeleryApp, admin: BrokerAdmin) -> None:
         self._app = app
         self._admin = admin
         self._reader = MessageReader(app)

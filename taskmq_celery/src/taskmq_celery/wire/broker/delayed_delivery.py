@@ -15,6 +15,7 @@ from kombu.entity import Exchange
 from kombu.exceptions import OperationalError
 
 from taskmq import ConfigError
+from taskmq_celery.celery_app import CeleryApp
 
 __all__ = [
     "DELIVERY_EXCHANGE",
@@ -36,11 +37,11 @@ def is_quorum(queue: Any) -> bool:
     return bool((queue.queue_arguments or {}).get("x-queue-type") == "quorum")
 
 
-def uses_quorum_queues(app: Any) -> bool:
+def uses_quorum_queues(app: CeleryApp) -> bool:
     return any(map(is_quorum, list(app.amqp.queues.values())))
 
 
-def declare_delayed_delivery(app: Any, template: Any) -> None:
+def declare_delayed_delivery(app: CeleryApp, template: Any) -> None:
     """Declare the delay queues on the broker of ``template``, and bind the app's queues."""
     queue_type = app.conf.broker_native_delayed_delivery_queue_type
     if queue_type not in ("classic", "quorum"):
@@ -69,7 +70,7 @@ def original_route(queue: Any) -> tuple[str, str]:
     return getattr(queue.exchange, "name", ""), queue.routing_key
 
 
-def delayed_route(app: Any, connection: Any, queue: Any, eta: str) -> tuple[Any, str] | None:
+def delayed_route(app: CeleryApp, connection: Any, queue: Any, eta: str) -> tuple[Any, str] | None:
     """The exchange and routing key that make RabbitMQ hold a message for ``queue`` until ``eta``.
 
     ``None`` if the message goes straight to its queue and waits in a worker.
@@ -92,7 +93,7 @@ def delayed_route(app: Any, connection: Any, queue: Any, eta: str) -> tuple[Any,
     return exchange, topology.calculate_routing_key(seconds, key)
 
 
-def _bind(app: Any, connection: Any, queue: Any) -> bool:
+def _bind(app: CeleryApp, connection: Any, queue: Any) -> bool:
     """Whether the delay queues lead to a queue. Without that, RabbitMQ would drop the message."""
     mark = (__name__, queue.name)
     if mark not in connection.declared_entities:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from contextlib import closing
-from typing import Any
+
+from taskmq_celery.celery_app import CeleryApp
 
 from .combined import BrokerTransport
 from .drivers.base import DEAD_QUEUE
@@ -12,7 +13,7 @@ from .revocations import has_shared_backend
 __all__ = ["findings"]
 
 
-def findings(app: Any) -> list[str]:
+def findings(app: CeleryApp) -> list[str]:
     """Messages about differences from Celery and about risks. Connects to the broker."""
     with closing(BrokerTransport(app)) as transport:
         with transport.queues.admin.driver() as driver:

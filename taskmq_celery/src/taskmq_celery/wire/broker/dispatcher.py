@@ -7,7 +7,6 @@ import time
 import uuid
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
-from typing import Any
 
 from kombu.utils.functional import LRUCache
 
@@ -28,6 +27,7 @@ from taskmq.transport import (
     RetryLater,
     Settlement,
 )
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
 from taskmq_celery.wire.policy import acks_failure
 
@@ -86,7 +86,7 @@ REQUEUE_ACTIONS = (_requeue, _retry, _republish)
 class Dispatcher:
     """Not thread-safe. Broker commands are queued until `flush`, so none is lost in an outage."""
 
-    def __init__(self, app: Any, revocations: Revocations) -> None:
+    def __init__(self, app: CeleryApp, revocations: Revocations) -> None:
         self.jobs = HeldJobs()
         self.ended = LRUCache(CACHE_SIZE)
         """Records of the jobs that ended without a run, for the worker's hook."""

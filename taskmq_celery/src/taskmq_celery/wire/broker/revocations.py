@@ -8,12 +8,13 @@ import time
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 
 from taskmq.errors import TransportError
 from taskmq.transport import LeaseStatus
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.engine_config import is_wanted
 from taskmq_celery.wire.job_pages import MAX_REVOKED
 
@@ -44,7 +45,7 @@ class _Entry(NamedTuple):
 _decode = msgspec.json.Decoder(_Entry).decode
 
 
-def has_shared_backend(app: Any) -> bool:
+def has_shared_backend(app: CeleryApp) -> bool:
     """Whether the result backend is shared between processes."""
     return is_wanted(app.backend_cls or app.conf.result_backend) and bool(app.backend.persistent)
 
@@ -52,7 +53,7 @@ def has_shared_backend(app: Any) -> bool:
 class Revocations:
     """The revoked task ids of one broker."""
 
-    def __init__(self, app: Any, admin: BrokerAdmin) -> None:
+    def __init__(self, app: CeleryApp, admin: BrokerAdmin) -> None:
         self.known: dict[str, LeaseStatus] = {}
         """The contents of the queue at the last `refresh`."""
         self.is_stale = False

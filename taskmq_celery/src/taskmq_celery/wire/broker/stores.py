@@ -17,6 +17,7 @@ from taskmq.clock import SystemClock
 from taskmq.plugins import open_transport
 from taskmq.transports.amqp.options import Options, parse
 from taskmq.worker.idle import IdleGate
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.broker_urls import BROKERS, STORES, broker_url, store_of_results
 from taskmq_celery.configuration.local_store import existing_file, writable_file
 from taskmq_celery.wire.mode import first_url, is_redis, named_store, wire_of
@@ -37,7 +38,7 @@ ISOLATING_OPTIONS = ("queue_name_prefix", "region", "data_folder_in", "data_fold
 _open = partial(open_transport, clock=SystemClock())
 
 
-def chosen_store(app: Any) -> Transport | None:
+def chosen_store(app: CeleryApp) -> Transport | None:
     """The store that the settings name, or that ``taskmq_wire="native"`` implies."""
     conf = app.conf
     if is_redis(conf):
@@ -54,7 +55,7 @@ def chosen_store(app: Any) -> Transport | None:
     return _open(named or broker_url(conf.broker_write_url))
 
 
-def implicit_stores(app: Any, queues: QueueTransport) -> list[OptionalStore]:
+def implicit_stores(app: CeleryApp, queues: QueueTransport) -> list[OptionalStore]:
     """The stores that were used when none was named. New jobs go to the first possible one."""
     conf, stores = app.conf, []
     scheme = _scheme(conf)
@@ -109,7 +110,7 @@ def _in_local_file(address: str) -> OptionalStore:
     return store
 
 
-def _in_result_backend(app: Any, admin: BrokerAdmin) -> OptionalStore:
+def _in_result_backend(app: CeleryApp, admin: BrokerAdmin) -> OptionalStore:
     url = store_of_results(app.conf.result_backend) or ""
     query = dict(parse_qsl(first_url(app.conf.broker_write_url).partition("?")[2]))
 
@@ -124,7 +125,7 @@ def _in_result_backend(app: Any, admin: BrokerAdmin) -> OptionalStore:
     return OptionalStore(url, exists, open_store, interval=SERVER_INTERVAL, is_shared=True)
 
 
-def _notice_options(app: Any) -> Options:
+def _notice_options(app: CeleryApp) -> Options:
     conf = app.conf
 
     def connect(url: str, *, ssl: Any, **settings: Any) -> Any:

@@ -7,7 +7,6 @@ import time
 import weakref
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -27,6 +26,7 @@ from taskmq.transport import (
     Settled,
     Settlement,
 )
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.wire.forwarding import ForwardingTransport
 from taskmq_celery.wire.polling import polling_interval
@@ -66,7 +66,7 @@ class QueueTransport(ForwardingTransport):
     The worker registry, named leases and documents are local to the process.
     """
 
-    def __init__(self, app: Any) -> None:
+    def __init__(self, app: CeleryApp) -> None:
         super().__init__(open_transport("memory://", clock=SystemClock()))
         self.admin = BrokerAdmin(app)
         self._app = app

@@ -6,13 +6,13 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import islice
-from typing import Any
 
 from msgspec.structs import replace
 
 from taskmq import JobState, Transport
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.transports.redis.inbound import InboundStore, wrapped_message
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.job_pages import pages
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
 
@@ -30,7 +30,7 @@ class Backlog:
     """Reads the lists of one app, beside its store."""
 
     def __init__(
-        self, app: Any, store: InboundStore, jobs: Transport, reader: MessageReader
+        self, app: CeleryApp, store: InboundStore, jobs: Transport, reader: MessageReader
     ) -> None:
         self._app, self._store, self._jobs, self._reader = app, store, jobs, reader
 

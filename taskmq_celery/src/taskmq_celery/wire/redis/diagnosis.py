@@ -8,6 +8,7 @@ from typing import Any
 from redis.exceptions import ResponseError
 
 from taskmq import Transport
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.mode import wire_of
 
 __all__ = ["connection_findings", "findings"]
@@ -19,7 +20,7 @@ GENERAL_OPTIONS = frozenset(
 """Transport options that are read outside kombu's Redis channel."""
 
 
-def findings(app: Any, transport: Transport) -> list[str]:
+def findings(app: CeleryApp, transport: Transport) -> list[str]:
     """Messages about the risks of this configuration on this server. Connects to it."""
     with app.connection_for_read() as connection:
         found = connection_findings(app, connection)
@@ -33,12 +34,12 @@ def findings(app: Any, transport: Transport) -> list[str]:
     return found
 
 
-def connection_findings(app: Any, connection: Any) -> list[str]:
+def connection_findings(app: CeleryApp, connection: Any) -> list[str]:
     """The findings that apply with and without Lua."""
     return [*_option_findings(app, connection), *_server_findings(connection.default_channel)]
 
 
-def _option_findings(app: Any, connection: Any) -> list[str]:
+def _option_findings(app: CeleryApp, connection: Any) -> list[str]:
     known = {*connection.default_channel.from_transport_options, *GENERAL_OPTIONS}
     found = [
         f"broker_transport_options[{name!r}] is unknown on Redis; Celery ignores it too"

@@ -13,6 +13,7 @@ from kombu.utils.json import dumps
 from kombu.utils.uuid import uuid
 
 from taskmq.transports.redis.inbound import Lists
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.kombu_sockets import SubscriptionCheck, socket_options
 
 __all__ = ["FanoutReader"]
@@ -32,7 +33,7 @@ class FanoutReader:
 
     def __init__(
         self,
-        app: Any,
+        app: CeleryApp,
         lists: Lists,
         names: Sequence[str],
         push_temporary: Callable[[str, str, float], None],

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from typing import Any
 
 import msgspec
 from kombu.utils.scheduling import cycle_by_name
@@ -29,6 +28,7 @@ from taskmq.transport import (
     Settlement,
 )
 from taskmq.transports.redis.inbound import InboundStore, taken_at, wrapped_message
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.execution.backend_record import NO_RECORD
 from taskmq_celery.message import ID, KEY, MESSAGE, REVOKED_HEADER
 from taskmq_celery.wire.forwarding import ForwardingTransport, with_fields
@@ -69,7 +69,7 @@ class Intake(ForwardingTransport):
     """A worker's exchanges with an `InboundStore`."""
 
     def __init__(
-        self, app: Any, store: InboundStore, reader: MessageReader, *, is_prefixed: bool
+        self, app: CeleryApp, store: InboundStore, reader: MessageReader, *, is_prefixed: bool
     ) -> None:
         super().__init__(store)
         self._must_claim = not is_prefixed

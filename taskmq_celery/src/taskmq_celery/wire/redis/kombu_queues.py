@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.kombu_sockets import socket_options
 from taskmq_celery.wire.polling import idle_interval
 
@@ -21,7 +22,7 @@ logger = logging.getLogger("celery.worker.consumer.consumer")
 RESTORE_BATCH = 1000
 
 
-def log_reconnect(app: Any) -> None:
+def log_reconnect(app: CeleryApp) -> None:
     """Log Celery's messages for a connection that was lost and restored."""
     logger.warning("consumer: Connection to broker lost: Redis closed it or stopped responding")
     logger.info("Connected to %s", app.connection_for_read().as_uri())
@@ -30,7 +31,7 @@ def log_reconnect(app: Any) -> None:
 class KombuQueues:
     """Declares a worker's queues when it is created. A failure is logged, and `sweep` retries."""
 
-    def __init__(self, app: Any, prefix: str, names: Sequence[str]) -> None:
+    def __init__(self, app: CeleryApp, prefix: str, names: Sequence[str]) -> None:
         self._app, self._prefix = app, prefix
         self._queues = [app.amqp.queues[name] for name in names]
         self._unacked_index: str | None = None

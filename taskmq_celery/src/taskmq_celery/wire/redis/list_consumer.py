@@ -5,13 +5,13 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
-from typing import Any
 
 import redis.exceptions
 
 from taskmq.errors import TransportError
 from taskmq.transports.redis.errors import FAILURES
 from taskmq.transports.redis.inbound import InboundStore
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.polling import check_interval, polling_interval
 
 from .claims import OWNERS, recover
@@ -33,7 +33,7 @@ class ListConsumer:
     """
 
     def __init__(
-        self, app: Any, store: InboundStore, queues: Sequence[str], on_outage: OnOutage
+        self, app: CeleryApp, store: InboundStore, queues: Sequence[str], on_outage: OnOutage
     ) -> None:
         self._app, self._store, self._on_outage = app, store, on_outage
         self._lost_at: float | None = None

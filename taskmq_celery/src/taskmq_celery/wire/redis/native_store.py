@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from contextlib import closing, suppress
 from dataclasses import replace
-from typing import Any
 
 from redis import ResponseError
 
@@ -13,6 +12,7 @@ from taskmq.clock import SystemClock
 from taskmq.errors import TransportError
 from taskmq.transports.redis import Options, transport
 from taskmq.transports.redis.server import Server
+from taskmq_celery.celery_app import CeleryApp
 
 from .pipelines import Pipelines
 from .settings import store_options
@@ -22,19 +22,19 @@ __all__ = ["open_store", "store_exists", "stranded_jobs"]
 UNFINISHED = ("ready", "delayed", "leased", "waiting", "held", "parked")
 
 
-def open_store(app: Any) -> Transport:
+def open_store(app: CeleryApp) -> Transport:
     """Connects on first use."""
     return transport.open_store(_options(app), SystemClock())
 
 
-def store_exists(app: Any) -> bool:
+def store_exists(app: CeleryApp) -> bool:
     """Whether a native job has been stored without Lua. False during an outage."""
     with suppress(TransportError), closing(Server(_options(app))) as server:
         return bool(server.ask("EXISTS", "meta"))
     return False
 
 
-def _options(app: Any) -> Options:
+def _options(app: CeleryApp) -> Options:
     return replace(store_options(app), lua=False)
 
 

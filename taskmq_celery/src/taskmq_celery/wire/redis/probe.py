@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import logging
 from contextlib import closing, suppress
-from typing import Any
 
 from taskmq.errors import SchemaMismatch, TransportError
 from taskmq.transports.redis.server import Server
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.scripting import Scripting
 
 from .claims import OWNERS
@@ -18,7 +18,7 @@ __all__ = ["probe"]
 logger = logging.getLogger("taskmq.redis")
 
 
-def probe(app: Any) -> Scripting:
+def probe(app: CeleryApp) -> Scripting:
     """The option ``lua``, or else what the server says. Raises `ConfigError`."""
     options = store_options(app)
     if options.lua is not None:

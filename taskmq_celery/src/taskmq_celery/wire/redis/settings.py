@@ -15,6 +15,7 @@ from kombu.utils.url import url_to_parts
 from taskmq import ConfigError
 from taskmq.transports.redis.inbound import Lists
 from taskmq.transports.redis.options import PORT, SENTINEL_PORT, Options, batch_limit, lua_option
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.engine_config import failure_ttl, result_ttl
 from taskmq_celery.wire.mode import first_url, wire_of
 from taskmq_celery.wire.priorities import priority_steps
@@ -44,7 +45,7 @@ PLACEHOLDER = json.dumps(
 """A valid kombu message that is not a task: a Celery worker logs its text and discards it."""
 
 
-def list_layout(app: Any) -> Lists:
+def list_layout(app: CeleryApp) -> Lists:
     """The lists in which kombu keeps the app's queues. Raises `ConfigError`."""
     options = app.conf.broker_transport_options or {}
     steps, separator, wire = priority_steps(app.conf), options.get("sep", SEPARATOR), wire_of(app)
@@ -64,7 +65,7 @@ def list_layout(app: Any) -> Lists:
     )
 
 
-def store_options(app: Any) -> Options:
+def store_options(app: CeleryApp) -> Options:
     """The server that the app's workers consume from, as kombu reads the settings.
 
     Raises `ConfigError`.
@@ -102,7 +103,7 @@ def _others(connection: Any) -> list[str]:
     return [url for url in dict.fromkeys(choices) if url != urls[0]]
 
 
-def connection_options(app: Any, connection: Any) -> Options:
+def connection_options(app: CeleryApp, connection: Any) -> Options:
     """The server of one kombu connection, which may have failed over. Raises `ConfigError`."""
     is_sentinel = connection.transport_cls == "sentinel"
     return store_options(app) if is_sentinel else _server(app.conf, connection)

@@ -17,6 +17,7 @@ from taskmq.transport import Enqueued, Exchange, Reservation, Settlement, Transp
 from taskmq.transports.redis.inbound import InboundStore
 from taskmq.transports.redis.options import Options, parse
 from taskmq.transports.redis.receipts import Receipt, with_receipt
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.graph.pauses import through_pauses
 from taskmq_celery.wire.forwarding import ForwardingTransport
 from taskmq_celery.wire.messages import MessageReader
@@ -34,19 +35,19 @@ from .unprefixed import Draining
 __all__ = ["RedisWire", "has_declared_queues", "open_if_declared", "open_lists", "open_transport"]
 
 
-def open_transport(app: Any) -> Transport:
+def open_transport(app: CeleryApp) -> Transport:
     """Connects on first use. Raises `taskmq.ConfigError`."""
     return RedisWire(app, store_options(app))
 
 
-def open_lists(app: Any, url: str) -> RedisWire:
+def open_lists(app: CeleryApp, url: str) -> RedisWire:
     """The store at one of the engine's Redis URLs, together with kombu's lists there."""
     options = parse(url)
     app.conf.broker_transport_options = {"global_keyprefix": options.key_prefix}
     return RedisWire(app, options)
 
 
-def open_if_declared(app: Any, url: str) -> Transport | None:
+def open_if_declared(app: CeleryApp, url: str) -> Transport | None:
     """`open_lists`, if kombu has declared queues at that URL."""
     wire = open_lists(app, url)
     with contextlib.suppress(TransportError):  # the plain store reports an outage
@@ -56,7 +57,7 @@ def open_if_declared(app: Any, url: str) -> Transport | None:
     return None
 
 
-def has_declared_queues(app: Any, url: str) -> bool:
+def has_declared_queues(app: CeleryApp, url: str) -> bool:
     """Whether kombu has declared queues at that URL. Gives the app the URL's key prefix."""
     wire = open_if_declared(app, url)
     if wire is not None:
@@ -67,7 +68,7 @@ def has_declared_queues(app: Any, url: str) -> bool:
 class RedisWire(ForwardingTransport):
     """Native jobs and Celery messages of the same queues, behind one transport."""
 
-    def __init__(self, app: Any, options: Options) -> None:
+    def __init__(self, app: CeleryApp, options: Options) -> None:
         self.store = InboundStore(options, SystemClock(), list_layout(app))
         reader = MessageReader(app)
         self.intake = Intake(app, self.store, reader, is_prefixed=bool(options.key_prefix))

@@ -10,6 +10,7 @@ from contextlib import AbstractContextManager, suppress
 from typing import Any, ClassVar, NamedTuple
 
 from taskmq.errors import TransportUnavailable
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import Fetched
 from taskmq_celery.wire.messages import BrokerMessage
 
@@ -91,7 +92,7 @@ class Driver(ABC):
     close_timeout: ClassVar[float] = 22.0
     """Seconds that a stopping worker waits for the last commands; SQS ends a long poll in 20."""
 
-    def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
+    def __init__(self, app: CeleryApp, connection: Any, learned: dict[str, Any]) -> None:
         self.app = app
         self.connection = connection
         self.learned = learned

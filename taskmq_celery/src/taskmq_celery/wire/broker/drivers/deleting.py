@@ -13,6 +13,7 @@ from typing import Any
 from kombu.utils import json
 from kombu.utils.div import emergency_dump_state
 
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import Fetched
 
 from .base import Demand, logger
@@ -26,7 +27,7 @@ class DeletingDriver(ChannelDriver):
 
     outlives_connection = True
 
-    def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
+    def __init__(self, app: CeleryApp, connection: Any, learned: dict[str, Any]) -> None:
         super().__init__(app, connection, learned)
         if "held" not in learned:
             atexit.register(_save, learned.setdefault("held", {}))

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from taskmq import ConfigError
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import Fetched
 from taskmq_celery.wire.messages import BrokerMessage
 
@@ -30,7 +31,7 @@ WRITE_TIMEOUT = 10.0
 class FilesystemDriver(ClaimingDriver):
     """A message's handle is the path of its file."""
 
-    def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
+    def __init__(self, app: CeleryApp, connection: Any, learned: dict[str, Any]) -> None:
         super().__init__(app, connection, learned)
         self._folder = Path(self.channel.data_folder_in).absolute()
         self._listings: dict[str, list[Path]] = {}

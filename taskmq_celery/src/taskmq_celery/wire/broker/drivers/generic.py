@@ -14,6 +14,7 @@ from kombu.entity import Exchange, Queue
 from kombu.exceptions import ChannelError
 from kombu.utils import json
 
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import Fetched
 from taskmq_celery.wire.kombu_channels import own_channel
 from taskmq_celery.wire.messages import BrokerMessage
@@ -32,7 +33,7 @@ EARLY_ACK = (
 class ChannelDriver(Driver):
     """Declares queues and publishes through kombu."""
 
-    def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
+    def __init__(self, app: CeleryApp, connection: Any, learned: dict[str, Any]) -> None:
         super().__init__(app, connection, learned)
         self.queues: dict[str, Any] = {}
         self._declared: dict[str, Any] = {}
@@ -130,7 +131,7 @@ class ChannelDriver(Driver):
 class GenericDriver(ChannelDriver):
     """Uses kombu's consumer and acknowledgements, with Celery's timing and guarantees."""
 
-    def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
+    def __init__(self, app: CeleryApp, connection: Any, learned: dict[str, Any]) -> None:
         super().__init__(app, connection, learned)
         self._arrived: list[Fetched] = []
         self._prefix = uuid.uuid4().hex

@@ -10,6 +10,7 @@ from typing import Any
 
 from confluent_kafka import KafkaException, TopicPartition
 
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import Fetched
 from taskmq_celery.wire.messages import BrokerMessage
 
@@ -34,7 +35,7 @@ class KafkaDriver(ChannelDriver):
     outlives_connection = True
     polling_interval = 0.0
 
-    def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
+    def __init__(self, app: CeleryApp, connection: Any, learned: dict[str, Any]) -> None:
         super().__init__(app, connection, learned)
         self._uncommitted: dict[str, dict[int, range]] = defaultdict(dict)
         """The received offsets of each queue's assigned partitions."""

@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import Fetched
 
 from .base import SUSPECT, Demand, NotPermitted, logger
@@ -54,7 +55,7 @@ class PollingDriver(ChannelDriver):
     max_lock: ClassVar[float] = float("inf")
     """Seconds after its receipt at which a message's lock cannot be renewed any more."""
 
-    def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
+    def __init__(self, app: CeleryApp, connection: Any, learned: dict[str, Any]) -> None:
         super().__init__(app, connection, learned)
         self._pollers: dict[str, threading.Thread] = {}
         self._changed = threading.Condition()

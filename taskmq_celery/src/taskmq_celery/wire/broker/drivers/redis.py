@@ -15,6 +15,7 @@ from redis import ResponseError
 from taskmq import Config
 from taskmq.errors import TransportUnavailable
 from taskmq.worker.idle import IdleGate
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import NOTES, Fetched
 from taskmq_celery.wire.kombu_sockets import close_idle_sockets
 from taskmq_celery.wire.messages import BrokerMessage, MalformedMessage
@@ -46,7 +47,7 @@ class RedisDriver(ClaimingDriver):
     outlives_connection = True
     close_timeout = 5.0
 
-    def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
+    def __init__(self, app: CeleryApp, connection: Any, learned: dict[str, Any]) -> None:
         super().__init__(app, connection, learned)
         if "lists" not in learned:
             learned["lists"] = list_layout(app)

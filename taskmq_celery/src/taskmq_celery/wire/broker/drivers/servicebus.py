@@ -11,6 +11,7 @@ from typing import Any
 
 from azure.core import exceptions
 
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import Fetched
 
 from .base import Demand, logger
@@ -24,7 +25,7 @@ class ServiceBusDriver(PollingDriver):
 
     polling_interval = 0.05
 
-    def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
+    def __init__(self, app: CeleryApp, connection: Any, learned: dict[str, Any]) -> None:
         super().__init__(app, connection, learned)
         self._threads: dict[str, ThreadPoolExecutor] = defaultdict(partial(ThreadPoolExecutor, 1))
         self._renewals: dict[Fetched, Future[None]] = {}

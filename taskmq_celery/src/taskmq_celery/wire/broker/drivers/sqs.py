@@ -11,6 +11,7 @@ from typing import Any
 
 from botocore.exceptions import ClientError
 
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import Fetched
 from taskmq_celery.wire.messages import BrokerMessage, timestamp
 
@@ -28,7 +29,7 @@ MAX_RETENTION = 14 * 86_400
 class SqsDriver(PollingDriver):
     max_lock = 12 * 3600 - 60  # SQS's limit, less a margin
 
-    def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
+    def __init__(self, app: CeleryApp, connection: Any, learned: dict[str, Any]) -> None:
         super().__init__(app, connection, learned)
         self._found: dict[str, SqsQueue] = {}
 

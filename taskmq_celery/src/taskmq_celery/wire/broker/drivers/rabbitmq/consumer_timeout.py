@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import re
-from typing import Any
 
 from amqp.exceptions import ConsumerCancelled
 
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.drivers.base import logger
 from taskmq_celery.wire.broker.options import seconds_option
 
@@ -25,7 +25,7 @@ LEARNED = (
 class ConsumerTimeout:
     """The configured value, until the server shows a shorter one."""
 
-    def __init__(self, app: Any) -> None:
+    def __init__(self, app: CeleryApp) -> None:
         self._app = app
         self._configured = seconds_option(app.conf, "consumer_timeout", DEFAULT)
         self._learned = 86_400.0

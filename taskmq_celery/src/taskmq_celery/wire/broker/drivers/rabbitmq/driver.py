@@ -13,6 +13,7 @@ from typing import Any
 from amqp.exceptions import AMQPNotImplementedError, NotFound
 from kombu.exceptions import OperationalError
 
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.delayed_delivery import is_quorum
 from taskmq_celery.wire.broker.drivers.base import Demand, Driver, NotPermitted, OnSent
 from taskmq_celery.wire.broker.fetched import Fetched
@@ -48,7 +49,7 @@ class RabbitMQDriver(Driver):
     revocation_interval = 2.0
     is_pushed = True
 
-    def __init__(self, app: Any, connection: Any, learned: dict[str, Any]) -> None:
+    def __init__(self, app: CeleryApp, connection: Any, learned: dict[str, Any]) -> None:
         super().__init__(app, connection, learned)
         # A publisher that an alarm has blocked could not return the messages that it has read.
         self._reader, self._writer = AdminConnection(connection), AdminConnection(connection)

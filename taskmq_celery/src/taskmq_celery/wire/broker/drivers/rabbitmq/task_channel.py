@@ -21,6 +21,7 @@ from amqp import spec
 from amqp.exceptions import ChannelError, ConsumerCancelled
 
 from taskmq.transport import MAX_BATCH_BYTES
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.delayed_delivery import (
     DELIVERY_EXCHANGE,
     declare_delayed_delivery,
@@ -55,7 +56,7 @@ class Handle:
 class TaskChannel:
     """``expects_quorum``: a queue is a quorum queue, although the app does not declare it so."""
 
-    def __init__(self, app: Any, connection: Any, *, expects_quorum: bool) -> None:
+    def __init__(self, app: CeleryApp, connection: Any, *, expects_quorum: bool) -> None:
         self.app, self.connection = app, connection
         self.channel = connection.channel()
         self.channel.auto_decode = False
