@@ -185,7 +185,7 @@ class Workflow:
                 after=node.dependencies(ids),
                 run_if=node.run_if,
                 workflow=workflow,
-                fail_fast=fail_fast and not node.is_handler,
+                fail_fast=fail_fast and not node.sees_to,
                 feeds=node in feeding,
                 id=ids[node],
             )
@@ -199,7 +199,7 @@ class Workflow:
             return self._result
         if not self.nodes:
             raise ConfigError(f"workflow {self.name!r} has no nodes")
-        parts = [node for node in self.nodes if not node.is_handler] or self.nodes
+        parts = [node for node in self.nodes if not node.sees_to] or self.nodes
         awaited = {slot.source for node in parts for slot in node.slots}
         ends = [node for node in parts if node not in awaited]
         if len(ends) > 1:
@@ -232,7 +232,7 @@ class Workflow:
         self, call: Call[Any], of: Node | Iterable[Node], run_if: RunIf, *, losses: bool
     ) -> Node:
         watched = [of] if isinstance(of, Node) else list(of)
-        watched = watched or [node for node in self.nodes if not node.is_handler]
+        watched = watched or [node for node in self.nodes if not node.sees_to]
         if not watched:
             raise ConfigError(f"workflow {self.name!r} has no nodes yet: add them first")
         own, slots = take_nodes(call)
@@ -240,7 +240,7 @@ class Workflow:
             slots = [Slot(each, 0, collect=True) for each in watched] + slots
         else:
             slots += [Slot(each) for each in watched]
-        return self._add(Node(self._name(call.task.name), own, slots, run_if, is_handler=True))
+        return self._add(Node(self._name(call.task.name), own, slots, run_if, sees_to=True))
 
     def _nest(self, other: Workflow, waits: Sequence[Node], name: str | None) -> Node:
         result = other.result_node()

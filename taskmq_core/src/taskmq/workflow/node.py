@@ -42,8 +42,9 @@ class Node(_Placeholder):  # type: ignore[misc]  # it stands in for an argument 
     call: Call[Any]
     slots: list[Slot] = field(default_factory=list)
     run_if: RunIf = "succeeded"
-    is_handler: bool = False
-    """Whether this is an error or cleanup handler, which does not contribute to the result."""
+    sees_to: bool = False
+    """Whether this is an error or cleanup handler, which does not contribute to the result. The
+    name is part of the released API."""
 
     def __repr__(self) -> str:
         return f"<node {self.name}>"
