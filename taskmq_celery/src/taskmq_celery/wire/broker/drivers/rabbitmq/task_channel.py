@@ -154,9 +154,16 @@ class TaskChannel:
 
     def _consume(self, name: str, prefetch: int) -> None:
         consumer = self._consumers[name] = _Consumer(prefetch)
-        callback = partial(self._on_message, name, consumer)
-        on_cancel = partial(self._on_cancel, name)
-        self._queues[name].consume(consumer.tag, callback, no_ack=False, on_cancel=on_cancel)
+        queue = self._queues[name]
+        # Queue.consume takes no on_cancel in kombu 5.3.
+        self.channel.basic_consume(
+            queue=queue.name,
+            consumer_tag=consumer.tag,
+            no_ack=False,
+            callback=partial(self._on_message, name, consumer),
+            on_cancel=partial(self._on_cancel, name),
+            arguments=queue.consumer_arguments,
+        )
 
     def _on_cancel(self, name: str, tag: str) -> None:
         """Handle a cancelled consumer: the queue was deleted, its node is down, or (since RabbitMQ
