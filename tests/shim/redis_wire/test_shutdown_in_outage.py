@@ -1,10 +1,14 @@
 """A warm shutdown ends during an outage, and a task that finished meanwhile does not run again."""
 
 import signal
+import threading
 
 import pytest
 from tests import services
 from tests.waiting import PATIENCE
+
+from taskmq.errors import TransportUnavailable
+from taskmq_celery.wire.broker.admin import BrokerAdmin
 
 pytestmark = pytest.mark.integration
 
@@ -93,3 +97,21 @@ def test_a_stopping_worker_reconnects_to_settle(site, busy_worker, mode):
     site.worker()
     app.send_task("mark", ["next"])
     assert site.notes(3) == ["started", "ended", "next"]
+
+
+def test_an_admin_call_to_a_silent_broker_times_out(site, start_service):
+    proxy = start_service(services.Proxy, start_service(services.Redis))
+    admin = BrokerAdmin(site.app(broker_url=proxy.url))
+    proxy.black_hole()
+    with pytest.raises(TransportUnavailable, match="Timeout"), admin.driver() as driver:
+        driver.purge("celery")
+
+
+def test_closing_does_not_wait_for_a_blocked_admin_call(site, redis_url):
+    admin = BrokerAdmin(site.app(broker_url=redis_url))
+    closing = threading.Thread(target=admin.close)
+    with admin.driver():
+        closing.start()
+        closing.join(PATIENCE)
+        assert not closing.is_alive()
+    admin.close()

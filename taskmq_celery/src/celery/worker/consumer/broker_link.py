@@ -107,5 +107,8 @@ class BrokerLink:
                     os.kill(active.pid, signal.SIGKILL)
 
 
-class _ClosingError(Exception):
-    """Raised to abandon reconnecting when the worker stops."""
+class _ClosingError(BaseException):
+    """Raised to abandon reconnecting when the worker stops.
+
+    kombu would treat an `Exception` as a connection error, and raise `OperationalError` instead.
+    """

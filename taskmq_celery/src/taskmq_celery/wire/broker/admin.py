@@ -11,6 +11,7 @@ from typing import Any
 
 from taskmq.errors import TaskmqError, TransportUnavailable
 from taskmq_celery.celery_app import CeleryApp
+from taskmq_celery.wire.kombu_sockets import socket_options
 
 from .drivers import driver_class
 from .drivers.base import Driver
@@ -18,6 +19,7 @@ from .drivers.base import Driver
 __all__ = ["BrokerAdmin"]
 
 IDLE_TIMEOUT = 15.0
+CLOSE_TIMEOUT = 1.0
 
 
 class BrokerAdmin:
@@ -39,7 +41,9 @@ class BrokerAdmin:
         """Raises `TransportUnavailable` for any error of the broker's client."""
         with self._lock:
             if self._driver is None:
-                self._driver = self.kind(self._app, self._app.connection_for_read(), self._learned)
+                options = socket_options(self._app.conf)
+                connection = self._app.connection_for_read(transport_options=options)
+                self._driver = self.kind(self._app, connection, self._learned)
             driver, self._used_at = self._driver, time.monotonic()
             try:
                 yield driver
@@ -58,7 +62,12 @@ class BrokerAdmin:
                 self.close()
 
     def close(self) -> None:
-        with self._lock:
+        """Close the connection, unless another thread is waiting on it for a silent broker."""
+        if not self._lock.acquire(timeout=CLOSE_TIMEOUT):
+            return
+        try:
             driver, self._driver = self._driver, None
             if driver is not None:
                 driver.close()
+        finally:
+            self._lock.release()
