@@ -15,6 +15,7 @@ from taskmq.plugins import open_transport
 from taskmq.transport import Ack, Delegate, RetryLater
 
 TASKMQ_PLUGIN_API = 1  # the version of the interface that this was written for
+MAX_COMPRESSED = 16 * 1024
 
 
 def register(plugins):
@@ -81,7 +82,10 @@ class ZipTransport:
 
 
 def _zipped(sealed):
-    return msgspec.structs.replace(sealed, data=zlib.compress(sealed.data))
+    """The inner store limits a batch by its stored size. Large envelopes keep their size (level 0),
+    so that a batch does not grow far beyond that limit when it is decompressed."""
+    level = zlib.Z_NO_COMPRESSION if len(sealed.data) > MAX_COMPRESSED else zlib.Z_BEST_SPEED
+    return msgspec.structs.replace(sealed, data=zlib.compress(sealed.data, level))
 
 
 def _with_zipped(settlement):
