@@ -7,10 +7,14 @@ WORKSPACE := celery taskmq-celery taskmq-migrate taskmq-py
 ARGS ?=
 # Tests often wait for a process or a server, so two more workers than CPUs keep the CPUs busy.
 PARALLEL = -n $$(( $$(getconf _NPROCESSORS_ONLN) + 2 )) --dist worksteal
+# CI runs `make test` and `make test-system`: together, every test that is not marked `extended`.
+SYSTEM_TESTS := tests/bench tests/differential/test_recorded.py tests/engine/integrations \
+	$(wildcard tests/faults/test_outage_*.py) tests/faults/test_outbox_crashes.py tests/faults/test_partition.py \
+	tests/install tests/inventory tests/migrate/test_file_by_file.py tests/shim/broker tests/shim/messages
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env lock upgrade servers demo demo-web check docs test test-web test-full test-all matrix installs soak compat compat-ci swap swap-ci faults faults-ci inventory lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo demo-web check docs test test-system test-web test-full test-all matrix installs soak compat compat-ci swap swap-ci faults faults-ci inventory differential lint contracts typecheck format coverage bench dist clean
 
 # $(call step,what is done,command,what to say when it fails)
 step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
@@ -41,16 +45,19 @@ demo-web: env ## serve the dashboard of a sample app with live traffic
 	@$(BIN)/taskmq web --demo
 
 check: lint contracts typecheck ## the quick loop: lint, types and the unit tests that need no server
-	$(call step,unit tests,$(BIN)/pytest -q -n auto -m "unit and not slow and not extended" tests/engine $(ARGS),a test failed (see above))
+	$(call step,unit tests,$(BIN)/pytest -q -n auto -m "unit and not slow and not extended" tests/engine tests/docs $(ARGS),a test failed (see above))
 
 docs: env ## build the manual into build/site
 	@$(BIN)/pip install --quiet --disable-pip-version-check --requirement requirements-docs.txt
 	@$(BIN)/mkdocs build
 
 test: lint contracts typecheck servers ## check style, layers and types, and run the tests
-	$(call step,tests,$(BIN)/pytest $(PARALLEL) -m "not extended" $(ARGS),a test failed (see above))
+	$(call step,tests,$(BIN)/pytest $(PARALLEL) -m "not extended" $(SYSTEM_TESTS:%=--ignore=%) $(ARGS),a test failed (see above))
 
-test-full: lint contracts typecheck servers ## the same with the longest tests, and with coverage
+test-system: env servers ## server outages, every broker, comparisons with Celery, frameworks and installers
+	$(call step,system tests,$(BIN)/pytest $(PARALLEL) -m "not extended" $(SYSTEM_TESTS) $(ARGS),a test failed (see above))
+
+test-full: lint contracts typecheck servers ## both, with further seeds and sizes, and with coverage
 	$(call step,tests,$(BIN)/pytest $(PARALLEL) --cov --cov-report=term $(ARGS),a test failed or coverage fell below its floor (see above))
 
 test-web: env servers ## the dashboard in Chromium; installs Playwright, and as root on Debian Chromium

@@ -11,7 +11,6 @@ everything has to be installed.
 """
 
 import contextlib
-import functools
 import gc
 import os
 import signal
@@ -90,14 +89,6 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker(MARKERS_BY_FOLDER[folder])
     if folder in UNTRACED:
         item.add_marker("no_cover")
-    if item.nodeid in extended() or item.nodeid.partition("[")[0] in extended():
-        item.add_marker("extended")
-
-
-@functools.cache
-def extended() -> frozenset[str]:
-    path = HERE / "extended.txt"
-    return frozenset(path.read_text().splitlines() if path.exists() else ())
 
 
 def long_ones(item: pytest.Item) -> str | None:

@@ -13,11 +13,13 @@ from typing import Any, Protocol
 from tests import services
 
 from celery._bridge.engine import engine_for
+from celery.contrib.testing.worker import start_worker
+from celery.signals import task_prerun
 from taskmq.worker import Worker
 
 from .canvases import Canvas
 from .observed import STUCK, Outcome, run_batch
-from .program import BACKEND, BROKER, LOG, SLOTS, make_app
+from .program import BACKEND, BROKER, LOG, SLOTS, TURN, make_app
 
 TOP = Path(__file__).parents[2]
 PATIENCE = 900.0
@@ -50,6 +52,43 @@ def shim(broker: str, backend: str, folder: Path, slots: int = SLOTS) -> Iterato
     app = make_app(broker, backend, log, slots)
     yield Shim(app, log)
     app.close()
+
+
+class ShimWithWorker:
+    """The shim, with a solo ``celery worker`` in a thread: for brokers that hold messages."""
+
+    def __init__(self, app: Any, log: Path) -> None:
+        self._app, self._log = app, log
+        self._runs = 0
+
+    def count_run(self, **_: Any) -> None:
+        self._runs += 1
+
+    def run(self, canvases: Sequence[Canvas]) -> list[Outcome]:
+        return run_batch(self._app, canvases, self._log, self._wait_until_idle)
+
+    def _wait_until_idle(self) -> None:
+        """The queue is FIFO, so it is empty when two marker tasks run with nothing between them."""
+        while True:
+            before = self._runs
+            for _ in range(2):
+                self._app.tasks[TURN].delay().get(timeout=PATIENCE)
+            if self._runs == before + 2:
+                return
+
+
+@contextlib.contextmanager
+def shim_with_worker(broker: str, backend: str, folder: Path) -> Iterator[ShimWithWorker]:
+    log = folder / "ran.jsonl"
+    app = make_app(broker, backend, log)
+    app.conf.broker_transport_options = {"confirm_publish": True}
+    side = ShimWithWorker(app, log)
+    with contextlib.ExitStack() as stack:
+        stack.callback(app.close)
+        task_prerun.connect(side.count_run)
+        stack.callback(task_prerun.disconnect, side.count_run)
+        stack.enter_context(start_worker(app, pool="solo", perform_ping_check=False))
+        yield side
 
 
 Start = Callable[[contextlib.ExitStack], subprocess.Popen[str]]

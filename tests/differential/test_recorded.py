@@ -11,7 +11,7 @@ import pytest
 
 from . import recorded
 from .intended import DIFFERENCES, Difference, explained
-from .sides import Shim, shim
+from .sides import Side, shim, shim_with_worker
 
 pytestmark = pytest.mark.filterwarnings("ignore:task_allow_error_cb_on_chord_header=False")
 
@@ -27,19 +27,20 @@ def without_logs() -> Iterator[None]:
 
 
 @pytest.fixture(params=["redis", "sqlite", "postgres", "rabbitmq"])
-def side(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Shim]:
+def side(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Side]:
     if request.param == "sqlite":
         urls = (f"sqlite:///{tmp_path}/jobs.db", "rpc://")
     elif request.param == "postgres":
         urls = (request.getfixturevalue("postgres_url"), "rpc://")
     else:
         urls = tuple(request.getfixturevalue(f"{name}_url") for name in (request.param, "redis"))
-    with shim(*urls, tmp_path) as made:
+    start = shim_with_worker if request.param == "rabbitmq" else shim
+    with start(*urls, tmp_path) as made:
         yield made
 
 
 @pytest.mark.parametrize("part", range(SLICES))
-def test_the_same_as_celery(side: Shim, part: int) -> None:
+def test_the_same_as_celery(side: Side, part: int) -> None:
     found = recorded.load()[part::SLICES]
     ours = side.run([canvas for canvas, _ in found])
     wrong = [
@@ -47,7 +48,7 @@ def test_the_same_as_celery(side: Shim, part: int) -> None:
         for (canvas, theirs), outcome in zip(found, ours, strict=True)
         if explained(canvas, theirs, outcome) is None
     ]
-    assert wrong == []
+    assert not wrong, f"{len(wrong)} canvases differ, such as {wrong[0]}"
 
 
 def test_every_difference_shows_and_is_told_by_its_example(tmp_path: Path) -> None:

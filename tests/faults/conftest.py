@@ -1,8 +1,7 @@
 """Worker processes as they are deployed, on any store, and what one does to them.
 
-Tests that take ``fleet`` run on SQLite. Where their module says ``EVERY_STORE = True``, they run on
-each of `STORES`: a store joins by an entry there. Those that their module names in ``BY_BROKER``
-run on each of `BROKERS` too, and those in ``WITHOUT_LUA`` on a Redis that denies scripting.
+Tests that take ``fleet`` or ``store_url`` run on SQLite, or on each of the `STORES` that their
+``stores`` marker names.
 """
 
 import importlib.util
@@ -21,6 +20,7 @@ from types import ModuleType
 from typing import Any
 
 import pytest
+from tests.faults.freezing import freeze
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Task
@@ -43,39 +43,34 @@ def postgres(request: pytest.FixtureRequest) -> str:
     return str(request.getfixturevalue("postgres_url"))
 
 
-STORES: dict[str, Callable[[pytest.FixtureRequest], str]] = {
-    "sqlite": sqlite,
-    "redis": redis,
-    "postgres": postgres,
-}
-"""By name: what gives the URL of a store that nobody has used yet. It may ask for fixtures."""
-
-
 def rabbitmq(request: pytest.FixtureRequest) -> str:
     return f"{request.getfixturevalue('rabbitmq_url')}?state={sqlite(request)}"
 
 
-BROKERS: dict[str, Callable[[pytest.FixtureRequest], str]] = {"rabbitmq": rabbitmq}
-"""The same for delivery by a broker, with the state in a file. What is promised comes from the
-state store: only what may depend on deliveries is tried again."""
+def redis_without_lua(request: pytest.FixtureRequest) -> str:
+    return str(request.getfixturevalue("redis_without_lua_url"))
+
+
+STORES: dict[str, Callable[[pytest.FixtureRequest], str]] = {
+    "sqlite": sqlite,
+    "redis": redis,
+    "postgres": postgres,
+    "rabbitmq": rabbitmq,
+    "nolua": redis_without_lua,
+}
+"""Functions that return the URL of an empty store, by name."""
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    if "store_url" in metafunc.fixturenames and getattr(metafunc.module, "EVERY_STORE", False):
-        by_broker = metafunc.function.__name__ in getattr(metafunc.module, "BY_BROKER", ())
-        stores = [*STORES, *BROKERS] if by_broker else [*STORES]
-        if metafunc.function.__name__ in getattr(metafunc.module, "WITHOUT_LUA", ()):
-            stores.append("nolua")
-        metafunc.parametrize("store_url", stores, indirect=True)
+    marker = metafunc.definition.get_closest_marker("stores")
+    if marker is not None and "store_url" in metafunc.fixturenames:
+        metafunc.parametrize("store_url", marker.args or [*STORES], indirect=True)
 
 
 @pytest.fixture
 def store_url(request: pytest.FixtureRequest) -> str:
     """An empty store."""
-    name = getattr(request, "param", "sqlite")
-    if name == "nolua":
-        return str(request.getfixturevalue("redis_without_lua_url"))
-    return {**STORES, **BROKERS}[name](request)
+    return STORES[getattr(request, "param", "sqlite")](request)
 
 
 class Process:
@@ -155,6 +150,9 @@ class Fleet:
         self.workers.append(worker)
         worker.wait_for_log(" ready: ")
         return worker
+
+    def freeze(self, worker: Process) -> None:
+        freeze(worker.pid, self.folder / "jobs.db")
 
     def wake(self) -> None:
         """Have idle workers look at the store."""

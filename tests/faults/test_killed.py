@@ -106,7 +106,7 @@ def test_a_frozen_worker_of_any_pool_is_superseded_and_settles_nothing(
     fleet.wait_until("a", "started")
     (first,) = fleet.pids("a", "started")
     fleet.start(*options)
-    frozen.send(signal.SIGSTOP)
+    fleet.freeze(frozen)
     stopped_at = time.monotonic()
     superseded = fleet.wait_until("a", "started", times=2) - stopped_at
     frozen.send(signal.SIGCONT)

@@ -17,8 +17,9 @@ from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config
 
-TRANSACTIONS, ROUNDS = 5000, 20
-BROKER_RESTARTS = (4, 10, 15)
+ROUND_SIZE = 250
+"""Transactions in each round. Every round ends with a killed relay."""
+BROKER_RESTARTS = (1, 10, 15)
 WORKER = """
 import os, sys
 from taskmq import App
@@ -81,11 +82,12 @@ def run_transactions(app, connection, numbers, events):
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.parametrize("rounds", [3, pytest.param(20, marks=pytest.mark.extended)])
 @pytest.mark.parametrize(
     ("store", "database"),
     [("redis", "postgresql"), ("rabbitmq", "postgresql"), ("redis", "sqlite")],
 )
-def test_committed_jobs_run_once(store, database, start_service, request, tmp_path):
+def test_committed_jobs_run_once(store, database, rounds, start_service, request, tmp_path):
     if store == "redis":
         broker = start_service(services.Redis, {"appendonly": "yes", "appendfsync": "always"})
         transport = broker.url
@@ -100,7 +102,7 @@ def test_committed_jobs_run_once(store, database, start_service, request, tmp_pa
         connection = sqlite3.connect(tmp_path / "shop.db", timeout=PATIENCE)
     ran, trap = tmp_path / "ran", tmp_path / "die after sending"
     ran.touch()
-    chance, size = random.Random(26), TRANSACTIONS // ROUNDS
+    chance, size = random.Random(26), ROUND_SIZE
 
     with (
         closing(connection),
@@ -111,7 +113,7 @@ def test_committed_jobs_run_once(store, database, start_service, request, tmp_pa
         connection.commit()
         workers = Workers(stack, tmp_path, transport)
         workers.start("default")
-        for turn in range(ROUNDS):
+        for turn in range(rounds):
             numbers = range(turn * size, (turn + 1) * size)
             relay = workers.start("idle", outbox)
             wait_for(lambda: not app.outbox.backlog.waiting(), "the new relay to take over")
@@ -136,6 +138,6 @@ def test_committed_jobs_run_once(store, database, start_service, request, tmp_pa
     print(
         f"{store}, {database}: {len(committed)} committed, {len(runs)} ran, {duplicates} duplicates"
     )
-    assert committed == set(range(0, TRANSACTIONS, 2))
+    assert committed == set(range(0, rounds * size, 2))
     assert set(runs) == committed
     assert duplicates == 0

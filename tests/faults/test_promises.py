@@ -2,7 +2,7 @@
 list and the figures; the promise about SIGKILL is in test_sigkill.py.
 
 ``PROMISES_SLACK=0`` holds them to the figures as promised: by default a machine with more to do
-than processors may add two seconds. ``PROMISES_GRACE`` is the shutdown timeout, in seconds.
+than processors may add five seconds. ``PROMISES_GRACE`` is the shutdown timeout, in seconds.
 """
 
 import os
@@ -17,12 +17,8 @@ from tests.waiting import PATIENCE
 
 from taskmq import JobState
 
-EVERY_STORE = True
-BY_BROKER = (
-    "test_a_job_of_six_lease_lengths_runs_once",
-    "test_a_frozen_worker_is_superseded_and_settles_nothing",
-    "test_a_killed_worker_s_neighbour_has_its_job_at_once",
-)
+pytestmark = pytest.mark.stores
+
 SLACK = float(os.environ.get("PROMISES_SLACK", "5"))
 GRACE = float(os.environ.get("PROMISES_GRACE", "2"))
 LEASE = 1.0
@@ -90,6 +86,7 @@ def test_a_task_that_kills_its_process_stops_at_exactly_its_ceiling(
     measured(runs=len(fleet.pids("d", "started")), ceiling=ceiling)
 
 
+@pytest.mark.stores("sqlite", "redis", "postgres", "rabbitmq")  # rate limits need Lua
 def test_a_rate_limited_task_ahead_of_a_normal_one_does_not_hold_it_up(
     fleet: Any, measured: Measured
 ) -> None:
@@ -114,7 +111,7 @@ def test_three_short_jobs_behind_a_long_one_run_at_once_on_an_idle_worker(
     for job in fleet.task("add").submit_many([(1, 2)] * 300):
         job.wait(PATIENCE)
     idle = fleet.start(*LONG_LEASE, "-c", "1")
-    idle.send(signal.SIGSTOP)
+    fleet.freeze(idle)
     hold, add = fleet.task("hold"), fleet.task("add")
     calls = [hold.call("long", 60.0), *(add.call(1, number) for number in range(3))]
     long, *short = fleet.app.submit_many(calls)
@@ -202,7 +199,7 @@ def test_a_frozen_worker_is_superseded_and_settles_nothing(fleet: Any, measured:
     job = fleet.submit("hold", "a", 60.0)
     fleet.wait_until("a", "started")
     neighbour = fleet.start(*SHORT_LEASE, "-c", "1")
-    frozen.send(signal.SIGSTOP)
+    fleet.freeze(frozen)
     stopped_at = time.monotonic()
     superseded = fleet.wait_until("a", "started", times=2) - stopped_at
     frozen.send(signal.SIGCONT)

@@ -7,9 +7,11 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from tests.faults.freezing import freeze
 from tests.faults.schedule_ground import FOLLOWS, LEADS, Ground
 
-EVERY_STORE = True
+pytestmark = pytest.mark.stores
+
 SLACK = float(os.environ.get("PROMISES_SLACK", "5"))
 Measured = Callable[..., None]
 
@@ -36,7 +38,7 @@ def test_a_killed_leader_is_replaced_within_ten_seconds(ground: Ground, measured
 def test_a_frozen_leader_enqueues_nothing_twice(ground: Ground, measured: Measured) -> None:
     leader, other = ground.pair()
     ground.wait_for_ticks(3)
-    leader.process.send_signal(signal.SIGSTOP)
+    freeze(leader.process.pid, ground.folder / "jobs.db")
     frozen = time.monotonic()
     replaced = other.wait_for(LEADS) - frozen
     ground.wait_for_ticks(14)

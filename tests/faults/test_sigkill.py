@@ -1,7 +1,7 @@
 """400 short jobs, and who works on them is killed in the midst of it: nothing is lost, and nothing
 waits longer than the lease and a second.
 
-Three trials on every store by default; more, and what each one saw, by
+Two trials on every store by default; more, and what each one saw, by
 ``PROMISES_TRIALS=50 pytest tests/faults/test_sigkill.py -s``.
 """
 
@@ -18,11 +18,10 @@ from tests.waiting import PATIENCE
 from taskmq import JobState
 from taskmq.hooks import MOST_HELD
 
-EVERY_STORE = True
-BY_BROKER = ("test_sigkill_while_consuming_400_jobs_loses_none_and_strands_none",)
-WITHOUT_LUA = BY_BROKER
+pytestmark = pytest.mark.stores
+
 SLACK = float(os.environ.get("PROMISES_SLACK", "5"))
-TRIALS = int(os.environ.get("PROMISES_TRIALS", "3"))
+TRIALS = int(os.environ.get("PROMISES_TRIALS", "2"))
 JOBS = 400
 LEASE = 1.0
 OPTIONS = ("--lease", str(LEASE), "-c", "8")

@@ -22,11 +22,8 @@ from taskmq.states import JobState
 from taskmq.testing import FakeClock, WorkerCrashed, worker_for
 from taskmq.workflow import Workflow, WorkflowRun
 
-EVERY_STORE = True
-BY_BROKER = (
-    "test_fan_ins_whose_workers_are_killed",
-    "test_random_graphs_whose_tasks_kill_their_workers",
-)
+pytestmark = pytest.mark.stores
+
 ROUNDS = int(os.environ.get("WORKFLOW_ROUNDS", "3"))
 SIMULATED = int(os.environ.get("WORKFLOW_SIMULATED_ROUNDS", "8"))
 WIDTH = 100
@@ -154,11 +151,10 @@ def _check_values(app: App, run: WorkflowRun, values: dict[str, Any]) -> None:
 # -- the same, simulated ---------------------------------------------------------------------------
 
 
+@pytest.mark.stores("sqlite")  # the servers use their own clocks
 def test_many_fan_ins_with_simulated_deaths(store_url: str, measured: Callable[..., None]) -> None:
     """A worker dies after a random part of each round has run, before the store hears of it."""
     clock, chance = FakeClock(), random.Random(1)
-    if not store_url.startswith("sqlite"):
-        pytest.skip("its clock is its own")
     transport = open_transport(store_url, clock=clock)
     app = App(Config(transport=store_url, lease=30.0), transport=transport, clock=clock)
     joins: Counter[int] = Counter()

@@ -24,7 +24,7 @@ celery-batches = "*"
 """.format(*sys.version_info)
 
 
-@pytest.fixture(params=["wheel", "git"])
+@pytest.fixture(params=["wheel", pytest.param("git", marks=pytest.mark.extended)])
 def convert(request, sandbox, sources):
     """Converts the sandbox's project, and returns the command that the report says to run."""
     source = sources["git"][0]

@@ -20,6 +20,9 @@ from taskmq_migrate.writing import write
 
 PROJECTS = Path(__file__).parent / "projects"
 NAMES = sorted(each.name for each in PROJECTS.iterdir() if each.is_dir())
+SMALL = [each for each in NAMES if not each.startswith("standard")]
+LARGE = [pytest.param(each, marks=pytest.mark.extended) for each in NAMES if each not in SMALL]
+"""Larger projects on the same frameworks. CI converts each of them in one run."""
 
 
 def contents(root):
@@ -90,7 +93,7 @@ def imports_celery(root):
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("name", [*SMALL, *LARGE])
 def test_a_project_works_after_every_file(name, tmp_path, redis_url):
     checked, ends = [], []
     for seed in range(3):

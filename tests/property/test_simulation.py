@@ -29,12 +29,16 @@ from taskmq.transports.memory import MemoryTransport
 
 STEPS = 150
 
-# -- 10,000 schedules in `make test`; others by the environment ----------------------------------
 SCHEDULES = int(os.environ.get("SIMULATION_SCHEDULES", "10000"))
 FIRST = int(os.environ.get("SIMULATION_FIRST", "0"))
 SHORT, LONG = 10, 300
 """Steps of a schedule. Short ones differ most for their cost; long ones get deep."""
 CHUNK = 500
+CHUNKS = [
+    pytest.param(first, marks=[pytest.mark.extended] if first >= FIRST + 1000 else [])
+    for first in range(FIRST, FIRST + SCHEDULES, CHUNK)
+]
+"""The first seed of each chunk. CI runs 1,000 schedules."""
 ON_SQLITE = 6
 """Of a chunk. They cost ten times as much."""
 DEEP = 4
@@ -56,7 +60,7 @@ def nothing_is_wrong(seeds: range, transport: str, steps: int) -> None:
         assert not report.violations, str(report)
 
 
-@pytest.mark.parametrize("first", range(FIRST, FIRST + SCHEDULES, CHUNK))
+@pytest.mark.parametrize("first", CHUNKS)
 def test_no_schedule_breaks_a_rule(first: int) -> None:
     on_memory = range(first, first + CHUNK - ON_SQLITE)
     nothing_is_wrong(on_memory, "memory", SHORT)

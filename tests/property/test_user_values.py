@@ -115,7 +115,7 @@ def url(request, tmp_path):
     return local.get(request.param) or request.getfixturevalue(f"{request.param}_url")
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.extended)])
 def test_no_job_stops_the_others(url, seed):
     draw = random.Random(seed)
     with App(Config(transport=url, max_result_bytes="100K")) as app:

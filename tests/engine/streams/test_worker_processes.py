@@ -71,8 +71,13 @@ def test_a_handler_that_holds_the_gil_keeps_its_entry(start, runs, client):
     assert runs("trouble") == ["hold_gil:0"]
 
 
-def test_100000_entries_survive_repeated_kills_of_two_workers(start, runs, client, redis_url):
-    entries, tasks, rounds = 100_000, 2000, 10
+@pytest.mark.parametrize(
+    ("entries", "rounds"), [(40_000, 4), pytest.param(100_000, 10, marks=pytest.mark.extended)]
+)
+def test_entries_survive_repeated_kills_of_two_workers(
+    start, runs, client, redis_url, entries, rounds
+):
+    tasks = 2000
     client.xgroup_create("numbers", "other", "0", mkstream=True)
     workers = [start("--pool", pool, lease=3) for pool in ("threads", "processes")]
     interrupted = 0
