@@ -460,13 +460,13 @@ def a_kill_settles_twice(patch: Patch) -> None:
         return conclude(executor, delivery, cause, runtime)
 
     pools: list[ChildPool] = []
-    go_on = ChildPool.go_on
+    advance = ChildPool.advance
 
     def watched(pool: ChildPool, number: int) -> None:
         pools[:] = [pool]
-        go_on(pool, number)
+        advance(pool, number)
 
-    patch.setattr(ChildPool, "go_on", watched)
+    patch.setattr(ChildPool, "advance", watched)
     patch.setattr(Executor, "conclude", twice)
 
 

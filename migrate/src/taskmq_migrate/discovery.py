@@ -34,6 +34,8 @@ SKIPPED = frozenset(
 )
 Candidate = tuple[str, Kind]
 
+MAX_SHEBANG_BYTES = 80
+
 
 def is_git_tree(root: Path) -> bool:
     """Whether a folder belongs to a git checkout."""
@@ -89,10 +91,10 @@ def _listed_by_git(folder: Path) -> list[str] | None:
         return None
     names = [os.fsdecode(each) for each in run.stdout.split(b"\0") if each]
     kept = [each for each in names if SKIPPED.isdisjoint(each.split("/")[:-1])]
-    return [each for each in kept if _is_plain(folder / each)] or None
+    return [each for each in kept if _is_regular_file(folder / each)] or None
 
 
-def _is_plain(path: Path) -> bool:
+def _is_regular_file(path: Path) -> bool:
     return path.is_file() and not path.is_symlink()
 
 
@@ -105,7 +107,7 @@ def _walked(folder: Path) -> Iterator[str]:
             if each not in SKIPPED and not (here / each / "pyvenv.cfg").exists()
         )
         for name in sorted(files):
-            if _is_plain(here / name):
+            if _is_regular_file(here / name):
                 yield (here / name).relative_to(folder).as_posix()
 
 
@@ -133,7 +135,7 @@ class Filter:
             if "." in name.rpartition("/")[2]:
                 return None, b""
             with (root / name).open("rb") as file:
-                kind = kind_of(name, file.readline(80))
+                kind = kind_of(name, file.readline(MAX_SHEBANG_BYTES))
             if kind is None:
                 return None, b""
         if kind not in self._words:

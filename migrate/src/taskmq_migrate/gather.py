@@ -16,7 +16,7 @@ from .settingfacts import key_of, setting_facts
 __all__ = ["gather", "gather_text"]
 
 APP = "celery.Celery"
-ONLY_OF_APPS = frozenset({"autodiscover_tasks", "config_from_object"})
+APP_ONLY_ATTRIBUTES = frozenset({"autodiscover_tasks", "config_from_object"})
 DJANGO_SETTINGS = ("django.conf:settings", "django.conf.settings")
 
 TRACKS_STARTED = re.compile(r"(?im)^[^#\n]*(?:task|celery)_track_started\W*[=:](?!\s*False)")
@@ -165,7 +165,7 @@ class _Gatherer:
             method = call.func
             if (
                 isinstance(method, cst.Attribute)
-                and method.attr.value in ONLY_OF_APPS
+                and method.attr.value in APP_ONLY_ATTRIBUTES
                 and isinstance(method.value, cst.Name)
                 and self.file.enclosing(call, cst.FunctionDef) is None
             ):

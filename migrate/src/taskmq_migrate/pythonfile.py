@@ -28,7 +28,7 @@ Where = cst.CSTNode | Span
 SUBMITS = frozenset({"apply_async", "delay", "submit"})
 
 
-class _Places(metadata.ByteSpanPositionProvider):
+class _Positions(metadata.ByteSpanPositionProvider):
     """Records each node's position during the walk that regenerates the text.
 
     LibCST's metadata wrapper needs three walks for the same result.
@@ -69,7 +69,7 @@ class _Syntax:
 
     @cached_property
     def places(self) -> Mapping[cst.CSTNode, Any]:
-        places = _Places()
+        places = _Positions()
         if places.walk(self.module) != self._text:
             raise Unreadable("the parser cannot reproduce it exactly")
         return places.found

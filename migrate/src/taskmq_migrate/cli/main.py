@@ -71,7 +71,7 @@ cli.add_command(explain)
 cli.add_command(verify)
 
 
-def _asked(options: dict[str, Any], **more: Any) -> RunOptions:
+def _options_of(options: dict[str, Any], **more: Any) -> RunOptions:
     names = ("paths", "to", "only", "skip", "exclude", "unsafe", "strict", "jobs", "source")
     return RunOptions(**{name: options[name] for name in names}, **more)
 
@@ -110,7 +110,7 @@ def _run(plan: Conversion) -> Result:
 @common
 def check(**options: Any) -> Exit:
     """Report what would change; exit 1 if anything would."""
-    plan, strict = _asked(options).plan()
+    plan, strict = _options_of(options).plan()
     result = _run(plan)
     _report(result, options, done=False, title="taskmq-migrate check")
     return _code(result, strict=strict, needed=True)
@@ -124,7 +124,7 @@ def check(**options: Any) -> Exit:
 )
 def diff(clean_markers: bool, stdin_filename: str, **options: Any) -> Exit:
     """Print a patch for `git apply`; exit 1 if it is not empty."""
-    plan, strict = _asked(options, clean_markers=clean_markers).plan()
+    plan, strict = _options_of(options, clean_markers=clean_markers).plan()
     if options["paths"] == ("-",):
         before, outcome = from_stdin(plan, stdin_filename)
         result = _single(before, outcome)
@@ -137,7 +137,7 @@ def diff(clean_markers: bool, stdin_filename: str, **options: Any) -> Exit:
         for line in make_diff(result.changes):
             sys.stdout.buffer.write(line)
         sys.stdout.buffer.flush()
-        _complain(result)
+        _print_failures(result)
     return _code(result, strict=strict, needed=True)
 
 
@@ -162,7 +162,7 @@ def apply(
     **options: Any,
 ) -> Exit:
     """Make the changes. `-` reads one file from stdin and writes it to stdout."""
-    plan, strict = _asked(options, clean_markers=clean_markers).plan()
+    plan, strict = _options_of(options, clean_markers=clean_markers).plan()
     if command is not None and (not command.strip() or options["paths"] == ("-",)):
         raise Refused(
             "--verify needs a command, such as 'pytest -q', and cannot be used with stdin"
@@ -172,7 +172,7 @@ def apply(
         sys.stdout.buffer.write(before if outcome.after is None else outcome.after)
         sys.stdout.buffer.flush()
         result = _single(before, outcome)
-        _complain(result)
+        _print_failures(result)
         return _code(result, strict=strict, needed=False)
     if not allow_dirty:
         refuse_dirty(plan.root)
@@ -215,7 +215,7 @@ def show_plan(as_json: bool, **options: Any) -> Exit:
         click.echo(plan_as_json(result.plan))
     else:
         print_plan(Console(), result.plan)
-    _complain(result)
+    _print_failures(result)
     return Exit.SOME_FAILED if result.failed else Exit.DONE
 
 
@@ -226,7 +226,7 @@ def _single(before: bytes, outcome: Outcome) -> Result:
     return result
 
 
-def _complain(result: Result) -> None:
+def _print_failures(result: Result) -> None:
     for each in result.failed:
         click.echo(f"{each.path}: failed: {each.error}", err=True)
 
@@ -243,7 +243,7 @@ def undo() -> Exit:
 @common
 def doctor(**options: Any) -> Exit:
     """Report issues that need a manual decision: settings without effect, risky arguments, …"""
-    plan, _ = _asked({**options, "to": options["to"] or "shim"}, doctor=True).plan()
+    plan, _ = _options_of({**options, "to": options["to"] or "shim"}, doctor=True).plan()
     result = _run(plan)
     _report(result, options, done=False, title="taskmq-migrate doctor")
     return Exit.SOME_FAILED if result.failed else Exit.DONE

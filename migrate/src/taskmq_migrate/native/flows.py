@@ -12,6 +12,7 @@ from taskmq_migrate.pythonfile import PythonFile
 __all__ = ["Use", "call_with", "method_call", "uses_of", "uses_of_variable"]
 
 SEQUENCES = ("builtins.list", "builtins.tuple", "builtins.reversed", "builtins.iter")
+MAX_LIST_DEPTH = 4
 
 
 class Use(NamedTuple):
@@ -59,7 +60,7 @@ class _Follower:
         if use in self.seen or self._is_harmless(node):
             return
         self.seen.add(use)
-        onward = self._onward(node, depth) if abs(depth) < 4 else None
+        onward = self._onward(node, depth) if abs(depth) < MAX_LIST_DEPTH else None
         yield from [use] if onward is None else onward
 
     def _is_harmless(self, node: cst.BaseExpression) -> bool:

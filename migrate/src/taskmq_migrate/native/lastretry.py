@@ -40,10 +40,10 @@ class LastRetry:
         if self.handler.name is not None or len(_retries(file, self.around)) != 1:
             raise Unclear(BY_HAND)
         if len(self.kinds) == 1:
-            return self._either(file, statement, ctx, raised)
-        return self._again(file, statement, ctx, raised)
+            return self._as_condition(file, statement, ctx, raised)
+        return self._as_reraise(file, statement, ctx, raised)
 
-    def _either(
+    def _as_condition(
         self, file: PythonFile, statement: cst.CSTNode, ctx: Parts, raised: Parts
     ) -> list[Edit]:
         """A ``try`` that contains only the retry becomes an ``if``."""
@@ -73,7 +73,7 @@ class LastRetry:
             file.replace(Span(end, end), before, f"{indent}else:{gap}{deeper}", *raised, gap),
         ]
 
-    def _again(
+    def _as_reraise(
         self, file: PythonFile, statement: cst.CSTNode, ctx: Parts, raised: Parts
     ) -> list[Edit]:
         """If the clause also catches the error being handled, re-raise that error on the last

@@ -13,6 +13,7 @@ EARLY_ACK = re.compile(rb"""(?i)(?:task|celery)_acks_late["']?\]?\s*[=:](?!=)\s*
 DEFAULT_BASE = re.compile(rb"\btask_cls\b|\.Task\s*=[^=]")
 CUSTOM_NAMES = re.compile(rb"def gen_task_name\b")
 CLASS_MOCK = re.compile(rb"""\bTask(?:\.(\w+)["']|,\s*["'](\w+)["'])""")
+LOOK_BEHIND_BYTES = 200
 
 
 @dataclass(frozen=True)
@@ -59,7 +60,7 @@ def _find_mocks(path: str, raw: bytes, names: frozenset[str], hints: Hints) -> N
         hints.class_mocks.update((one or other).decode() for one, other in CLASS_MOCK.findall(raw))
     for match in DOTTED_STRING.finditer(raw):
         parts = match.group(1).decode().split(".")
-        before = raw[max(0, match.start() - 200) : match.start()]
+        before = raw[max(0, match.start() - LOOK_BEHIND_BYTES) : match.start()]
         if names.isdisjoint(parts) or not _is_in_patch_call(before):
             continue
         line = raw.count(b"\n", 0, match.start()) + 1

@@ -30,7 +30,7 @@ WHY_NOT = {
 }
 WITH_APP = DROPPED - {"task_track_started"} | {"base", "serializer"}
 """Options that keep a task a Celery task until the app is converted."""
-AS_BY_DEFAULT = ("acks_late", "acks_on_failure_or_timeout", "reject_on_worker_lost", "typing")
+TRUE_BY_DEFAULT = ("acks_late", "acks_on_failure_or_timeout", "reject_on_worker_lost", "typing")
 """Options whose value ``True`` is how every native task behaves."""
 
 
@@ -184,7 +184,7 @@ class TaskOptions(PythonRule):
         return found, imports
 
     def _special(self, file: PythonFile, name: str, value: cst.BaseExpression) -> list[Parts]:
-        if name in AS_BY_DEFAULT and is_literal(value, "True"):
+        if name in TRUE_BY_DEFAULT and is_literal(value, "True"):
             return []
         if name == "acks_late" and is_literal(value, "False"):
             return [('ack="on_receipt"',)]

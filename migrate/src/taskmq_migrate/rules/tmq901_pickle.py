@@ -41,7 +41,7 @@ class Pickle(PythonRule):
     def sites(self, file: PythonFile) -> Iterator[Site]:
         for kind in (cst.SimpleString, cst.ConcatenatedString):
             for node in file.nodes(kind):
-                name = _said_of(file, node) if _is_pickle(node) else ""
+                name = _setting_of(file, node) if _is_pickle(node) else ""
                 if name:
                     yield file.report_at(
                         node, f"{name}: pickle lets anyone who can write a message run code"
@@ -52,7 +52,7 @@ def _is_pickle(node: cst.BaseExpression) -> bool:
     return literal_text(node) in {"pickle", "application/x-python-serialize"}
 
 
-def _said_of(file: PythonFile, node: cst.CSTNode) -> str:
+def _setting_of(file: PythonFile, node: cst.CSTNode) -> str:
     """The setting or option whose value is, or contains, this string."""
     for around in file.ancestors(node):
         if isinstance(around, cst.Arg) and around.keyword is not None:

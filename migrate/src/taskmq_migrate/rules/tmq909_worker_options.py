@@ -15,16 +15,16 @@ from taskmq_migrate.shellwords import celery_at, subcommand_at
 __all__ = ["RULE"]
 
 FAIR = "jobs always go to free slots"
-NOTHING_MISSING = "workers do not need to communicate with each other"
-OF_TASKS = "time limits come from tasks and settings"
+NO_PEER_MESSAGES = "workers do not need to communicate with each other"
+LIMITS_FROM_TASKS = "time limits come from tasks and settings"
 OPTIONS = {
     "-O": FAIR,
     "-Ofair": FAIR,
     "--optimization": FAIR,
-    "--without-gossip": NOTHING_MISSING,
-    "--without-mingle": NOTHING_MISSING,
-    "--soft-time-limit": OF_TASKS,
-    "--time-limit": OF_TASKS,
+    "--without-gossip": NO_PEER_MESSAGES,
+    "--without-mingle": NO_PEER_MESSAGES,
+    "--soft-time-limit": LIMITS_FROM_TASKS,
+    "--time-limit": LIMITS_FROM_TASKS,
     "--statedb": "the store records revoked jobs",
     "--pool-start-method": "pools work differently",
     "-S": "the store records revoked jobs",

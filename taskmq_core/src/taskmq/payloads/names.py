@@ -26,9 +26,9 @@ class Kind(Enum):
 
 def name_of(job_id: str, kind: Kind, digest: str, workflow: str | None = None) -> str:
     """Build a payload's name. Raises `EncodeError` if the id cannot be part of a file name."""
-    name = f"{_plain(job_id)}.{kind.value}.{digest[:32]}"
+    name = f"{_escaped(job_id)}.{kind.value}.{digest[:32]}"
     if workflow is not None:
-        name += f".{_plain(workflow)}"
+        name += f".{_escaped(workflow)}"
     if not is_name(name):
         raise EncodeError(
             f"job id {job_id!r} or its workflow id is too long for a payload store "
@@ -62,5 +62,5 @@ def shard_of(name: str) -> str:
     return name.split(".")[2][:2]
 
 
-def _plain(id: str) -> str:
+def _escaped(id: str) -> str:
     return quote(id, safe="").replace(".", "%2E")

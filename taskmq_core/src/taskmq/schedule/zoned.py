@@ -19,7 +19,7 @@ __all__ = ["next_instant"]
 UTC = timezone.utc
 MINUTE = timedelta(minutes=1)
 SECOND = timedelta(seconds=1)
-NEAR = timedelta(hours=25)
+MAX_SET_BACK = timedelta(hours=25)
 """Longer than any backward change of clocks."""
 
 
@@ -39,7 +39,7 @@ def _next_elapsed(fields: Fields, after: datetime, zone: tzinfo) -> datetime | N
             return None
         found = (wall - offset).replace(tzinfo=UTC)
         # If clocks are set back soon, wall times before ``earliest`` will occur again.
-        for limit in (min(found, start + NEAR), found):
+        for limit in (min(found, start + MAX_SET_BACK), found):
             if _offset(limit, zone) != offset:
                 start = _change(start, limit, zone)
                 earliest = _ceil(_wall(start, zone))

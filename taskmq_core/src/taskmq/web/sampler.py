@@ -23,7 +23,7 @@ REST_FACTOR = 100
 """The sampler rests this many times as long as a sample took, so it uses about 1 % of the time."""
 HISTORY = 3600.0
 """Seconds of history. Sampling also stops this long after the last request."""
-CHEAP = 0.05
+MAX_INLINE_SAMPLE_TIME = 0.05
 """Seconds. After an action, a request waits for new depths only if they are this quick to read."""
 
 
@@ -76,7 +76,7 @@ class Sampler:
             with self._sampling:
                 newer = self._snapshot
                 return self.sample() if newer is None or newer is known else newer
-        return self.sample() if self._is_outdated and self._cost < CHEAP else known
+        return self.sample() if self._is_outdated and self._cost < MAX_INLINE_SAMPLE_TIME else known
 
     def points(self, since: float) -> list[Point]:
         return [point for point in self._points.copy() if point.at >= since]

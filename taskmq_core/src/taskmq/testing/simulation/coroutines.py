@@ -138,7 +138,7 @@ class CoroutinePool(SlotPool):
         else:
             self._done(outcome)
 
-    def go_on(self, number: int) -> None:
+    def advance(self, number: int) -> None:
         self._loop.run_due_timers()
         self._resume(self._running[number])
 

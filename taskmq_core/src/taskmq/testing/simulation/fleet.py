@@ -215,7 +215,7 @@ class Fleet:
         try:
             pool.fill()
             for _ in range(min(at_most, pool.busy)):
-                pool.go_on(self._world.draw.randrange(pool.busy))
+                pool.advance(self._world.draw.randrange(pool.busy))
         except WorkerCrashed:
             self._world.journal.add(worker.name, "crashed")
             worker.dead = True

@@ -106,7 +106,7 @@ class SlotPool:
         while self._pending and self.busy < self.slots:
             self._start(self._pending.popleft())
 
-    def go_on(self, number: int) -> None:
+    def advance(self, number: int) -> None:
         """Resume one running job, which usually finishes it."""
         raise NotImplementedError
 
@@ -176,7 +176,7 @@ class ChildPool(SlotPool):
         self._running.append(job)
         self._remote[delivery.job_id] = job
 
-    def go_on(self, number: int) -> None:
+    def advance(self, number: int) -> None:
         job = self._running.pop(number)
         if self._remote.get(job.delivery.job_id) is job:
             del self._remote[job.delivery.job_id]

@@ -17,7 +17,7 @@ from taskmq.web.job_data import error_kind
 __all__ = ["dead_letters", "job", "jobs"]
 
 PAGE = 50
-GROUPED = 500
+MAX_GROUPED_LETTERS = 500
 """Dead letters that one page reads and groups."""
 MAX_FINDINGS = 20
 STATES = {state.value: state for state in JobState if state is not JobState.UNKNOWN}
@@ -85,7 +85,7 @@ def dead_letters(context: Context, fields: Fields) -> dict[str, Any]:
         state=JobState.FAILED,
         queue=fields.text("queue") or None,
         task=fields.text("task") or None,
-        limit=GROUPED,
+        limit=MAX_GROUPED_LETTERS,
     )
     page, error = search(context.app.transport, wanted, fields.text("cursor")), fields.text("error")
     letters = [letter for letter in page.jobs if error in ("", error_kind(letter))]
@@ -97,7 +97,9 @@ def dead_letters(context: Context, fields: Fields) -> dict[str, Any]:
             {"task": task, "error": kind, "count": len(each), "latest": _latest(context, each)}
             for (task, kind), each in sorted(groups.items(), key=lambda item: -len(item[1]))
         ],
-        "jobs": [context.data.row(letter) for letter in letters[: GROUPED if error else PAGE]],
+        "jobs": [
+            context.data.row(letter) for letter in letters[: MAX_GROUPED_LETTERS if error else PAGE]
+        ],
         "grouped": len(letters),
         "cursor": page.cursor,
     }

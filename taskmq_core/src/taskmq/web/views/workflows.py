@@ -23,24 +23,28 @@ from taskmq.workflow.status import jobs_of, state_of
 __all__ = ["run_of", "workflow", "workflows"]
 
 PAGE = 25
-SEARCHED = 500
+MAX_SEARCHED_JOBS = 500
 """Jobs of workflows that one page of the list reads."""
 MAX_JOBS = 10_000
 """Jobs of one workflow that its page reads."""
-LISTED = 50
+MAX_LISTED_JOBS = 50
 
 
 def workflows(context: Context, fields: Fields) -> dict[str, Any]:
     """Workflows are found through their jobs, because a canvas has no stored plan."""
     store, cursor = context.app.transport, fields.text("cursor")
     members: dict[str, list[JobRecord]] = {}
-    for _ in range(SEARCHED // LISTED):
-        page = search(store, JobScan(in_workflow=True, limit=LISTED), cursor)
+    for _ in range(MAX_SEARCHED_JOBS // MAX_LISTED_JOBS):
+        page = search(store, JobScan(in_workflow=True, limit=MAX_LISTED_JOBS), cursor)
         for job in page.jobs:
             jobs = members.setdefault(job.workflow or "", [])
             jobs.insert(0 if page.newest_first else len(jobs), job)
         cursor = page.cursor or ""
-        if not cursor or len(members) >= PAGE or (page.newest_first and len(page.jobs) < LISTED):
+        if (
+            not cursor
+            or len(members) >= PAGE
+            or (page.newest_first and len(page.jobs) < MAX_LISTED_JOBS)
+        ):
             break
     stored = workflow_plans.heads(store, list(members)) if members else []
     known = {head.id: head for head in stored}
@@ -63,7 +67,9 @@ def workflow(context: Context, fields: Fields) -> dict[str, Any]:
     store, workflow_id = context.app.transport, fields.required("id")
     jobs = list(islice(jobs_of(store, workflow_id), MAX_JOBS))
     plan = _plan(context.app, workflow_id, jobs)
-    failed = store.find(JobFilter(workflow=plan.id, states=(JobState.FAILED,), limit=LISTED))
+    failed = store.find(
+        JobFilter(workflow=plan.id, states=(JobState.FAILED,), limit=MAX_LISTED_JOBS)
+    )
     others = [job for job in jobs if job.state is not JobState.FAILED]
     others.sort(key=lambda job: job.state in TERMINAL)
     return {
@@ -81,7 +87,7 @@ def workflow(context: Context, fields: Fields) -> dict[str, Any]:
         },
         "graph": graph_of(plan, jobs),
         "failed": [context.data.row(job) for job in failed],
-        "jobs": [context.data.row(job) for job in others[:LISTED]],
+        "jobs": [context.data.row(job) for job in others[:MAX_LISTED_JOBS]],
     }
 
 
