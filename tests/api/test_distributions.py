@@ -98,7 +98,7 @@ def test_a_wheel_holds_exactly_its_own_packages(
     assert any(each.endswith(".dist-info/licenses/LICENSE") for each in wheel(name).files)
 
 
-def test_typed_packages_say_so(wheel: Callable[[str], Wheel]) -> None:
+def test_typed_packages_have_a_py_typed_marker(wheel: Callable[[str], Wheel]) -> None:
     assert "taskmq/py.typed" in wheel("taskmq-py").files
     assert "taskmq_celery/py.typed" in wheel("taskmq-celery").files
 
@@ -121,7 +121,7 @@ def test_installing_the_engine_brings_no_celery(wheel: Callable[[str], Wheel]) -
 
 
 @pytest.mark.parametrize("name", FOLDERS)
-def test_no_distribution_asks_an_index_for_one_of_ours(wheel, name):
+def test_no_distribution_requires_ours_from_an_index(wheel, name):
     required = {Requirement(each).name for each in wheel(name).metadata.get_all("Requires-Dist")}
     assert required.isdisjoint(FOLDERS)
 

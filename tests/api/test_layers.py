@@ -139,7 +139,7 @@ WITH_DRIVERS = (
 """Modules that import a client library only when the broker or store needs it."""
 
 
-def test_nothing_is_said_to_need_an_extra_that_does_not() -> None:
+def test_every_module_listed_as_needing_an_extra_needs_it() -> None:
     without = third_party_imports("celery", outside=WITH_EXTRAS)
     assert without < third_party_imports("celery")
     for module in WITH_EXTRAS:

@@ -127,7 +127,7 @@ class Page:
 
 
 @pytest.mark.parametrize("path", WITH_BLOCKS, ids=lambda path: str(path.relative_to(DOCS)))
-def test_the_examples_of_a_page(path: Path, folder: Path) -> None:
+def test_the_examples_of_a_page_run(path: Path, folder: Path) -> None:
     page = Page(path, folder)
     for block in blocks(path):
         page.run(block)
@@ -143,7 +143,7 @@ def anchors(page: Path) -> set[str]:
 
 
 @pytest.mark.parametrize("path", PAGES, ids=lambda path: str(path.relative_to(DOCS)))
-def test_the_links_of_a_page(path: Path) -> None:
+def test_the_links_of_a_page_resolve(path: Path) -> None:
     for target, anchor in LINK.findall(path.read_text()):
         linked = (path.parent / target).resolve() if target else path
         assert linked.exists(), f"{path.name} links to {target}"

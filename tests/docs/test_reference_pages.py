@@ -34,7 +34,7 @@ def table(page: str, header: str) -> list[list[str]]:
     return rows
 
 
-def test_every_setting_with_its_default_and_variable() -> None:
+def test_every_setting_is_documented_with_its_default_and_variable() -> None:
     rows = {row[0]: (row[1], row[2]) for row in table("config.md", "field")}
     fields = {field.name: getattr(Config(), field.name) for field in dataclasses.fields(Config)}
     assert list(rows) == list(fields)
@@ -50,7 +50,7 @@ def test_every_setting_with_its_default_and_variable() -> None:
         assert (default, variable) == (shown, variables.get(name, ""))
 
 
-def test_every_option_of_tasks_and_calls() -> None:
+def test_every_task_and_call_option_is_documented() -> None:
     text = (REFERENCE / "config.md").read_text().partition("## Per task, per call")[2]
     named = set(re.findall(r"`(\w+)`", text.partition("\n\n|")[2]))
     options = {field.name for field in dataclasses.fields(Options)}
@@ -58,12 +58,12 @@ def test_every_option_of_tasks_and_calls() -> None:
     assert options | policy | {"name", "bind"} == named
 
 
-def test_every_exit_code() -> None:
+def test_every_exit_code_is_documented() -> None:
     rows = [(int(row[0]), row[1]) for row in table("cli.md", "code")]
     assert rows == [(code.value, code.name) for code in Exit]
 
 
-def test_every_command() -> None:
+def test_every_command_is_documented() -> None:
     rows = " ".join(row[0] for row in table("cli.md", "command"))
     (subparsers,) = [a for a in build_parser()._actions if isinstance(a.choices, dict)]
     assert subparsers.choices is not None
@@ -71,7 +71,7 @@ def test_every_command() -> None:
         assert re.search(rf"\b{name}\b", rows), f"cli.md does not list {name}"
 
 
-def test_every_option_of_a_worker() -> None:
+def test_every_worker_option_is_documented() -> None:
     rows = " ".join(row[0] for row in table("cli.md", "option"))
     text = (REFERENCE / "cli.md").read_text()
     (subparsers,) = [a for a in build_parser()._actions if isinstance(a.choices, dict)]
@@ -84,7 +84,7 @@ def test_every_option_of_a_worker() -> None:
     assert "--app" in rows
 
 
-def test_every_error_with_its_exit_code() -> None:
+def test_every_error_is_documented_with_its_exit_code() -> None:
     rows = {row[0]: row[2] for row in table("errors.md", "error")}
     kinds = [getattr(errors, name) for name in errors.__all__]
     ordinary = [kind for kind in kinds if issubclass(kind, TaskmqError)]
@@ -105,20 +105,20 @@ def _made(kind: type[TaskmqError]) -> TaskmqError:
     return kind("x")
 
 
-def test_every_field_of_the_envelope() -> None:
+def test_every_envelope_field_is_documented() -> None:
     rows = {row[0]: row[1] for row in table("envelope.md", "field")}
     assert list(rows) == list(Envelope.__struct_fields__)
     required = [name for name, default in rows.items() if default == "required"]
     assert required == ["v", "id", "task", "queue"]
 
 
-def test_every_public_name() -> None:
+def test_every_public_name_is_documented() -> None:
     text = (REFERENCE / "api.md").read_text()
     missing = [name for name in taskmq.__all__ if not re.search(rf"`[^`]*\b{name}\b", text)]
     assert missing == []
 
 
-def test_the_exports_are_sorted_and_there() -> None:
+def test_the_exports_are_sorted_and_exist() -> None:
     constants_first = sorted(taskmq.__all__, key=lambda name: (not name.isupper(), name))
     assert taskmq.__all__ == constants_first
     for name in taskmq.__all__:

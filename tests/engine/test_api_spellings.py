@@ -81,26 +81,26 @@ def test_prefix_separates_applications_on_redis(redis_url):
             assert other.result(job).state == state
 
 
-def test_prefix_on_the_other_servers():
+def test_prefix_is_accepted_by_postgres_and_amqp():
     assert parse_postgres("postgresql://db/jobs?prefix=app1_").schema == "app1_"
     assert parse_amqp("amqp://mq/?state=sqlite:///a.db&prefix=app1").namespace == "app1"
     with pytest.raises(ConfigError, match="prefix and schema"):
         parse_postgres("postgresql://db/jobs?prefix=a&schema=b")
 
 
-def test_retry_by_name():
+def test_retry_accepts_the_name_default():
     assert App().task(retry="default")(double).policy.retry == Retry()
     with pytest.raises(ConfigError, match="a Retry or 'default', got 'slow'"):
         App().task(retry="slow")(double)
 
 
 @pytest.mark.parametrize("name", ["json", "msgspec"])
-def test_serializer_of_a_task(name):
+def test_a_task_accepts_built_in_serializers(name):
     assert App(Config(eager=True)).task(serializer=name)(double).delay([1]).get() == [1, 1]
 
 
 @pytest.mark.parametrize(("name", "advice"), [("pickle", "register_codec"), ("typed", "Config")])
-def test_serializers_that_a_task_cannot_choose(name, advice):
+def test_unsupported_task_serializers_are_refused(name, advice):
     with pytest.raises(ConfigError, match=advice):
         App().task(serializer=name)(double)
 
@@ -118,7 +118,7 @@ def test_a_schedule_may_name_its_task_without_the_module():
     assert "bank.report, shop.report" in Schedules(app).get("report").entry.disabled
 
 
-def test_plugins_in_a_list():
+def test_plugins_can_be_given_as_a_list():
     plugin = types.ModuleType("company.mq")
     plugin.register = lambda plugins: None
     app = App()
@@ -217,7 +217,7 @@ def test_beat_explains_unusable_options(taskmq, options, message):
     assert message in done.stderr
 
 
-def test_workflow_status(taskmq, tmp_path):
+def test_workflow_status_is_an_alias_of_show(taskmq, tmp_path):
     with App(Config(transport=f"sqlite:///{tmp_path}/jobs.db")) as app:
         flow = Workflow("report")
         flow.add(app.call("tidy"))

@@ -56,7 +56,7 @@ def test_included_modules_are_loaded_when_they_are_needed(modules: None) -> None
     assert app.tasks["shop.mail.send"].app is app
 
 
-def test_what_the_modules_need_is_set_up_before_they_are_imported(modules: None) -> None:
+def test_setup_runs_before_modules_are_imported(modules: None) -> None:
     seen: list[bool] = []
     app = App(
         Config(), include=["shop.mail"], setup=lambda: seen.append("shop.mail" in sys.modules)
@@ -71,7 +71,7 @@ def test_what_the_modules_need_is_set_up_before_they_are_imported(modules: None)
             app.load()
 
 
-def test_discover_takes_a_whole_package_in(modules: None) -> None:
+def test_discover_includes_a_whole_package(modules: None) -> None:
     app = App(Config())
     app.discover("shop")
     assert app.tasks.names() == ["shop.deep.pay.pay", "shop.mail.send"]
@@ -85,7 +85,7 @@ def test_a_module_object_can_be_included(modules: None) -> None:
 
 
 @pytest.mark.parametrize("name", ["nowhere", "shop.nowhere", "nowhere.deep.down"])
-def test_a_module_that_does_not_exist(modules: None, name: str) -> None:
+def test_including_a_missing_module_is_refused(modules: None, name: str) -> None:
     with pytest.raises(ConfigError, match=f"cannot include '{name}': there is no module"):
         App(Config()).include(name)
 
@@ -93,7 +93,7 @@ def test_a_module_that_does_not_exist(modules: None, name: str) -> None:
 @pytest.mark.parametrize(
     ("name", "error"), [("needy", ModuleNotFoundError), ("broken", ZeroDivisionError)]
 )
-def test_an_error_inside_of_a_module_is_its_own_and_stays(
+def test_an_import_error_inside_a_module_propagates_each_time(
     modules: None, name: str, error: type[Exception]
 ) -> None:
     app = App(Config(), include=[name])
@@ -116,7 +116,7 @@ def test_nothing_is_opened_before_it_is_used(tmp_path: Path) -> None:
         task.delay()
 
 
-def test_close_and_open_again() -> None:
+def test_a_closed_app_reopens_its_store() -> None:
     with App(Config()) as app:
         task = app.task(name="a")(print)
         first = task.delay()
@@ -139,7 +139,7 @@ def test_without_a_configuration_the_environment_is_read(monkeypatch: pytest.Mon
 # -- sealing -------------------------------------------------------------------------------------
 
 
-def test_a_call_decides_before_its_task_and_that_before_the_app() -> None:
+def test_call_options_override_the_task_and_the_task_overrides_the_app() -> None:
     app = App(Config(default_queue="app", store_results=False, result_ttl=5, key_ttl=7))
     plain = app.task(name="plain")(print)
     chosen = app.task(
@@ -160,7 +160,7 @@ def test_a_call_decides_before_its_task_and_that_before_the_app() -> None:
     assert app.seal(plain.call(), 1000.0).envelope.key_ttl == 7
 
 
-def test_a_sealed_call_keeps_what_a_workflow_set() -> None:
+def test_a_sealed_call_keeps_its_workflow_fields() -> None:
     app = App(Config())
     call = replace(
         app.task(name="a")(print).call(), after=(Dependency("J0", 0),), workflow="W", feeds=True
@@ -184,7 +184,7 @@ class Yaml:
         return eval(data)  # noqa: S307  # the test's own text
 
 
-def test_codecs_by_task_and_by_call() -> None:
+def test_a_task_or_call_selects_the_codec() -> None:
     app = App(Config())
     app.add_codec(Yaml())
     task = app.task(name="a", codec="yaml")(print)
@@ -194,7 +194,7 @@ def test_codecs_by_task_and_by_call() -> None:
         assert list(app.arguments_of(envelope)[0]) == [1]
 
 
-def test_own_types_travel_once_they_are_registered() -> None:
+def test_registered_custom_types_round_trip() -> None:
     app = App(Config())
     task = app.task(name="a")(print)
     with pytest.raises(EncodeError, match=r"cannot encode a builtins\.complex"):
@@ -223,7 +223,7 @@ def test_jobs_of_several_tasks_go_in_one_batch() -> None:
     assert app.submit_many([]) == []
 
 
-def test_a_key_leads_to_the_job_that_has_it() -> None:
+def test_a_repeated_key_returns_the_existing_job() -> None:
     app = App(Config())
     task = app.task(name="a")(print)
     first = task.submit(1, key="order-42")
@@ -232,7 +232,7 @@ def test_a_key_leads_to_the_job_that_has_it() -> None:
     assert second.id == first.id
 
 
-def test_submissions_are_told_to_the_sinks() -> None:
+def test_submissions_are_reported_to_the_sinks() -> None:
     clock, sink = FakeClock(), CollectingSink()
     app = App(Config(), clock=clock)
     app.add_sink(sink)
@@ -248,7 +248,7 @@ def test_submissions_are_told_to_the_sinks() -> None:
     assert {e.at for e in events} == {clock.now()}
 
 
-def test_events_as_json_lines(capsys: pytest.CaptureFixture[str]) -> None:
+def test_events_are_written_as_json_lines(capsys: pytest.CaptureFixture[str]) -> None:
     app = App(Config(events="stderr"))
     app.task(name="a")(print).delay()
     out, err = capsys.readouterr()
@@ -256,7 +256,7 @@ def test_events_as_json_lines(capsys: pytest.CaptureFixture[str]) -> None:
     assert err.startswith('{"event":"task.submitted",')
 
 
-def test_event_lines_can_go_elsewhere_later(capsys: pytest.CaptureFixture[str]) -> None:
+def test_event_output_can_be_redirected_later(capsys: pytest.CaptureFixture[str]) -> None:
     app = App(Config(events="stderr"))
     app.write_events("stdout")
     app.task(name="a")(print).delay()
@@ -266,7 +266,7 @@ def test_event_lines_can_go_elsewhere_later(capsys: pytest.CaptureFixture[str]) 
     assert not app.emitter.active
 
 
-def test_a_handle_for_a_job_of_somebody_else() -> None:
+def test_result_gives_a_handle_for_a_foreign_job() -> None:
     app = App(Config())
     submitted = app.task(name="a")(print).delay()
     assert app.result(submitted.id).state is JobState.QUEUED
@@ -279,7 +279,7 @@ def test_an_app_knows_the_queues_of_its_tasks() -> None:
     assert app.queues() == ("default", "bulk", "email")
 
 
-def test_threads_that_come_first_at_once_share_one_store() -> None:
+def test_concurrent_first_uses_share_one_store() -> None:
     app, start = App(Config()), threading.Barrier(8)
 
     def look() -> Transport:

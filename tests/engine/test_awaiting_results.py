@@ -18,7 +18,7 @@ def echo(request, tmp_path):
         yield app.task(name="echo")(lambda value: value)
 
 
-def test_hundreds_wait_beside_submits_timeouts_and_cancellations(echo):
+def test_hundreds_of_waiters_coexist_with_submits_timeouts_and_cancellations(echo):
     async def main():
         before = threading.active_count()
         jobs = echo.submit_many([(number,) for number in range(600)])

@@ -96,12 +96,12 @@ def test_a_wrong_option_is_refused_by_its_name(
         task.call(1).options(**{option: value})
 
 
-def test_an_unknown_option_names_the_nearest(task: Task[..., Any]) -> None:
+def test_an_unknown_option_suggests_the_closest_match(task: Task[..., Any]) -> None:
     with pytest.raises(ConfigError, match="no option 'prioritty'; did you mean 'priority'"):
         task.call(1).options(prioritty=3)
 
 
-def test_options_add_up_and_leave_the_call_they_came_from(task: Task[..., Any]) -> None:
+def test_options_accumulate_without_changing_the_original_call(task: Task[..., Any]) -> None:
     first = task.call(1).options(queue="email", priority=2)
     second = first.options(priority=5)
     assert (first.with_.queue, first.with_.priority) == ("email", 2)
@@ -109,7 +109,7 @@ def test_options_add_up_and_leave_the_call_they_came_from(task: Task[..., Any]) 
     assert second.options(queue=None).with_ == Options(priority=5)
 
 
-def test_instants() -> None:
+def test_seconds_timedeltas_and_datetimes_become_instants() -> None:
     assert instant("eta", 5, NOW) == NOW + 5
     assert instant("eta", -5, NOW) == NOW - 5
     assert instant("eta", datetime.timedelta(minutes=1), NOW) == NOW + 60
@@ -117,7 +117,7 @@ def test_instants() -> None:
     assert instant("eta", datetime.datetime(2023, 11, 15, 6, 13, 20, tzinfo=east), 0.0) == NOW
 
 
-def test_a_naive_datetime_is_refused_with_what_to_pass(task: Task[..., Any]) -> None:
+def test_a_naive_datetime_is_refused_with_advice(task: Task[..., Any]) -> None:
     with pytest.raises(ConfigError, match="has no time zone; pass seconds or an aware datetime"):
         task.submit(1, eta=datetime.datetime(2030, 1, 1))
 

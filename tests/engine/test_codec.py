@@ -93,7 +93,7 @@ OWN_VALUES = st.recursive(
 
 
 @given(value=OWN_VALUES, serializer=st.sampled_from(SERIALIZERS))
-def test_own_types_survive_anywhere_beside_dicts_that_look_like_tags(
+def test_custom_types_round_trip_beside_dicts_that_look_like_tags(
     value: Any, serializer: Serializer
 ) -> None:
     codecs = registry(serializer)
@@ -128,7 +128,7 @@ def test_msgspec_writes_common_types_as_json(value: Any, wire: bytes) -> None:
 
 @each_serializer
 @pytest.mark.parametrize("value", [math.nan, math.inf, [1, {"a": -math.inf}], ({"b": math.nan},)])
-def test_numbers_that_json_lacks_are_refused(serializer: Serializer, value: Any) -> None:
+def test_non_finite_numbers_are_refused(serializer: Serializer, value: Any) -> None:
     with pytest.raises(EncodeError):
         CodecRegistry(serializer).encode(value)
 
@@ -140,7 +140,7 @@ class Reading(msgspec.Struct):
 @pytest.mark.parametrize(
     "value", [Box(1, weight=math.nan), Reading(math.inf), [Box(Reading(-math.inf))]]
 )
-def test_numbers_that_json_lacks_are_found_inside_of_objects(value: Any) -> None:
+def test_non_finite_numbers_are_found_inside_objects(value: Any) -> None:
     with pytest.raises(EncodeError, match="JSON does not support NaN or infinity"):
         CodecRegistry().encode(value)
     assert CodecRegistry().encode(Box(None)).data == b'{"content":null,"weight":1.0}'
@@ -148,9 +148,7 @@ def test_numbers_that_json_lacks_are_found_inside_of_objects(value: Any) -> None
 
 @each_serializer
 @pytest.mark.parametrize("value", [object(), {"a": [Point(1)]}, len])
-def test_a_type_that_nobody_registered_is_refused_by_its_name(
-    serializer: Serializer, value: Any
-) -> None:
+def test_an_unregistered_type_is_refused_by_name(serializer: Serializer, value: Any) -> None:
     with pytest.raises(EncodeError, match=r"cannot encode a .*; register it with app\."):
         CodecRegistry(serializer).encode(value)
 
@@ -162,21 +160,21 @@ def test_half_a_surrogate_pair_is_refused(serializer: Serializer) -> None:
 
 
 @each_serializer
-def test_what_nests_without_end_is_refused(serializer: Serializer) -> None:
+def test_a_circular_value_is_refused(serializer: Serializer) -> None:
     endless: list[Any] = []
     endless.append(endless)
     with pytest.raises(EncodeError):
         CodecRegistry(serializer).encode(endless)
 
 
-def test_an_own_type_inside_of_a_dataclass_is_tagged_as_well() -> None:
+def test_a_custom_type_inside_a_dataclass_is_tagged() -> None:
     codecs = registry()
     payload = codecs.encode(Box([Point(3)]))
     assert payload.codec == "json+types"
     assert codecs.decode(payload) == {"content": [Point(3)], "weight": 1.0}
 
 
-def test_values_that_travel_together_share_one_wire_name() -> None:
+def test_values_encoded_together_share_one_wire_name() -> None:
     codecs = registry()
     assert codecs.encode_many(([1], {"a": 2})) == ("json", [b"[1]", b'{"a":2}'])
     name, (first, second) = codecs.encode_many(([Point(1)], {"$type": 2}))
@@ -185,7 +183,7 @@ def test_values_that_travel_together_share_one_wire_name() -> None:
     assert codecs.decode(Payload(name, second)) == {"$type": 2}
 
 
-def test_a_reader_without_the_type_says_which_one_it_lacks() -> None:
+def test_a_reader_without_the_type_names_it() -> None:
     payload = registry().encode(Money(1, "EUR"))
     with pytest.raises(DecodeError, match="type 'Money' is not registered in this app"):
         CodecRegistry().decode(payload)
@@ -236,7 +234,7 @@ def test_a_codec_of_the_application_is_chosen_by_its_name() -> None:
         codecs.register(Hex())
 
 
-def test_a_codec_that_nobody_registered() -> None:
+def test_an_unregistered_codec_is_refused() -> None:
     codecs = CodecRegistry()
     with pytest.raises(EncodeError, match="codec 'yaml' is not registered in this app"):
         codecs.encode(1, "yaml")

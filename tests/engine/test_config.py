@@ -47,7 +47,7 @@ def test_a_wrong_value_is_refused_by_the_name_of_its_field(field: str, value: An
         Config(**{field: value})
 
 
-def test_an_unknown_field_names_the_nearest() -> None:
+def test_an_unknown_field_suggests_the_closest_match() -> None:
     with pytest.raises(ConfigError, match="no field 'concurency'; did you mean 'concurrency'"):
         Config(concurency=8)  # type: ignore[call-arg]  # the mistake under test
     with pytest.raises(ConfigError, match="QueueConfig has no field 'wieght'; did you mean"):
@@ -59,12 +59,12 @@ def test_a_worker_must_heartbeat_within_its_lease() -> None:
         Config(lease=5)
 
 
-def test_is_frozen() -> None:
+def test_config_is_frozen() -> None:
     with pytest.raises(dataclasses.FrozenInstanceError):
         Config().lease = 5  # type: ignore[misc]  # the mistake under test
 
 
-def test_replace_checks_again() -> None:
+def test_replace_validates_the_changes() -> None:
     config = Config(lease=30).replace(concurrency=8)
     assert (config.lease, config.concurrency) == (30, 8)
     with pytest.raises(ConfigError, match="concurrency"):
@@ -73,7 +73,7 @@ def test_replace_checks_again() -> None:
         config.replace(nothing=1)
 
 
-def test_weight_of_a_declared_and_of_any_other_queue() -> None:
+def test_queue_weight_is_declared_or_defaults_to_one() -> None:
     config = Config(queues={"email": QueueConfig(weight=3)})
     assert config.weight("email") == 3
     assert config.weight("other") == 1
@@ -135,7 +135,7 @@ def test_a_wrong_text_is_refused_by_the_name_of_its_variable(variable: str, text
         Config.from_env({variable: text})
 
 
-def test_an_unknown_variable_names_the_nearest() -> None:
+def test_an_unknown_variable_suggests_the_closest_match() -> None:
     with pytest.raises(
         ConfigError, match="TASKMQ_CONCURENCY is not a taskmq setting; did you mean"
     ):
@@ -155,7 +155,7 @@ def test_an_unknown_variable_names_the_nearest() -> None:
         "TASKMQ_PORT_6379_TCP_ADDR",
     ],
 )
-def test_variables_that_others_set_for_good_reasons_are_let_be(name: str) -> None:
+def test_known_non_setting_variables_are_ignored(name: str) -> None:
     assert Config.from_env({name: "x"}) == Config()
 
 

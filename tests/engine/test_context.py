@@ -37,14 +37,14 @@ def context(clock: FakeClock, *, extend: bool | None = None, **fields: Any) -> T
     )
 
 
-def test_outside_of_a_task_there_is_none() -> None:
+def test_there_is_no_current_task_outside_a_task() -> None:
     for look in (current_task, current_app):
         with pytest.raises(TaskmqError, match="no task is running here"):
             look()
     assert current_task(None) is None
 
 
-def test_inside_of_a_task_it_is_found() -> None:
+def test_current_task_is_found_inside_a_task() -> None:
     made = context(FakeClock())
     token = active_context.set(made)
     try:
@@ -55,7 +55,7 @@ def test_inside_of_a_task_it_is_found() -> None:
         active_context.reset(token)
 
 
-def test_it_tells_of_job_and_delivery() -> None:
+def test_the_context_describes_job_and_delivery() -> None:
     made = context(FakeClock(), headers={"tenant": "a"}, trace={"traceparent": "00-1"})
     assert (made.id, made.task, made.queue, made.worker) == ("J1", "shop.pay", "email", "w1")
     assert (made.attempt, made.deliveries, made.reclaims) == (2, 3, 1)
@@ -79,7 +79,7 @@ def test_retry_gives_the_exception_to_raise() -> None:
 
 
 @pytest.mark.parametrize("delay", ["5", True, object()])
-def test_a_delay_that_is_no_number_is_refused_where_it_is_written(delay: object) -> None:
+def test_a_non_numeric_delay_is_refused_in_the_task(delay: object) -> None:
     with pytest.raises(TypeError, match="delay must be a number of seconds"):
         context(FakeClock()).retry(delay=delay)  # type: ignore[arg-type]  # the mistake under test
     with pytest.raises(TypeError, match="delay must be a number of seconds"):
@@ -105,7 +105,7 @@ def test_a_cancelled_task_stops_at_its_next_check() -> None:
         made.check_cancelled()
 
 
-def test_a_task_that_lost_its_lease_is_told_so() -> None:
+def test_a_task_sees_that_its_lease_is_lost() -> None:
     made = context(FakeClock())
     made.cancelled = made.lease_lost = True
     with pytest.raises(
@@ -131,7 +131,7 @@ def test_log_records_carry_the_job(caplog: pytest.LogCaptureFixture) -> None:
     }
 
 
-def test_log_levels(caplog: pytest.LogCaptureFixture) -> None:
+def test_the_task_log_supports_each_level(caplog: pytest.LogCaptureFixture) -> None:
     log = context(FakeClock()).log
     with caplog.at_level(logging.INFO):
         log.debug("not wanted")
@@ -149,7 +149,7 @@ def test_log_levels(caplog: pytest.LogCaptureFixture) -> None:
     assert "ValueError: worse" in caplog.text
 
 
-def test_publish_hands_the_trace_on() -> None:
+def test_publish_propagates_the_trace() -> None:
     made = context(FakeClock(), trace={"traceparent": "00-1"})
 
     @made.app.task

@@ -29,7 +29,7 @@ def test_typed_values_keep_their_types(value):
     assert CodecRegistry("json").decode(payload) == {"$type": value}
 
 
-def test_typed_keys_nan_and_subclasses():
+def test_typed_serializer_handles_keys_nan_and_subclasses():
     class Text(str):
         __slots__ = ()
 
@@ -51,7 +51,7 @@ def test_uuids_ascend_within_a_millisecond():
     assert {(uuid.UUID(each).version, uuid.UUID(each).int >> 80) for each in ids} == {(7, 5000)}
 
 
-def test_retries_without_a_limit():
+def test_retries_can_be_unlimited():
     @App(Config(eager=True)).task(retry=Retry(max_attempts=None))
     def stubborn():
         if current_task().attempt < 30:
@@ -68,5 +68,5 @@ def test_full_jitter_is_between_zero_and_the_delay():
 
 
 @pytest.mark.parametrize(("days", "expected"), [("or", 2), ("and", 7)])
-def test_both_day_fields(days, expected):
+def test_cron_days_option_combines_both_day_fields(days, expected):
     assert cron("t", "0 9 1-7 * mon", days=days).next_after(NOON).day == expected

@@ -214,7 +214,7 @@ CEILINGS = {
 
 
 @pytest.mark.parametrize("store", CEILINGS, indirect=True)
-def test_no_job_costs_more_than_it_did(store: Store, request: pytest.FixtureRequest) -> None:
+def test_job_cost_stays_within_its_budget(store: Store, request: pytest.FixtureRequest) -> None:
     ceilings = CEILINGS[request.node.callspec.params["store"]]
     costs = measured(store)
     too_much = {
@@ -225,7 +225,7 @@ def test_no_job_costs_more_than_it_did(store: Store, request: pytest.FixtureRequ
     assert not too_much, "\n".join(f"{what}: {text}" for what, text in too_much.items())
 
 
-def test_a_task_of_celerys_programs_costs_no_more_than_it_did(redis_url: str) -> None:
+def test_celery_task_cost_stays_within_its_budget(redis_url: str) -> None:
     """Functions of Python for each ``delay``, of the shim, the engine and the driver; then for each
     run. A quarter of ``delay`` goes to the receipt, the connection limit and the check for a
     connection that was cut while idle."""
@@ -233,7 +233,9 @@ def test_a_task_of_celerys_programs_costs_no_more_than_it_did(redis_url: str) ->
     assert (sent <= 108, ran <= 135) == (True, True), (sent, ran)
 
 
-def test_a_celery_task_with_a_stored_result(redis_url: str, redis_server: services.Redis) -> None:
+def test_celery_task_cost_with_a_stored_result_stays_within_its_budget(
+    redis_url: str, redis_server: services.Redis
+) -> None:
     """Python calls and Redis commands per task, as ``tests.bench everyday`` configures it."""
     redis_server.cli("CONFIG", "RESETSTAT")
     main, ran = measured_apart(redis_url, JOBS, "with_results")
@@ -244,7 +246,7 @@ def test_a_celery_task_with_a_stored_result(redis_url: str, redis_server: servic
     assert sum(asked.values()) / JOBS < 8.6
 
 
-def test_a_task_of_celerys_programs_is_sent_in_one_round_trip(
+def test_a_celery_task_is_sent_in_one_round_trip(
     redis_url: str, redis_server: services.Redis
 ) -> None:
     with Celery("costs", broker=redis_url, set_as_current=False) as app:

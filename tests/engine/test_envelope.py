@@ -93,7 +93,7 @@ def test_a_damaged_envelope_never_raises_anything_else(data: st.DataObject) -> N
 
 
 @pytest.mark.parametrize("data", [b'{"v":2}', b'{"v":2,"id":7}', b'{"v":0,"id":"a"}'])
-def test_another_version_is_named_whatever_else_it_holds(data: bytes) -> None:
+def test_an_unsupported_version_is_named_regardless_of_other_fields(data: bytes) -> None:
     with pytest.raises(UnsupportedVersion, match=r"envelope version [02]; this worker reads 1"):
         load(data)
 
@@ -107,12 +107,12 @@ def test_a_complete_envelope_of_another_version_is_refused() -> None:
     "data",
     [b"", b"null", b"[]", b'{"v":1}', b'{"v":"1"}', b"[" * 100_000, b'{"v":1,"ack":"x"}', b"\xff"],
 )
-def test_what_is_no_envelope_is_malformed(data: bytes) -> None:
+def test_invalid_bytes_are_a_malformed_envelope(data: bytes) -> None:
     with pytest.raises(MalformedEnvelope, match="not a version 1 envelope"):
         load(data)
 
 
-def test_the_limit_is_on_the_bytes_and_says_what_to_do() -> None:
+def test_the_size_limit_counts_bytes_and_gives_advice() -> None:
     data = seal(envelope(), LIMIT).data
     assert seal(envelope(), len(data)) == Sealed(envelope(), data)
     with pytest.raises(MessageTooLarge, match=r"is 54 bytes, over the limit of 50 .*reference"):
@@ -122,20 +122,20 @@ def test_the_limit_is_on_the_bytes_and_says_what_to_do() -> None:
 @pytest.mark.parametrize(
     "fields", [{"headers": {"a": object()}}, {"headers": {"a": float("nan")}}, {"task": "\ud800"}]
 )
-def test_what_has_no_wire_form_is_refused(fields: dict[str, Any]) -> None:
+def test_unencodable_fields_are_refused(fields: dict[str, Any]) -> None:
     with pytest.raises(EncodeError):
         seal(envelope(**fields), LIMIT)
 
 
 @given(st.binary())
-def test_bytes_that_are_no_json_travel_as_base64(data: bytes) -> None:
+def test_non_json_bytes_are_embedded_as_base64(data: bytes) -> None:
     field = embed(data, is_json=False)
     read = load(seal(envelope(args=field, codec="own"), LIMIT).data)
     assert extract(read.args, "own", is_json=False).data == data
 
 
 @pytest.mark.parametrize("field", [b"[1]", b'"%%"', b'"YQ"'])
-def test_a_field_that_should_be_base64_and_is_not(field: bytes) -> None:
+def test_an_invalid_base64_field_is_malformed(field: bytes) -> None:
     with pytest.raises(MalformedEnvelope, match="field is not base64"):
         extract(msgspec.Raw(field), "own", is_json=False)
 

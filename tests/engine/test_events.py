@@ -56,7 +56,7 @@ def test_each_event_has_a_name_of_its_own() -> None:
     assert {tag.partition(".")[0] for tag in tags} == {"task", "queue", "worker", "transport"}
 
 
-def test_json_lines() -> None:
+def test_events_are_written_as_json_lines() -> None:
     stream = io.StringIO()
     JsonLinesSink(stream).handle([STARTED, FAILED])
     first, second = stream.getvalue().splitlines()
@@ -64,7 +64,7 @@ def test_json_lines() -> None:
     assert msgspec.json.decode(second)["event"] == "task.failed"
 
 
-def test_without_a_sink_nobody_is_active() -> None:
+def test_an_emitter_without_sinks_is_inactive() -> None:
     emitter = Emitter()
     assert not emitter.active
     emitter.emit(STARTED)
@@ -72,7 +72,7 @@ def test_without_a_sink_nobody_is_active() -> None:
     assert emitter.active
 
 
-def test_a_sink_can_be_taken_out_again() -> None:
+def test_a_sink_can_be_removed() -> None:
     emitter, sink = Emitter(), CollectingSink()
     emitter.add(sink)
     emitter.remove(sink)

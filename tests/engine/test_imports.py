@@ -114,7 +114,7 @@ def unneeded(loaded: set[str], folder: Path, *imports: str) -> Sequence[str]:
     return sorted(loaded & (HEAVY | OTHERS) - needed)
 
 
-def test_a_worker_has_what_it_needs(store: tuple[str, str], tmp_path: Path) -> None:
+def test_a_worker_imports_only_the_modules_it_needs(store: tuple[str, str], tmp_path: Path) -> None:
     kind, url = store
     loaded = modules_of(WORK, tmp_path, url)
     assert {"taskmq.worker", "taskmq.pools.threads", f"taskmq.transports.{kind}"} <= loaded
@@ -123,7 +123,9 @@ def test_a_worker_has_what_it_needs(store: tuple[str, str], tmp_path: Path) -> N
     assert len(own) <= MODULES[kind]
 
 
-def test_a_producer_has_what_it_needs(store: tuple[str, str], tmp_path: Path) -> None:
+def test_a_producer_imports_only_the_modules_it_needs(
+    store: tuple[str, str], tmp_path: Path
+) -> None:
     kind, url = store
     loaded = modules_of(SUBMIT, tmp_path, url)
     assert f"taskmq.transports.{kind}" in loaded
@@ -131,7 +133,7 @@ def test_a_producer_has_what_it_needs(store: tuple[str, str], tmp_path: Path) ->
     assert not {"argparse", "taskmq.cli", "taskmq.pools", "taskmq.worker"} & loaded
 
 
-def test_what_the_command_line_needs_to_say_what_there_is(tmp_path: Path) -> None:
+def test_help_imports_only_the_modules_it_needs(tmp_path: Path) -> None:
     program = (
         "import sys\nfrom taskmq.cli.parser import build_parser\n"
         "build_parser(['--help']).format_help()\nprint(*sys.modules)"

@@ -65,7 +65,7 @@ async def variadic(db, day: datetime.date, *rest, **more):
 
 
 @pytest.mark.parametrize("function", [first, middle, keyword, positional_only, variadic])
-def test_an_injected_parameter_can_stand_anywhere(app, database, function):
+def test_an_injected_parameter_can_be_in_any_position(app, database, function):
     task = app.task(function)
     assert task.delay(DAY).get() == ["connection", 2026, 1]
     assert task.submit(DAY, 5).get() == ["connection", 2026, 5]

@@ -110,7 +110,7 @@ def test_a_pretty_line_names_task_and_fields() -> None:
     assert " task.shop.pay  sending" in PrettyFormatter().format(record())
 
 
-def test_color_only_where_it_is_wanted() -> None:
+def test_color_is_used_only_when_enabled() -> None:
     assert "\x1b[32mINFO" in PrettyFormatter(color=True).format(record())
     assert "\x1b" not in PrettyFormatter().format(record(fields={"a": 1}))
 
@@ -145,7 +145,7 @@ def test_color_only_where_it_is_wanted() -> None:
         (JobDropped(**ABOUT, reason="revoked"), "WARNING", "dropped: revoked"),
     ],
 )
-def test_what_happens_to_jobs_is_logged(
+def test_job_events_are_logged(
     caplog: pytest.LogCaptureFixture, event: Event, level: str, message: str
 ) -> None:
     with caplog.at_level(logging.DEBUG):
@@ -166,7 +166,7 @@ def test_a_dead_letter_is_logged_with_its_traceback(caplog: pytest.LogCaptureFix
     assert trace == ["Traceback…", "OSError: no route"]
 
 
-def test_what_the_worker_tells_itself_is_not_logged_twice(caplog: pytest.LogCaptureFixture) -> None:
+def test_events_that_the_worker_logs_are_not_logged_twice(caplog: pytest.LogCaptureFixture) -> None:
     with caplog.at_level(logging.DEBUG):
         LogSink().handle(
             [

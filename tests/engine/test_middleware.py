@@ -122,7 +122,7 @@ def test_a_suppressed_error_and_a_failing_observer_leave_a_success():
     assert app.task(name="fail")(lambda: 1 / 0).delay().get() == "fallback"
 
 
-def test_async_setup_and_teardown():
+def test_async_middleware_runs_setup_and_teardown():
     log = []
 
     class Session(Middleware):
@@ -158,7 +158,7 @@ def test_scheduled_runs_pass_the_middleware_and_a_refused_one_is_skipped():
     assert Schedules(app).run("s1") == recorder.ids[-1]
 
 
-def test_mistakes_are_refused():
+def test_invalid_middleware_is_refused():
     class Awaiting(Middleware):
         async def before_run(self, run): ...
 

@@ -58,7 +58,9 @@ def python(site: Path, *arguments: str, cwd: Path | None = None, **environ: str)
         ("zip+sqlite:///check.db", "retry"),
     ],
 )
-def test_it_passes_the_conformance_suite(site: Path, tmp_path: Path, url: str, only: str) -> None:
+def test_the_example_passes_the_conformance_suite(
+    site: Path, tmp_path: Path, url: str, only: str
+) -> None:
     """All of it on memory; on a file, where envelopes go in and out or processes meet."""
     command = ["-m", "taskmq.testing.conformance", url, *(["-k", only] if only else [])]
     said = python(site, *command, cwd=tmp_path)
@@ -93,14 +95,14 @@ print(sorted(tasks.app.emitter._sinks[0].counts.items()))
 """
 
 
-def test_installed_it_is_found_by_its_names(site: Path, tmp_path: Path) -> None:
+def test_the_installed_example_is_found_by_entry_points(site: Path, tmp_path: Path) -> None:
     (tmp_path / "tasks.py").write_text(APP)
     said = python(site, "-c", PROGRAM, cwd=tmp_path)
     assert "('JobSubmitted', 1), ('JobSucceeded', 1)" in said
 
 
 @pytest.mark.parametrize("pool", ["threads", "processes"])
-def test_not_installed_it_is_loaded_by_name(tmp_path: Path, pool: str) -> None:
+def test_the_uninstalled_example_is_loaded_by_module_name(tmp_path: Path, pool: str) -> None:
     (tmp_path / "taskmq_zip.py").write_text((EXAMPLE / "taskmq_zip.py").read_text())
     (tmp_path / "tasks.py").write_text(APP.replace(', events="plugin:tally"', ""))
     command = ["-m", "taskmq", "--app", "tasks:app", "--plugins", "taskmq_zip"]

@@ -46,7 +46,7 @@ def installed(monkeypatch: pytest.MonkeyPatch) -> types.ModuleType:
     return module
 
 
-def test_a_built_in_scheme() -> None:
+def test_a_built_in_scheme_opens_its_transport() -> None:
     transport = open_transport("memory://")
     assert isinstance(transport, memory.MemoryTransport)
     transport.close()
@@ -59,7 +59,7 @@ def test_an_installed_scheme_gets_url_and_clock(installed: types.ModuleType) -> 
     assert (opened.url, opened.clock) == ("shelf://a/b", clock)
 
 
-def test_an_unknown_scheme_names_the_nearest_and_all(installed: types.ModuleType) -> None:
+def test_an_unknown_scheme_lists_the_closest_and_all_schemes(installed: types.ModuleType) -> None:
     with pytest.raises(ConfigError) as caught:
         open_transport("sqlit:///jobs.db")
     text = str(caught.value)
@@ -68,7 +68,7 @@ def test_an_unknown_scheme_names_the_nearest_and_all(installed: types.ModuleType
         assert f"{scheme}://" in text
 
 
-def test_a_transport_that_cannot_be_imported_is_a_setting_to_mend(
+def test_an_unimportable_transport_is_a_config_error(
     installed: types.ModuleType,
 ) -> None:
     with pytest.raises(ConfigError, match=r"the transport for broken:// .*not_there_at_all"):
@@ -76,7 +76,7 @@ def test_a_transport_that_cannot_be_imported_is_a_setting_to_mend(
 
 
 @pytest.mark.parametrize("url", ["jobs.db", "", "sqlite:jobs.db"])
-def test_what_is_no_url_is_refused(url: str) -> None:
+def test_an_invalid_url_is_refused(url: str) -> None:
     with pytest.raises(ConfigError, match="is not a transport URL; write e"):
         open_transport(url)
 
@@ -115,7 +115,7 @@ def module(monkeypatch: pytest.MonkeyPatch) -> Callable[..., types.ModuleType]:
 ModuleMaker = Callable[..., types.ModuleType]
 
 
-def test_a_module_offers_everything(module: ModuleMaker) -> None:
+def test_a_module_can_register_every_kind_of_plugin(module: ModuleMaker) -> None:
     def register(plugins: Plugins) -> None:
         plugins.transport("mq", lambda url, clock: memory.MemoryTransport(clock))
         plugins.codec("upper", Upper)
@@ -148,7 +148,7 @@ def test_a_module_is_loaded_once(module: ModuleMaker) -> None:
     assert app.plugins.loaded == ["mine"]
 
 
-def test_a_built_in_scheme_is_replaced_only_on_purpose() -> None:
+def test_replacing_a_built_in_scheme_needs_override() -> None:
     plugins = Plugins()
 
     def opened(url: str, *, clock: Clock) -> Transport:
@@ -184,7 +184,7 @@ def _fails(plugins: Plugins) -> None:
         ),
     ],
 )
-def test_one_line_for_a_plugin_that_cannot_be_loaded(
+def test_an_unloadable_plugin_is_reported_in_one_line(
     module: ModuleMaker, attributes: dict[str, Any], said: str
 ) -> None:
     module("mine", **attributes)
@@ -193,7 +193,7 @@ def test_one_line_for_a_plugin_that_cannot_be_loaded(
     assert str(caught.value) == said
 
 
-def test_one_line_for_a_plugin_that_cannot_be_imported(
+def test_an_unimportable_plugin_is_reported_in_one_line(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.syspath_prepend(tmp_path)
@@ -225,7 +225,7 @@ def points(monkeypatch: pytest.MonkeyPatch) -> list[importlib.metadata.EntryPoin
     return every
 
 
-def test_a_bundle_is_found_by_the_name_that_is_asked_for(
+def test_a_bundle_is_found_by_the_requested_name(
     points: list[importlib.metadata.EntryPoint], module: ModuleMaker
 ) -> None:
     def register(plugins: Plugins) -> None:
@@ -236,7 +236,7 @@ def test_a_bundle_is_found_by_the_name_that_is_asked_for(
     assert isinstance(open_transport("mq://x"), memory.MemoryTransport)
 
 
-def test_an_installed_codec_is_found_by_those_who_name_it_only(
+def test_an_installed_codec_is_loaded_only_when_the_program_names_it(
     points: list[importlib.metadata.EntryPoint], module: ModuleMaker
 ) -> None:
     module("mine", Upper=Upper)
@@ -262,7 +262,7 @@ def test_a_task_with_an_unknown_codec_does_not_start(
         task.delay("x")
 
 
-def test_what_is_installed_may_be_broken(
+def test_a_broken_installed_plugin_is_reported(
     points: list[importlib.metadata.EntryPoint], module: ModuleMaker
 ) -> None:
     module("mine", from_url=3, Sink=_fails, Pool=_fails, TASKMQ_PLUGIN_API=1)
@@ -289,7 +289,7 @@ def test_what_is_installed_may_be_broken(
         Worker(App(Config(pool="plugin:x"))).run_until_idle(5)
 
 
-def test_an_entry_point_of_another_version(
+def test_an_entry_point_for_another_api_version_is_refused(
     points: list[importlib.metadata.EntryPoint], module: ModuleMaker
 ) -> None:
     module("mine", Sink=CollectingSink, TASKMQ_PLUGIN_API=7)

@@ -37,7 +37,7 @@ async def areport(total=None):
         ("postgres", "threads"),
     ],
 )
-def test_every_store_and_pool(store, pool, request, tmp_path):
+def test_progress_works_on_every_store_and_pool(store, pool, request, tmp_path):
     embedded = {"memory": "memory://", "sqlite": f"sqlite:///{tmp_path}/jobs.db"}
     url = embedded.get(store) or request.getfixturevalue(f"{store}_url")
     config = Config(transport=url, pool=pool, concurrency=1, start_method="fork")
@@ -51,7 +51,7 @@ def test_every_store_and_pool(store, pool, request, tmp_path):
         assert app.transport.documents(progress.KIND) == []
 
 
-def test_middleware_hears_of_a_killed_process():
+def test_middleware_is_notified_of_a_killed_process():
     seen = []
 
     class Watch(Middleware):

@@ -66,7 +66,7 @@ def desk() -> Iterator[Desk]:
     made.app.close()
 
 
-def test_a_success_gives_its_value_and_its_facts(desk: Desk) -> None:
+def test_a_success_gives_its_value_and_info(desk: Desk) -> None:
     result = desk.add.delay(2, 3)
     assert (result.state, repr(result)) == ("QUEUED", f"<result {result.id}>")
     assert result.info["runtime"] is None
@@ -78,7 +78,7 @@ def test_a_success_gives_its_value_and_its_facts(desk: Desk) -> None:
     assert info["finished_at"] == desk.clock.now()
 
 
-def test_a_value_has_the_type_that_the_task_names_also_for_a_handle_by_id(desk: Desk) -> None:
+def test_a_value_is_converted_to_the_return_type_also_by_id(desk: Desk) -> None:
     @desk.app.task
     def today() -> datetime.date:
         return datetime.date(2030, 1, 2)
@@ -89,7 +89,7 @@ def test_a_value_has_the_type_that_the_task_names_also_for_a_handle_by_id(desk: 
     assert desk.app.result(result.id).get() == datetime.date(2030, 1, 2)
 
 
-def test_a_failure_tells_type_message_traceback_and_reason(desk: Desk) -> None:
+def test_a_failure_gives_type_message_traceback_and_reason(desk: Desk) -> None:
     result = desk.add.delay(1, "x")  # type: ignore[arg-type]  # to fail
     desk.run_one()
     with pytest.raises(RemoteError) as caught:
@@ -113,7 +113,7 @@ def test_a_failure_without_details_has_its_reason(desk: Desk) -> None:
 
 
 @pytest.mark.parametrize("timeout", [None, 5.0])
-def test_each_other_end_has_its_error(desk: Desk, timeout: float | None) -> None:
+def test_each_other_terminal_state_has_its_error(desk: Desk, timeout: float | None) -> None:
     revoked, expired = desk.add.delay(1), desk.add.submit(1, expires=10)
     waiting = desk.app.submit(Call(desk.add, (1,), after=(Dependency(revoked.id),)))
     assert revoked.revoke()
@@ -130,7 +130,7 @@ def test_each_other_end_has_its_error(desk: Desk, timeout: float | None) -> None
     assert not revoked.revoke()
 
 
-def test_an_unknown_id_is_told_at_once(desk: Desk) -> None:
+def test_an_unknown_id_raises_at_once(desk: Desk) -> None:
     nobody = desk.app.result("NOBODY")
     assert (nobody.state, nobody.record, nobody.info) == (JobState.UNKNOWN, None, {})
     assert not nobody.revoke()
@@ -140,7 +140,7 @@ def test_an_unknown_id_is_told_at_once(desk: Desk) -> None:
             read()
 
 
-def test_forget_deletes_what_is_finished(desk: Desk) -> None:
+def test_forget_deletes_finished_jobs(desk: Desk) -> None:
     result = desk.add.delay(1)
     assert not result.forget()
     desk.run_one()
@@ -148,7 +148,7 @@ def test_forget_deletes_what_is_finished(desk: Desk) -> None:
     assert result.state == "UNKNOWN"
 
 
-def test_a_value_that_was_not_kept_is_no_silent_none(desk: Desk) -> None:
+def test_an_unstored_result_raises_instead_of_returning_none(desk: Desk) -> None:
     result = desk.add.call(1).options(store_result=False).submit()
     desk.run_one()
     with pytest.raises(ResultError, match="succeeded; its result was not stored"):
@@ -156,7 +156,7 @@ def test_a_value_that_was_not_kept_is_no_silent_none(desk: Desk) -> None:
 
 
 @pytest.mark.parametrize("timeout", [0, 0.01])
-def test_waiting_ends_in_time_and_leaves_the_job(desk: Desk, timeout: float) -> None:
+def test_a_wait_times_out_without_affecting_the_job(desk: Desk, timeout: float) -> None:
     result = desk.add.delay(1)
     for read in (result.get, result.wait):
         with pytest.raises(TimeoutError, match=f"is QUEUED after {timeout:g} s") as caught:
@@ -198,7 +198,7 @@ def test_a_job_that_ends_between_looking_and_listening_is_not_missed(
     assert Gap(desk.app, job.id).get(timeout=10) == gap
 
 
-def test_a_result_that_goes_while_someone_waits_is_unknown(desk: Desk) -> None:
+def test_a_job_deleted_during_a_wait_is_unknown(desk: Desk) -> None:
     result = desk.add.call(1).options(result_ttl=0).submit()
     errors: list[BaseException] = []
 
@@ -218,7 +218,7 @@ def test_a_result_that_goes_while_someone_waits_is_unknown(desk: Desk) -> None:
 # -- asyncio -------------------------------------------------------------------------------------
 
 
-def test_coroutines_read_as_functions_do(desk: Desk) -> None:
+def test_async_reads_match_sync_reads(desk: Desk) -> None:
     async def main() -> tuple[int, JobState]:
         result = await desk.add.adelay(2, 3)
         desk.run_one()
@@ -248,7 +248,7 @@ def test_an_abandoned_wait_lets_the_program_end(desk: Desk) -> None:
     asyncio.run(main())
 
 
-def test_a_value_that_the_reader_cannot_decode(desk: Desk) -> None:
+def test_an_undecodable_result_raises_decode_error(desk: Desk) -> None:
     result = desk.add.delay(1)
     desk.app.transport.settle([Ack(desk.reserve(), Payload("yaml", b"?"))])
     with pytest.raises(DecodeError, match="codec 'yaml' is not registered"):

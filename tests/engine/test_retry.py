@@ -14,7 +14,7 @@ Backoff = Literal["fixed", "linear", "exp"]
 SECONDS = st.floats(min_value=0, max_value=1e12)
 
 
-def test_delays_of_the_three_backoffs() -> None:
+def test_each_backoff_gives_its_delays() -> None:
     def delays(backoff: Backoff) -> list[float | None]:
         policy = Retry(max_attempts=5, backoff=backoff, base=2, factor=3, jitter=False)
         return [policy.delay_after(attempt, OSError()) for attempt in range(1, 6)]
@@ -54,7 +54,7 @@ def test_no_policy_gives_a_delay_out_of_range(
     assert 0 <= delay <= max_delay * 1.5
 
 
-def test_only_the_whitelist_is_retried_and_give_up_on_takes_out_again() -> None:
+def test_retry_on_selects_exceptions_and_give_up_on_excludes_them() -> None:
     policy = Retry(retry_on=(OSError,), give_up_on=(FileNotFoundError,))
     assert policy.delay_after(1, ConnectionError()) is not None
     assert policy.delay_after(1, FileNotFoundError()) is None

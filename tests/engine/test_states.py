@@ -21,7 +21,7 @@ def test_drawing_shows_exactly_the_transitions() -> None:
     assert len(arrows) == len(TABLE)
 
 
-def test_drawing_shows_exactly_the_ends() -> None:
+def test_drawing_shows_exactly_the_terminal_states() -> None:
     ends = re.findall(r"^ +(\w+) --> \[\*\]$", PAGE, re.MULTILINE)
     assert set(ends) == {state.value for state in TERMINAL}
 
@@ -37,7 +37,7 @@ def test_every_state_is_described() -> None:
     assert described == [state.value for state in JobState]
 
 
-def test_transition_of_the_table() -> None:
+def test_next_state_follows_the_table() -> None:
     assert next_state(JobState.RUNNING, Event.ACK) is JobState.SUCCEEDED
 
 
@@ -45,16 +45,16 @@ def test_event_without_a_transition_has_no_effect() -> None:
     assert next_state(JobState.SUCCEEDED, Event.REVOKE) is None
 
 
-def test_only_replays_leave_an_end() -> None:
+def test_only_replays_leave_a_terminal_state() -> None:
     leaving = {event for (state, event) in TRANSITIONS if state in TERMINAL}
     assert leaving == {Event.REPLAY, Event.DEPENDENCY_REPLAYED}
 
 
-def test_unknown_is_no_stored_state() -> None:
+def test_unknown_is_not_a_stored_state() -> None:
     assert JobState.UNKNOWN not in {state for state, _ in TRANSITIONS} | set(TRANSITIONS.values())
 
 
 @pytest.mark.parametrize("state", JobState)
-def test_state_is_its_name(state: JobState) -> None:
+def test_a_state_equals_its_name(state: JobState) -> None:
     assert state == state.name
     assert f"{state}" == str(state) == state.name

@@ -35,13 +35,13 @@ def arguments_of(result: Result[Any]) -> tuple[list[Any], dict[str, Any]]:
     return result.app.arguments_of(envelope_of(result))
 
 
-def test_a_function_keeps_its_face(app: App) -> None:
+def test_a_task_keeps_its_functions_metadata(app: App) -> None:
     @app.task
     def add(x: int, y: int = 2) -> int:
         """Adds."""
         return x + y
 
-    assert add.name == "tests.engine.test_task.test_a_function_keeps_its_face.add"
+    assert add.name == "tests.engine.test_task.test_a_task_keeps_its_functions_metadata.add"
     assert add.__doc__ == "Adds."
     assert add(1) == 3  # a plain call runs here and now
     assert add.run(1, y=5) == 6
@@ -61,13 +61,13 @@ def test_a_policy_is_given_to_the_decorator(app: App) -> None:
     assert (envelope.queue, envelope.priority, envelope.timeout) == ("email", 5, 3)
 
 
-def test_an_unknown_option_of_the_decorator_names_the_nearest(app: App) -> None:
+def test_an_unknown_decorator_option_suggests_the_closest_match(app: App) -> None:
     with pytest.raises(ConfigError, match="no task option 'retries'; did you mean 'retry'"):
         app.task(retries=3)(print)
 
 
 @pytest.mark.parametrize("given", ["email", 5, Retry()])
-def test_what_is_no_function_is_refused(app: App, given: Any) -> None:
+def test_a_non_function_is_refused(app: App, given: Any) -> None:
     with pytest.raises(ConfigError, match="@task needs a function, got"):
         app.task(given)
 
@@ -102,14 +102,14 @@ def test_bind_gives_the_task_itself_as_first_argument(app: App) -> None:
         pay.submit()
 
 
-def test_bind_wants_a_parameter(app: App) -> None:
+def test_bind_requires_a_first_parameter(app: App) -> None:
     with pytest.raises(ConfigError, match=r"bind=True needs a first parameter \(self\)"):
 
         @app.task(bind=True)  # type: ignore[arg-type]  # the mistake under test
         def pay() -> None: ...
 
 
-def test_the_request_is_there_only_while_a_job_runs(app: App) -> None:
+def test_the_request_exists_only_while_a_job_runs(app: App) -> None:
     made = app.task(name="a")(print)
     with pytest.raises(Exception, match="no task is running here"):
         _ = made.request
@@ -149,14 +149,14 @@ def test_a_class_with_a_wrong_policy_is_refused_when_it_is_made() -> None:
         Wrong()
 
 
-def test_a_class_without_a_body_says_so(app: App) -> None:
+def test_a_class_without_run_is_reported(app: App) -> None:
     class Empty(Task[[], None]): ...
 
     with pytest.raises(NotImplementedError, match=r"Empty must define run\(\)"):
         app.register(Empty)()
 
 
-def test_a_class_that_forgets_its_base_says_so(app: App) -> None:
+def test_a_class_that_skips_super_init_is_reported(app: App) -> None:
     class Forgetful(Task[[], None]):
         def __init__(self) -> None:
             self.connection = None
@@ -178,7 +178,7 @@ def loose(x: int) -> int:
     return x
 
 
-def test_a_task_without_an_app_says_how_to_get_one() -> None:
+def test_a_task_without_an_app_raises_with_advice() -> None:
     @task
     def lost() -> None: ...
 
@@ -235,7 +235,7 @@ def test_a_task_belongs_to_one_app(app: App) -> None:
     app.register(mine)  # again in its own is no harm
 
 
-def test_a_task_whose_name_is_taken_stays_free(app: App) -> None:
+def test_a_task_with_a_duplicate_name_stays_unbound(app: App) -> None:
     app.task(name="a")(print)
 
     @task(name="a")
@@ -254,7 +254,7 @@ def test_only_tasks_are_registered(app: App) -> None:
 # -- calling -------------------------------------------------------------------------------------
 
 
-def test_submit_takes_every_option_of_the_spec(app: App) -> None:
+def test_submit_takes_every_documented_option(app: App) -> None:
     @app.task
     def send(to: str, *, subject: str) -> None: ...
 
@@ -277,7 +277,7 @@ def test_submit_takes_every_option_of_the_spec(app: App) -> None:
     assert (envelope.key, envelope.headers) == ("order-42", {"tenant": "x"})
 
 
-def test_an_option_that_is_a_parameter_is_reached_by_call(app: App) -> None:
+def test_a_parameter_named_like_an_option_is_passed_through_call(app: App) -> None:
     @app.task
     def move(queue: str) -> None: ...
 
@@ -332,7 +332,7 @@ def test_submit_many_stores_all_in_order(app: App) -> None:
         add.submit_many([(1,), (1, 2, 3)])
 
 
-def test_coroutines_submit_as_functions_do(app: App) -> None:
+def test_async_submits_match_sync_submits(app: App) -> None:
     @app.task
     def tag(id: str, *, codec: str = "") -> None: ...
 
@@ -374,7 +374,7 @@ def test_a_script_and_its_import_give_the_same_name(tmp_path: Path) -> None:
     assert run("-c", code) == "__main__.outer __main__.outer.inner"
 
 
-def test_the_name_of_a_class() -> None:
+def test_a_class_task_is_named_after_its_class() -> None:
     assert task_name(Pay) == "tests.engine.test_task.Pay"
     assert callable(current_task)
 

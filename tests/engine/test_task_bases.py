@@ -59,7 +59,7 @@ class Around(Task[..., Any]):
         self.inside.pop()
 
 
-def test_hooks_and_policy_of_the_base_hold(app: App, told: list[Any]) -> None:
+def test_hooks_and_policy_are_inherited_from_the_base(app: App, told: list[Any]) -> None:
     @app.task(name="add", base=Telling, priority=3)
     def add(x: int, y: int = 2) -> int:
         return x + y
@@ -70,7 +70,7 @@ def test_hooks_and_policy_of_the_base_hold(app: App, told: list[Any]) -> None:
     assert told == [("add", [1], {"y": 4}), 5, JobState.SUCCEEDED]
 
 
-def test_options_of_the_decorator_are_in_front_of_the_base(app: App, told: list[Any]) -> None:
+def test_decorator_options_override_the_base(app: App, told: list[Any]) -> None:
     @app.task(name="bad", base=Telling, queue="mine", retry=Retry(max_attempts=1))
     def bad() -> None:
         raise ValueError("no")
@@ -80,7 +80,7 @@ def test_options_of_the_decorator_are_in_front_of_the_base(app: App, told: list[
     assert [type(each) for each in told] == [tuple, ValueError, JobState]
 
 
-def test_run_of_the_base_is_around_the_function(app: App) -> None:
+def test_run_of_the_base_wraps_the_function(app: App) -> None:
     @app.task(name="seen", base=Around, bind=True)
     def seen(self: Any, x: int) -> tuple[int, list[str]]:
         return x, list(self.inside)
@@ -100,7 +100,7 @@ def test_annotations_are_those_of_the_function(app: App) -> None:
         spread.delay(1.0)  # type: ignore[call-arg]  # the mistake under test
 
 
-def test_coroutines_have_a_run_that_is_one(app: App) -> None:
+def test_an_async_task_needs_an_async_base_run(app: App) -> None:
     class Awaiting(Task[..., Any]):
         async def run(self, *args: Any, **kwargs: Any) -> Any:
             return [await super().run(*args, **kwargs)]
@@ -137,6 +137,6 @@ class Own(Task[..., Any]):
         (Own, "must not define __init__"),
     ],
 )
-def test_what_is_no_base_is_refused(app: App, base: Any, why: str) -> None:
+def test_an_invalid_base_is_refused(app: App, base: Any, why: str) -> None:
     with pytest.raises(ConfigError, match=why):
         app.task(base=base)(lambda: None)

@@ -98,7 +98,7 @@ def parent_of(pid: int) -> int:
 
 
 @pytest.mark.parametrize("method", METHODS)
-def test_a_job_that_kills_its_child_ends_at_its_ceiling_and_harms_nobody(
+def test_a_job_that_kills_its_child_ends_at_max_deliveries_and_affects_no_other(
     ground: Ground, method: str
 ) -> None:
     worker = ground.start(start_method=method)
@@ -152,7 +152,7 @@ def test_a_worker_whose_fork_server_is_killed_makes_another(ground: Ground, meth
     assert job.record.reclaims == 1
 
 
-def test_what_runs_for_too_long_after_sigterm_runs_elsewhere_at_once(ground: Ground) -> None:
+def test_a_job_that_outlasts_the_grace_period_runs_elsewhere_at_once(ground: Ground) -> None:
     first = ground.start(shutdown_timeout=0.5, lease=60)
     job = ground.task("hold").delay("a")
     ground.word("a-runs")

@@ -61,7 +61,7 @@ def kill_everybody(workers: list[Any]) -> None:
         ("processes", kill_everybody),
     ],
 )
-def test_whoever_is_killed_no_job_is_lost_or_stranded(
+def test_killing_any_process_loses_and_strands_no_job(
     fleet: Any, pool: str, kill: Callable[[list[Any]], None], measured: Callable[..., None]
 ) -> None:
     options = ("--lease", str(LEASE), "-P", pool, "-c", "1" if pool == "solo" else "4")
@@ -123,7 +123,7 @@ def test_a_frozen_worker_of_any_pool_is_superseded_and_settles_nothing(
     assert superseded < LEASE + 1.0 + SLACK
 
 
-def test_a_frozen_child_costs_the_others_nothing_and_its_own_job_can_be_ended(fleet: Any) -> None:
+def test_a_frozen_child_blocks_no_other_and_its_job_can_be_terminated(fleet: Any) -> None:
     """The worker keeps the lease of a job that does not come on: it cannot tell it from a long
     one. A limit or a revoke ends it."""
     fleet.start("--lease", str(LEASE), "-P", "processes", "-c", "2")

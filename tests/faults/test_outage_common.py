@@ -32,7 +32,7 @@ def hurt(
         yield made
 
 
-def test_refused(hurt: Scene, measured: Measured) -> None:
+def test_no_job_is_lost_while_connections_are_refused(hurt: Scene, measured: Measured) -> None:
     proxy = hurt.ground.proxy
     with hurt.outage("refused", measured) as producer:
         with producer.failing(10):
@@ -41,7 +41,7 @@ def test_refused(hurt: Scene, measured: Measured) -> None:
         proxy.heal()
 
 
-def test_black_hole(hurt: Scene, measured: Measured) -> None:
+def test_no_job_is_lost_in_a_black_hole(hurt: Scene, measured: Measured) -> None:
     """What is sent disappears, and nobody says so, until it heals."""
     proxy = hurt.ground.proxy
     with hurt.outage("black-hole", measured) as producer:
@@ -50,13 +50,13 @@ def test_black_hole(hurt: Scene, measured: Measured) -> None:
         proxy.heal()
 
 
-def test_half_open(hurt: Scene, measured: Measured) -> None:
+def test_no_job_is_lost_on_half_open_connections(hurt: Scene, measured: Measured) -> None:
     """Connections that exist are dead, without a reset; new ones work."""
     with hurt.outage("half-open", measured) as producer, producer.failing():
         hurt.ground.proxy.strand()
 
 
-def test_half_open_while_idle(hurt: Scene, measured: Measured) -> None:
+def test_idle_workers_recover_from_half_open_connections(hurt: Scene, measured: Measured) -> None:
     """Nobody works, so that nobody has noticed when there is something to do again."""
     with hurt.outage("idle", measured) as producer:
         producer.stop()
@@ -65,7 +65,9 @@ def test_half_open_while_idle(hurt: Scene, measured: Measured) -> None:
 
 
 @pytest.mark.parametrize("way", services.Way, ids=lambda way: way.name.lower())
-def test_reset_in_mid_command(hurt: Scene, measured: Measured, way: services.Way) -> None:
+def test_no_job_is_lost_when_a_connection_resets_mid_command(
+    hurt: Scene, measured: Measured, way: services.Way
+) -> None:
     """A request that did not arrive, and an answer that did not."""
     proxy = hurt.ground.proxy
     with hurt.outage(f"reset-{way.name.lower()}", measured) as producer:
@@ -79,7 +81,9 @@ def test_reset_in_mid_command(hurt: Scene, measured: Measured, way: services.Way
             wait_for(lambda before=acknowledged: len(producer.acknowledged) > before, "a job")  # type: ignore[misc]  # bound in this round
 
 
-def test_killed_three_times(hurt: Scene, measured: Measured) -> None:
+def test_no_job_is_lost_when_the_server_is_killed_three_times(
+    hurt: Scene, measured: Measured
+) -> None:
     with hurt.outage("killed", measured) as producer:
         for _ in range(3):
             with producer.failing():

@@ -51,7 +51,7 @@ def end_sessions(scene: Scene, which: str) -> int:
     return sql(scene, f"{END} {which}").count("t")
 
 
-def test_all_sessions_are_terminated(hurt: Scene, measured: Measured) -> None:
+def test_no_job_is_lost_when_all_sessions_are_terminated(hurt: Scene, measured: Measured) -> None:
     """A producer may never notice: an idle connection that has ended is not used."""
     with hurt.outage("terminated", measured) as producer:
         for _ in range(3):
@@ -60,7 +60,7 @@ def test_all_sessions_are_terminated(hurt: Scene, measured: Measured) -> None:
             wait_for(lambda: len(producer.acknowledged) > acknowledged + 8, "jobs")  # noqa: B023  # waited for here
 
 
-def test_read_only(hurt: Scene, measured: Measured) -> None:
+def test_no_job_is_lost_while_the_server_is_read_only(hurt: Scene, measured: Measured) -> None:
     """As when an operator prepares a switchover."""
     with hurt.outage("read-only", measured) as producer:
         with producer.failing(3):
@@ -71,7 +71,7 @@ def test_read_only(hurt: Scene, measured: Measured) -> None:
         sql(hurt, "SELECT pg_reload_conf()")
 
 
-def test_a_server_that_stands_still(hurt: Scene, measured: Measured) -> None:
+def test_no_job_is_lost_while_the_server_is_frozen(hurt: Scene, measured: Measured) -> None:
     """Its kernel accepts connections and takes bytes: only the wait for an answer tells."""
     server: Any = hurt.ground.server
     with hurt.outage("stopped", measured) as producer:
@@ -82,7 +82,7 @@ def test_a_server_that_stands_still(hurt: Scene, measured: Measured) -> None:
             server.resume()
 
 
-def test_the_connections_that_listen_are_lost(hurt: Scene, measured: Measured) -> None:
+def test_workers_recover_from_lost_listener_connections(hurt: Scene, measured: Measured) -> None:
     """Then workers look by themselves; soon they listen again, each on one connection."""
 
     def listeners() -> int:
@@ -100,7 +100,7 @@ def test_the_connections_that_listen_are_lost(hurt: Scene, measured: Measured) -
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("trouble", ["killed", "black-holed"])
-def test_failover_to_a_standby_under_jobs_in_flight(
+def test_jobs_in_flight_survive_a_failover_to_a_standby(
     tmp_path: Path, require_server: Callable[[str], Path], measured: Measured, trouble: str
 ) -> None:
     """Each of them runs once and is settled on the new primary. The old one waits for the standby
@@ -139,7 +139,7 @@ def test_failover_to_a_standby_under_jobs_in_flight(
 
 
 @pytest.mark.timeout(300)
-def test_pgbouncer_is_restarted_and_then_the_server_behind_it(
+def test_no_job_is_lost_when_pgbouncer_and_the_server_restart(
     tmp_path: Path, require_server: Callable[[str], Path], measured: Measured
 ) -> None:
     require_server(services.PgBouncer.program)

@@ -47,7 +47,7 @@ def proxy(postgres_server: services.Postgres) -> Iterator[services.Proxy]:
 
 @pytest.mark.parametrize("is_used_before", [False, True], ids=["new", "used"])
 @pytest.mark.parametrize("publish_timeout", [2.0, PUBLISH_TIMEOUT])
-def test_told_within_publish_timeout(
+def test_an_outage_is_reported_within_publish_timeout(
     proxy: services.Proxy, postgres_url: str, is_used_before: bool, publish_timeout: float
 ) -> None:
     """By whatever step it is that gets no answer, the connection or the call."""
@@ -67,7 +67,7 @@ def test_told_within_publish_timeout(
 
 
 @pytest.mark.parametrize("way", services.Way, ids=["before", "after"])
-def test_reset_in_mid_command_and_repeated(
+def test_a_submit_repeated_after_a_reset_stores_one_job(
     proxy: services.Proxy, postgres_url: str, way: services.Way
 ) -> None:
     """Before the server has it, and after it was done: repeated, the job is there once."""
@@ -124,7 +124,7 @@ def fill(store: Transport) -> tuple[int, TransportError | None]:
     return ROOM // LARGE, None
 
 
-def test_a_disk_that_is_full(
+def test_a_full_disk_raises_store_full(
     small_disk: Path, start_service: Callable[..., services.Postgres]
 ) -> None:
     """Where the tables are; a server that cannot write its log any more ends by itself."""

@@ -63,7 +63,9 @@ def evaluate(scene: Scene, expression: str) -> str:
     [(MEMORY, "0.0001", "0.4"), (DISK, "1000000000000000", "50000000")],
     ids=["memory", "disk"],
 )
-def test_alarm(hurt: Scene, measured: Measured, command: str, trouble: str, usual: str) -> None:
+def test_no_job_is_lost_during_a_resource_alarm(
+    hurt: Scene, measured: Measured, command: str, trouble: str, usual: str
+) -> None:
     """The broker takes no messages, and says so; what is there already is delivered."""
     with hurt.outage("alarm", measured) as producer:
         try:
@@ -74,7 +76,9 @@ def test_alarm(hurt: Scene, measured: Measured, command: str, trouble: str, usua
         assert all("alarm is on" in str(error) for error, _ in producer.errors[1:])
 
 
-def test_connections_are_closed_by_an_operator(hurt: Scene, measured: Measured) -> None:
+def test_no_job_is_lost_when_an_operator_closes_connections(
+    hurt: Scene, measured: Measured
+) -> None:
     with hurt.outage("closed", measured) as producer:
         for _ in range(3):
             acknowledged = len(producer.acknowledged)
@@ -82,7 +86,7 @@ def test_connections_are_closed_by_an_operator(hurt: Scene, measured: Measured) 
             wait_for(lambda before=acknowledged: len(producer.acknowledged) > before + 8, "jobs")  # type: ignore[misc]  # bound in this round
 
 
-def test_queues_are_deleted_by_hand(hurt: Scene, measured: Measured) -> None:
+def test_no_job_is_lost_when_queues_are_deleted(hurt: Scene, measured: Measured) -> None:
     """With the messages in them. They are declared again; producers need not notice."""
     with hurt.outage("deleted", measured) as producer:
         for _ in range(3):
@@ -92,7 +96,7 @@ def test_queues_are_deleted_by_hand(hurt: Scene, measured: Measured) -> None:
 
 
 @pytest.mark.timeout(300)
-def test_the_broker_is_killed_twice(hurt: Scene, measured: Measured) -> None:
+def test_no_job_is_lost_when_the_broker_is_killed_twice(hurt: Scene, measured: Measured) -> None:
     server = hurt.ground.server
     with hurt.outage("killed", measured) as producer:
         for _ in range(2):
@@ -114,7 +118,7 @@ def test_heartbeats_notice_a_connection_that_is_half_open(hurt: Scene, measured:
     assert not producer.errors
 
 
-def test_refused_and_black_holed(hurt: Scene, measured: Measured) -> None:
+def test_no_job_is_lost_while_the_broker_is_unreachable(hurt: Scene, measured: Measured) -> None:
     proxy = hurt.ground.proxy
     with hurt.outage("unreachable", measured) as producer:
         with producer.failing(2):
@@ -149,7 +153,7 @@ def test_a_task_longer_than_the_consumer_timeout_runs_once(hurt: Scene, measured
 
 
 @pytest.mark.timeout(300)
-def test_the_state_store_is_killed_while_the_broker_lives_and_the_reverse(
+def test_no_job_is_lost_when_the_store_or_the_broker_is_killed(
     tmp_path: Path, require_server: Callable[[str], Path], measured: Measured
 ) -> None:
     require_server(services.RabbitMQ.program)

@@ -66,7 +66,9 @@ def refused(app: App, kind: type[TransportError], bound: float = PUBLISH_TIMEOUT
     return seconds
 
 
-def test_a_read_only_replica(start_service: Start, opened: Any, measured: Measured) -> None:
+def test_a_submit_to_a_read_only_replica_fails_cleanly(
+    start_service: Start, opened: Any, measured: Measured
+) -> None:
     server = start_service(services.Redis)
     app = opened(server.url)
     ids = submit(app, 1, 2)
@@ -77,7 +79,7 @@ def test_a_read_only_replica(start_service: Start, opened: Any, measured: Measur
     assert stored(app) == ids
 
 
-def test_a_server_that_loads_its_data(
+def test_a_submit_to_a_loading_server_fails_cleanly(
     start_service: Start, opened: Any, measured: Measured
 ) -> None:
     options = {"key-load-delay": 2000, "loading-process-events-interval-bytes": 1024}
@@ -105,7 +107,9 @@ def _said(server: services.Redis) -> str:
         return ""
 
 
-def test_a_server_without_memory(start_service: Start, opened: Any, measured: Measured) -> None:
+def test_a_submit_to_a_server_out_of_memory_fails_cleanly(
+    start_service: Start, opened: Any, measured: Measured
+) -> None:
     server = start_service(services.Redis, {"maxmemory-policy": "noeviction"})
     app = opened(server.url)
     ids = submit(app, 1, 2)
@@ -116,7 +120,9 @@ def test_a_server_without_memory(start_service: Start, opened: Any, measured: Me
     assert stored(app) == ids
 
 
-def test_hundreds_of_attempts_in_vain(start_service: Start, opened: Any) -> None:
+def test_a_producer_recovers_after_hundreds_of_failed_submits(
+    start_service: Start, opened: Any
+) -> None:
     proxy = start_service(services.Proxy, start_service(services.Redis))
     app = opened(proxy.url)
     ids = submit(app, 1)
@@ -130,7 +136,7 @@ def test_hundreds_of_attempts_in_vain(start_service: Start, opened: Any) -> None
     assert stored(app) == ids
 
 
-def test_an_address_that_swallows_packets(opened: Any, measured: Measured) -> None:
+def test_a_submit_to_a_black_hole_times_out(opened: Any, measured: Measured) -> None:
     """The kernel drops what is sent to a socket whose queue of connections is full."""
     with socket.socket() as listening, ExitStack() as stack:
         listening.bind((services.service.HOST, 0))
@@ -144,7 +150,7 @@ def test_an_address_that_swallows_packets(opened: Any, measured: Measured) -> No
         measured(until_error=refused(app, TransportUnavailable, SHORT))
 
 
-def test_a_server_that_does_not_answer(
+def test_a_submit_to_an_unresponsive_server_times_out(
     start_service: Start, opened: Any, measured: Measured
 ) -> None:
     """With the default bounds: an old connection, and a new one."""
@@ -160,7 +166,7 @@ def test_a_server_that_does_not_answer(
 
 
 @pytest.mark.parametrize("kind", [services.SentinelSet, services.RedisCluster])
-def test_nobody_answers(
+def test_a_submit_times_out_when_all_nodes_are_unresponsive(
     start_service: Start, opened: Any, measured: Measured, kind: type[services.Group]
 ) -> None:
     """Sentinels and servers, or all nodes of a cluster."""
@@ -185,7 +191,7 @@ def _is_known(app: App, ids: list[str]) -> bool:
 
 
 @pytest.mark.parametrize("way", services.Way, ids=lambda way: way.name.lower())
-def test_the_same_jobs_again_after_a_reset(
+def test_a_submit_repeated_after_a_reset_stores_each_job_once(
     start_service: Start, opened: Any, way: services.Way
 ) -> None:
     """Whether the server had them or not, nobody has to know: it keeps one of each."""
@@ -227,7 +233,7 @@ def subscribers(scene: Scene) -> int:
     return len(cli(scene, "CLIENT", "LIST", "TYPE", "pubsub").splitlines())
 
 
-def test_client_kill(hurt: Scene, measured: Measured) -> None:
+def test_a_job_in_flight_survives_client_kill(hurt: Scene, measured: Measured) -> None:
     """Connections that command and those that listen, with a job in flight. A producer may never
     notice: an idle connection that has ended is not used."""
     with hurt.outage("client-kill", measured) as producer, hurt.crew.in_flight(producer, "kill"):
@@ -239,7 +245,7 @@ def test_client_kill(hurt: Scene, measured: Measured) -> None:
             wait_for(lambda: len(producer.acknowledged) > acknowledged + 8, "jobs")  # noqa: B023  # waited for here
 
 
-def test_killed_under_a_job_in_flight(hurt: Scene, measured: Measured) -> None:
+def test_a_job_in_flight_survives_a_killed_server(hurt: Scene, measured: Measured) -> None:
     crew = hurt.crew
     with hurt.outage("killed", measured) as producer, crew.in_flight(producer, "running"):
         with producer.failing():
@@ -249,7 +255,7 @@ def test_killed_under_a_job_in_flight(hurt: Scene, measured: Measured) -> None:
         hurt.ground.server.restart()
 
 
-def test_read_only_for_a_while(hurt: Scene, measured: Measured) -> None:
+def test_no_job_is_lost_while_the_server_is_read_only(hurt: Scene, measured: Measured) -> None:
     with hurt.outage("read-only", measured) as producer:
         with producer.failing(5):
             cli(hurt, "REPLICAOF", "127.0.0.1", 1)
@@ -259,7 +265,7 @@ def test_read_only_for_a_while(hurt: Scene, measured: Measured) -> None:
 # -- failover --------------------------------------------------------------------------------------
 
 
-def test_sentinel_failover_under_a_job_in_flight(
+def test_a_job_in_flight_survives_a_sentinel_failover(
     tmp_path: Path, require_server: Callable[[str], Path], measured: Measured
 ) -> None:
     """What the replica has when the master dies is kept, and all that is acknowledged later. What
@@ -294,7 +300,7 @@ def _replication(server: services.Redis) -> dict[str, str]:
     return dict(line.split(":", 1) for line in lines if ":" in line)
 
 
-def test_slot_migration_under_a_job_in_flight(
+def test_a_job_in_flight_survives_a_slot_migration(
     tmp_path: Path, require_server: Callable[[str], Path], measured: Measured
 ) -> None:
     """While some keys are here and some there, calls are refused as a whole; then they go on."""
@@ -321,7 +327,7 @@ def test_slot_migration_under_a_job_in_flight(
         assert cluster.owner_of_slot(slot) is target
 
 
-def test_the_master_of_the_slot_dies(
+def test_an_app_follows_a_cluster_failover(
     tmp_path: Path, start_service: Start, opened: Any, measured: Measured
 ) -> None:
     """The cluster promotes its replica; an app follows."""

@@ -144,7 +144,7 @@ def hosts(
     network.heal("a")
 
 
-def test_a_worker_that_is_parted_is_superseded_and_comes_back(
+def test_a_partitioned_worker_is_superseded_and_recovers(
     hosts: Hosts, measured: Callable[..., None]
 ) -> None:
     """The other host has its jobs when its lease ends. What it says of them when it is back is
@@ -184,7 +184,7 @@ def test_a_worker_that_is_parted_is_superseded_and_comes_back(
     measured(lease=LEASE, superseded=round(superseded, 3), resumed=round(resumed, 3))
 
 
-def test_nobody_notices_a_partition_that_heals_before_the_lease_ends(
+def test_a_partition_shorter_than_the_lease_has_no_effect(
     hosts: Hosts, measured: Callable[..., None]
 ) -> None:
     """A job ends during the partition, another one after it: each runs once."""

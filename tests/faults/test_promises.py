@@ -67,7 +67,7 @@ def test_a_delay_longer_than_the_lease_runs_once(fleet: Any, measured: Measured)
 
 
 @pytest.mark.parametrize("pool", ["solo", "threads", "processes", "asyncio"])
-def test_a_task_that_kills_its_process_stops_at_exactly_its_ceiling(
+def test_a_task_that_kills_its_process_stops_at_exactly_max_deliveries(
     fleet: Any, pool: str, measured: Measured
 ) -> None:
     ceiling = fleet.task("die").policy.max_deliveries
@@ -155,7 +155,7 @@ def test_a_paused_queue_waits_for_a_new_worker_too_until_it_is_resumed(
 
 
 @pytest.mark.parametrize("pool", ["threads", "processes", "asyncio"])
-def test_a_worker_is_gone_when_the_grace_is_over_and_long_jobs_run_elsewhere_at_once(
+def test_a_worker_exits_after_its_grace_period_and_long_jobs_run_elsewhere_at_once(
     fleet: Any, pool: str, measured: Measured
 ) -> None:
     options = (*LONG_LEASE, "-P", pool, "-c", "2", "--shutdown-timeout", str(GRACE))
@@ -216,7 +216,9 @@ def test_a_frozen_worker_is_superseded_and_settles_nothing(fleet: Any, measured:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="elsewhere jobs wait for the lease")
-def test_a_killed_worker_s_neighbour_has_its_job_at_once(fleet: Any, measured: Measured) -> None:
+def test_another_local_worker_gets_a_killed_workers_job_at_once(
+    fleet: Any, measured: Measured
+) -> None:
     victim = fleet.start(*LONG_LEASE, "-c", "1")
     job = fleet.submit("hold", "a", 60.0)
     fleet.wait_until("a", "started")

@@ -15,7 +15,7 @@ def names_of_tests(*names: str) -> set[str]:
     }
 
 
-def test_the_page_has_every_promise_and_no_test_that_is_not_there() -> None:
+def test_the_page_lists_every_promise_and_only_existing_tests() -> None:
     named = set(re.findall(r"`(test_\w+)`", PAGE.read_text()))
     assert names_of_tests(*PROMISES) <= named
     assert named <= names_of_tests(*(file.name for file in HERE.glob("test_*.py")))

@@ -59,7 +59,7 @@ def test_an_added_schedule_wakes_a_scheduler_that_had_none(
     assert beat.said(LEADS) == 1
 
 
-def test_schedules_go_on_from_worker_to_worker(ground: Ground) -> None:
+def test_schedules_continue_through_a_rolling_restart(ground: Ground) -> None:
     """A rolling restart: each worker leads in its turn, and one runs no scheduler at all."""
     idle = ground.start("worker --no-scheduler -Q elsewhere")
     for pool in ("threads", "processes", "solo", "asyncio"):
@@ -72,7 +72,7 @@ def test_schedules_go_on_from_worker_to_worker(ground: Ground) -> None:
     ground.check_ticks()
 
 
-def test_the_lead_is_given_up_before_jobs_have_ended(ground: Ground) -> None:
+def test_leadership_is_released_before_running_jobs_end(ground: Ground) -> None:
     """A worker that drains for a minute keeps nobody from leading."""
     app = (ground.folder / APP.name).read_text()
     body = (
@@ -92,7 +92,9 @@ def test_the_lead_is_given_up_before_jobs_have_ended(ground: Ground) -> None:
     assert worker.process.wait(20) == 130
 
 
-def test_a_look_by_hand_and_a_damaged_store(ground: Ground, tmp_path: Path) -> None:
+def test_beat_once_enqueues_due_runs_and_reports_a_damaged_store(
+    ground: Ground, tmp_path: Path
+) -> None:
     beat = ground.start()
     ground.wait_for_ticks(1)
     assert beat.stop() == 0

@@ -99,7 +99,7 @@ def test_damaged_pages_cost_their_own_rows_only(filled: Path, seed: int) -> None
     }
 
 
-def test_halves_of_jobs_become_dead_letters(filled: Path, tmp_path: Path) -> None:
+def test_partially_lost_jobs_become_dead_letters(filled: Path, tmp_path: Path) -> None:
     import sqlite3
 
     store = from_url(f"sqlite:///{filled}", clock=SystemClock())
@@ -148,7 +148,7 @@ def test_jobs_that_were_held_are_limited_in_the_new_store(filled: Path) -> None:
     store.close()
 
 
-def test_wrong_calls_are_one_line(filled: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_usage_errors_are_one_line(filled: Path, capsys: pytest.CaptureFixture[str]) -> None:
     text = filled.with_name("text")
     text.write_text("remember the milk\n" * 10)
     calls = [

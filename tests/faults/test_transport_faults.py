@@ -54,14 +54,14 @@ def take(transport: Transport) -> Delivery:
 # -- failing before and after -----------------------------------------------------------------
 
 
-def test_a_call_that_fails_before_changes_nothing(store: MemoryTransport) -> None:
+def test_a_fault_before_the_call_changes_nothing(store: MemoryTransport) -> None:
     faulty = FaultyTransport(store, FaultPlan(FailBefore("enqueue")))
     with pytest.raises(TransportUnavailable, match="enqueue did not reach"):
         faulty.enqueue([job()])
     assert store.get(["j1"]) == [None]
 
 
-def test_a_call_that_fails_after_has_happened(store: MemoryTransport) -> None:
+def test_a_fault_after_the_call_keeps_its_effect(store: MemoryTransport) -> None:
     faulty = FaultyTransport(store, FaultPlan(FailAfter("enqueue")))
     with pytest.raises(TransportUnavailable, match="answer to enqueue was lost"):
         faulty.enqueue([job()])
@@ -92,7 +92,7 @@ def test_a_settlement_whose_answer_was_lost_may_be_repeated(store: MemoryTranspo
     assert faulty.settle([Ack(delivery)]) == [Settled.REPEATED]
 
 
-def test_a_delay_takes_the_clocks_time(store: MemoryTransport) -> None:
+def test_a_delay_advances_the_clock(store: MemoryTransport) -> None:
     slept: list[float] = []
     plan = FaultPlan(Delay("get", seconds=3.0))
     faulty = FaultyTransport(store, plan, sleep=slept.append)
@@ -129,7 +129,7 @@ def test_a_lost_wakeup_is_not_noticed_and_the_next_one_is(store: MemoryTransport
     listener.close()
 
 
-def test_the_owners_own_wake_is_never_lost(store: MemoryTransport) -> None:
+def test_an_explicit_wake_is_never_lost(store: MemoryTransport) -> None:
     faulty = FaultyTransport(store, FaultPlan(LoseWakeup(times=1000)))
     listener = faulty.listen(["q"])
     ended = threading.Event()
@@ -178,7 +178,7 @@ def test_a_wrapper_without_faults_is_a_whole_transport() -> None:
     assert [(str(each.case), each.detail) for each in report.failures] == []
 
 
-def test_every_operation_goes_around() -> None:
+def test_every_operation_passes_through_around() -> None:
     seen: list[str] = []
 
     class Noting(TransportWrapper):

@@ -16,7 +16,7 @@ linux_only = pytest.mark.skipif(sys.platform != "linux", reason="elsewhere jobs 
 
 
 @linux_only
-def test_a_killed_worker_s_successor_has_its_job_at_once(fleet: Any) -> None:
+def test_a_restarted_worker_gets_its_predecessors_job_at_once(fleet: Any) -> None:
     victim = fleet.start(*LONG_LEASE, "-n", "w1")
     job = fleet.submit("hold", "a", 60)
     fleet.wait_until("a", "started")
@@ -48,7 +48,7 @@ def test_a_worker_in_another_container_is_not_mistaken_for_a_dead_one(
     assert neighbour.err.count("has exited: reclaimed") == 1
 
 
-def test_a_task_may_hold_the_interpreter_for_half_a_lease(fleet: Any) -> None:
+def test_a_task_may_hold_the_gil_for_half_a_lease(fleet: Any) -> None:
     """The bound is two thirds; a busy machine needs some of it."""
     first = fleet.start("--lease", "2", "-c", "1")
     second = fleet.start("--lease", "2", "-c", "1")
@@ -58,7 +58,7 @@ def test_a_task_may_hold_the_interpreter_for_half_a_lease(fleet: Any) -> None:
     assert [job.info["deliveries"] for job in jobs] == [1] * 4
 
 
-def test_a_revoked_job_is_told_before_its_lease_is_renewed(fleet: Any) -> None:
+def test_a_revocation_is_noticed_before_the_lease_is_renewed(fleet: Any) -> None:
     fleet.start(*LONG_LEASE)
     job = fleet.submit("stop_when_told", "a")
     fleet.wait_until("a", "started")

@@ -22,7 +22,7 @@ def health(path: Path, *options: str) -> tuple[int, str]:
     return ran.returncode, ran.stdout + ran.stderr
 
 
-def test_probes_through_an_outage_and_a_loop_that_is_stuck(fleet: Any) -> None:
+def test_probes_reflect_an_outage_and_a_stuck_loop(fleet: Any) -> None:
     path = fleet.folder / "probe"
     worker = fleet.start("--health-socket", str(path), "--stuck-after", "0.5")
     assert health(path) == (0, "live: 0 jobs running, 0 processed\n")
@@ -67,7 +67,9 @@ def messages_until(listener: socket.socket, last: str) -> list[dict[str, str]]:
     return told
 
 
-def test_a_service_manager_is_told(fleet: Any, manager: socket.socket, tmp_path: Path) -> None:
+def test_the_service_manager_is_notified(
+    fleet: Any, manager: socket.socket, tmp_path: Path
+) -> None:
     environ = {"NOTIFY_SOCKET": str(tmp_path / "notify"), "WATCHDOG_USEC": "400000"}
     worker = fleet.start("--stuck-after", "0.5", "--shutdown-timeout", "5", **environ)
     assert messages_until(manager, "READY")[-1]["STATUS"] == "0 jobs running, 0 processed"
@@ -81,7 +83,7 @@ def test_a_service_manager_is_told(fleet: Any, manager: socket.socket, tmp_path:
     assert worker.wait() == 0
 
 
-def test_a_loop_that_is_stuck_gives_no_sign_of_life(
+def test_a_stuck_loop_sends_no_watchdog_keep_alive(
     fleet: Any, manager: socket.socket, tmp_path: Path
 ) -> None:
     environ = {"NOTIFY_SOCKET": str(tmp_path / "notify"), "WATCHDOG_USEC": "200000"}

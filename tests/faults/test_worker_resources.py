@@ -39,7 +39,7 @@ def limit_handles(pid: int, count: int) -> None:
 
 
 @pytest.mark.parametrize("pool", POOLS)
-def test_a_task_that_takes_every_file_handle(fleet: Any, pool: str) -> None:
+def test_a_worker_survives_a_task_that_exhausts_file_descriptors(fleet: Any, pool: str) -> None:
     worker = fleet.start(*LEASE, "-P", pool, "-c", "2")
     fleet.submit("exhaust", "e")
     fleet.wait_until("e", "started")
@@ -53,7 +53,7 @@ def test_a_task_that_takes_every_file_handle(fleet: Any, pool: str) -> None:
 
 @linux_only
 @pytest.mark.parametrize("pool", POOLS)
-def test_a_worker_that_may_not_open_another_file(fleet: Any, pool: str, measured: Measured) -> None:
+def test_a_worker_survives_its_open_file_limit(fleet: Any, pool: str, measured: Measured) -> None:
     """And has to: for a new child, where there are children."""
     worker = fleet.start(*LEASE, "-P", pool, "-c", "2")
     job = fleet.submit("hold", "a", 60.0)
@@ -79,7 +79,7 @@ def test_a_worker_that_may_not_open_another_file(fleet: Any, pool: str, measured
 
 
 @pytest.mark.parametrize("pool", POOLS)
-def test_a_database_that_is_locked_for_long(fleet: Any, pool: str, measured: Measured) -> None:
+def test_a_worker_survives_a_long_database_lock(fleet: Any, pool: str, measured: Measured) -> None:
     """Ten times as long as the worker's patience with a lock, at least."""
     worker = fleet.start(*LEASE, "-P", pool, "-c", "2")
     job = fleet.submit("hold", "a", 0.3)
@@ -105,7 +105,7 @@ def test_a_database_that_is_locked_for_long(fleet: Any, pool: str, measured: Mea
 
 @linux_only
 @pytest.mark.parametrize("pool", POOLS)
-def test_files_that_may_not_grow(fleet: Any, pool: str, measured: Measured) -> None:
+def test_a_worker_survives_a_file_size_limit(fleet: Any, pool: str, measured: Measured) -> None:
     """How a quota of the system ends a write."""
     worker = fleet.start(*LEASE, "-P", pool, "-c", "2")
     job = fleet.submit("hold", "a", 60.0)
@@ -145,7 +145,7 @@ class TestFullDisk:
         return f"sqlite:///{small_disk}/jobs.db?busy_timeout=0.2"
 
     @pytest.mark.parametrize("pool", POOLS)
-    def test_a_disk_that_is_full(
+    def test_a_worker_survives_a_full_disk(
         self, fleet: Any, small_disk: Path, pool: str, measured: Measured
     ) -> None:
         worker = fleet.start(*LEASE, "-P", pool, "-c", "1")

@@ -15,7 +15,7 @@ from taskmq import JobState
 LEASE = ("--lease", "60")
 
 
-def test_unstarted_jobs_go_back_at_once(fleet: Any) -> None:
+def test_unstarted_jobs_are_released_at_once(fleet: Any) -> None:
     first = fleet.start(*LEASE, "-c", "1", "--shutdown-timeout", "30")
     long = fleet.submit("hold", "long", 60)
     fleet.wait_until("long", "started")
@@ -33,7 +33,9 @@ def test_unstarted_jobs_go_back_at_once(fleet: Any) -> None:
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 @pytest.mark.parametrize("pool", ["threads", "solo"])
-def test_a_second_signal_ends_it_at_once(fleet: Any, pool: str, number: signal.Signals) -> None:
+def test_a_second_signal_ends_the_worker_at_once(
+    fleet: Any, pool: str, number: signal.Signals
+) -> None:
     worker = fleet.start(*LEASE, "-P", pool, "-c", "1", "--shutdown-timeout", "60")
     job = fleet.submit("hold", "a", 60)
     fleet.wait_until("a", "started")
@@ -48,7 +50,7 @@ def test_a_second_signal_ends_it_at_once(fleet: Any, pool: str, number: signal.S
 
 
 @pytest.mark.parametrize("task", ["hold", "compute"])
-def test_the_grace_ends_for_a_job_in_the_thread_of_the_loop_too(fleet: Any, task: str) -> None:
+def test_the_grace_period_also_ends_a_job_in_the_loop_thread(fleet: Any, task: str) -> None:
     worker = fleet.start(*LEASE, "-P", "solo", "--shutdown-timeout", "1")
     job = fleet.submit(task, *{"hold": ("a", 60), "compute": ("a",)}[task])
     fleet.wait_until("a", "started")
@@ -57,7 +59,7 @@ def test_the_grace_ends_for_a_job_in_the_thread_of_the_loop_too(fleet: Any, task
     assert job.state == JobState.QUEUED
 
 
-def test_what_cannot_be_given_back_is_told_by_the_exit_code(fleet: Any) -> None:
+def test_a_failed_release_gives_exit_code_1(fleet: Any) -> None:
     worker = fleet.start(*LEASE, "-c", "1", "--shutdown-timeout", "0.2")
     job = fleet.submit("hold", "a", 60)
     fleet.wait_until("a", "started")
@@ -72,7 +74,7 @@ def test_what_cannot_be_given_back_is_told_by_the_exit_code(fleet: Any) -> None:
     assert job.state == JobState.RUNNING
 
 
-def test_ctrl_c_at_a_terminal_says_what_it_waits_for(fleet: Any) -> None:
+def test_ctrl_c_at_a_terminal_names_the_running_jobs(fleet: Any) -> None:
     terminal, other_end = os.openpty()
     command = [sys.executable, "-m", "taskmq", "worker", "-A", "fleet_app:app", "-c", "1"]
     worker = subprocess.Popen(

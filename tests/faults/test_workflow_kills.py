@@ -82,7 +82,7 @@ def app(store_url: str) -> Iterator[App]:
     app.close()
 
 
-def test_fan_ins_whose_workers_are_killed(
+def test_fan_ins_survive_killed_workers(
     crew: Crew, app: App, measured: Callable[..., None]
 ) -> None:
     """In each round one of two workers is killed while the parts run. A join may be begun again
@@ -119,7 +119,9 @@ def _count(crew: Crew, mark: str) -> int:
 
 
 @pytest.mark.parametrize("seed", range(max(1, ROUNDS // 3)))
-def test_random_graphs_whose_tasks_kill_their_workers(crew: Crew, app: App, seed: int) -> None:
+def test_random_graphs_survive_tasks_that_kill_their_workers(
+    crew: Crew, app: App, seed: int
+) -> None:
     """SIGKILL in the midst of tasks, as the graph says: what comes of it is what a sequential
     interpreter says."""
     graph = Shape(seed, "finish").graph("", 4, 8, nesting=1)
@@ -152,7 +154,9 @@ def _check_values(app: App, run: WorkflowRun, values: dict[str, Any]) -> None:
 
 
 @pytest.mark.stores("sqlite")  # the servers use their own clocks
-def test_many_fan_ins_with_simulated_deaths(store_url: str, measured: Callable[..., None]) -> None:
+def test_many_fan_ins_survive_simulated_crashes(
+    store_url: str, measured: Callable[..., None]
+) -> None:
     """A worker dies after a random part of each round has run, before the store hears of it."""
     clock, chance = FakeClock(), random.Random(1)
     transport = open_transport(store_url, clock=clock)

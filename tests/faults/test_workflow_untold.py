@@ -87,7 +87,7 @@ def submit(app: App, number: int) -> WorkflowRun:
     return flow.submit(app)
 
 
-def test_killed_between_the_settlement_and_its_messages(
+def test_a_workflow_survives_a_kill_between_a_settlement_and_its_messages(
     tmp_path: Path, store_url: str, app: App, measured: Callable[..., None]
 ) -> None:
     """Each join is due to a worker that dies before it can say so. It runs all the same, once; no

@@ -64,9 +64,7 @@ instants = st.one_of(
 
 @given(expressions, st.sampled_from(ZONES), instants)
 @settings(max_examples=400)
-def test_runs_come_when_cronsim_says(
-    expression: tuple[str, ...], zone: str, start: datetime
-) -> None:
+def test_runs_match_cronsim(expression: tuple[str, ...], zone: str, start: datetime) -> None:
     # Where clocks change at midnight, cronsim lets a star run at hours that do not exist.
     assume(zone in SIMPLE or not any(field.startswith("*") for field in expression[:2]))
     text = " ".join(expression)

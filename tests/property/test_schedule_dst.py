@@ -61,7 +61,7 @@ def compare(change: Change, text: str) -> None:
     assert inner(runs(text, change.zone, days), days) == expected, (change, text)
 
 
-def test_there_are_changes_of_every_kind() -> None:
+def test_the_sample_covers_every_kind_of_clock_change() -> None:
     found = {zone: changes(zone) for zone in ZONES}
     assert {zone: len(each) for zone, each in found.items() if len(each) < 50} == {}
     for each in found.values():
@@ -76,7 +76,7 @@ def test_there_are_changes_of_every_kind() -> None:
 
 @given(st.data())
 @settings(max_examples=100)
-def test_runs_come_as_the_policy_says(data: st.DataObject) -> None:
+def test_runs_follow_the_daylight_saving_policy(data: st.DataObject) -> None:
     change = data.draw(st.sampled_from(changes(data.draw(st.sampled_from(ZONES)))))
     kinds = [text for _, text in kinds_of(change)]
     compare(change, data.draw(st.sampled_from([*kinds, *OTHERS])))
@@ -101,20 +101,20 @@ def field(first: int, last: int) -> st.SearchStrategy[str]:
     st.tuples(field(0, 59), field(0, 6), st.just("*"), st.just("*"), field(0, 6)),
 )
 @settings(max_examples=100)
-def test_any_expression(change: Change, fields: tuple[str, ...]) -> None:
+def test_random_expressions_match_the_oracle(change: Change, fields: tuple[str, ...]) -> None:
     compare(change, " ".join(fields))
 
 
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("zone", ZONES)
-def test_every_change_or_some_of_all_times(zone: str) -> None:
+def test_historical_clock_changes_match_the_oracle(zone: str) -> None:
     for change in changes(zone)[:: 1 if ALL else 40]:
         for text in [*(text for _, text in kinds_of(change)), *OTHERS]:
             compare(change, text)
 
 
 @pytest.mark.parametrize("zone", ["UTC", "Asia/Shanghai"])
-def test_a_zone_that_does_not_change(zone: str) -> None:
+def test_a_zone_without_clock_changes_matches_the_oracle(zone: str) -> None:
     begin = datetime(2026, 3, 27, tzinfo=UTC)
     days = Days(zone, begin, begin + 4 * DAY)
     for text in OTHERS:
@@ -126,7 +126,9 @@ def test_a_zone_that_does_not_change(zone: str) -> None:
     st.integers(0, 86_400 * 2),
 )
 @settings(max_examples=60)
-def test_it_does_not_matter_from_where_one_asks(change: Change, seconds: int) -> None:
+def test_the_next_run_does_not_depend_on_the_start_of_the_search(
+    change: Change, seconds: int
+) -> None:
     """A scheduler that was away comes to the same instants."""
     days = around(change)
     start = change.at - DAY + timedelta(seconds=seconds)
@@ -140,7 +142,7 @@ def test_it_does_not_matter_from_where_one_asks(change: Change, seconds: int) ->
 
 
 @pytest.mark.parametrize("zone", ZONES)
-def test_elapsed_time_knows_no_changes(zone: str) -> None:
+def test_intervals_ignore_clock_changes(zone: str) -> None:
     schedule = every("task", seconds=5400)
     change = changes(zone, 2020)[0]
     instant: datetime | None = change.at - DAY

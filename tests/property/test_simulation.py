@@ -72,7 +72,7 @@ def test_no_long_schedule_breaks_a_rule(transport: str) -> None:
     nothing_is_wrong(range(FIRST, FIRST + DEEP), transport, LONG)
 
 
-def test_everything_that_should_happen_does() -> None:
+def test_the_simulation_covers_every_expected_event() -> None:
     seen: Counter[str] = Counter()
     for seed in range(1000, 1080):
         text = "\n".join(line.text for line in simulate(seed, STEPS).journal.lines)
@@ -85,12 +85,12 @@ def story(seed: int, transport: str) -> list[str]:
 
 
 @pytest.mark.parametrize("transport", ["memory", "sqlite"])
-def test_a_seed_tells_the_same_story_again(transport: str) -> None:
+def test_a_seed_reproduces_the_same_journal(transport: str) -> None:
     assert story(3, transport) == story(3, transport)
     assert story(3, transport) != story(4, transport)
 
 
-def test_the_story_does_not_depend_on_the_process() -> None:
+def test_the_journal_does_not_depend_on_the_process() -> None:
     """Nothing is decided by the order of a set."""
     arguments = ["--seed", "3", "--steps", str(STEPS), "--verbose"]
     told = [
@@ -128,12 +128,12 @@ def a_report(*violations: Violation) -> Report:
     )
 
 
-def test_a_good_report_is_one_line() -> None:
+def test_a_passing_report_is_one_line() -> None:
     line = "seed 5 on sqlite: 2 steps, 2 jobs, 1 runs, 0 crashes, 0 faults: nothing wrong"
     assert str(a_report()) == line
 
 
-def test_a_bad_report_tells_the_rule_the_story_and_how_to_replay_it() -> None:
+def test_a_failing_report_has_the_rule_the_journal_and_a_replay_command() -> None:
     text = str(a_report(Violation("fifo", 7, "job j1 was delivered before its turn", "j1")))
     assert f"step 7: fifo ({RULES['fifo']}): job j1 was delivered before its turn" in text
     about = text.partition("what happened to j1:")[2].partition("the last steps:")[0]
@@ -144,7 +144,7 @@ def test_a_bad_report_tells_the_rule_the_story_and_how_to_replay_it() -> None:
     assert text.endswith(f"replay: {command}")
 
 
-def test_a_store_of_ones_own_is_replayed_by_a_call() -> None:
+def test_a_custom_store_is_replayed_by_a_python_call() -> None:
     report = simulate(1, 2, lambda clock: MemoryTransport(clock))
     assert report.replay == f"replay(Schedule.load({report.schedule.dump()!r}), <lambda>)"
 
@@ -183,12 +183,12 @@ def test_a_schedule_is_one_line_of_text() -> None:
         '{"seed": 1, "transport": "memory", "moves": 3}',
     ],
 )
-def test_what_is_no_schedule_is_refused(text: str) -> None:
+def test_invalid_schedule_text_is_refused(text: str) -> None:
     with pytest.raises(ConfigError, match="simulation"):
         Schedule.load(text)
 
 
-def test_a_schedule_tells_the_same_story_again() -> None:
+def test_a_schedule_reproduces_the_same_journal() -> None:
     report = simulate(3, STEPS)
     again = replay(Schedule.load(report.schedule.dump()))
     assert list(map(str, again.journal.lines)) == list(map(str, report.journal.lines))
@@ -209,7 +209,7 @@ def test_shrinking_ends_in_time_with_the_best_so_far() -> None:
     assert hurried.steps <= failure.violations[0].step
 
 
-def test_what_broke_no_rule_cannot_be_shrunk() -> None:
+def test_a_passing_run_cannot_be_shrunk() -> None:
     with pytest.raises(ValueError, match="broke no rule"):
         shrink(a_report())
 
@@ -230,12 +230,12 @@ def test_the_command_line_takes_the_factory_of_the_conformance_suite(
     assert main(["--seeds", "1", "--steps", "20", "--transport", target]) == 0
 
 
-def test_the_command_line_sums_up(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_command_line_prints_a_summary(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--seeds", "3", "--steps", "50"]) == 0
     assert "memory: 3 seeds, 150 steps" in capsys.readouterr().out
 
 
-def test_the_command_line_fails_with_the_story(
+def test_the_command_line_fails_with_the_journal(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(MemoryTransport, "bury", lambda store, job_ids: len(job_ids) + 1)
@@ -257,7 +257,7 @@ def test_the_command_line_shrinks_saves_and_replays(
     assert main(["--replay", Path(file).read_text(encoding="utf-8")]) == 0
 
 
-def test_the_command_line_names_a_schedule_that_is_not_there(
+def test_the_command_line_reports_a_missing_schedule_file(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     assert main(["--replay", "nowhere.json"]) == 2
@@ -269,7 +269,7 @@ def test_the_command_line_spreads_seeds_over_processes(capsys: pytest.CaptureFix
     assert "4 seeds, 80 steps" in capsys.readouterr().out
 
 
-def test_the_command_line_names_a_transport_that_it_does_not_know(
+def test_the_command_line_reports_an_unknown_transport(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     assert main(["--transport", "sqlight"]) == 2

@@ -64,7 +64,7 @@ def states(store: Transport, *names: str) -> list[JobState]:
 
 
 @pytest.mark.parametrize("queues", [("a", "b"), ("b", "a")])
-def test_jobs_overdue_at_once_expire_in_whatever_order_their_queues_are_looked_at(
+def test_jobs_overdue_together_expire_in_any_queue_order(
     store: Transport, clock: FakeClock, queues: tuple[str, str]
 ) -> None:
     until = clock.now() + 5
@@ -90,7 +90,7 @@ def test_maintenance_expires_a_job_and_an_overdue_one_that_waits_for_it(
 
 
 @pytest.mark.parametrize("after", ["dead done", "done dead"])
-def test_what_is_skipped_at_once_knows_what_had_succeeded_when_it_waits_again(
+def test_a_job_skipped_on_enqueue_remembers_succeeded_dependencies_after_a_replay(
     store: Transport, after: str
 ) -> None:
     store.enqueue([job("dead"), job("done")])
@@ -118,7 +118,7 @@ def test_a_job_that_got_another_envelope_does_not_count_for_its_old_limits(
     assert ids(store.reserve(wanted("q"))) == ["j2"]
 
 
-def test_a_job_refused_by_its_second_limit_does_not_let_a_less_urgent_one_pass_its_follower(
+def test_a_job_blocked_by_its_second_limit_keeps_priority_order_behind_it(
     store: Transport,
 ) -> None:
     store.enqueue([job("j0", limits=(SLOW,))])
@@ -133,7 +133,7 @@ def test_a_job_refused_by_its_second_limit_does_not_let_a_less_urgent_one_pass_i
     [(lambda it: Nack(it, 1.0), "j1"), (lambda it: RetryLater(it, 1.0, FAILED), "j2")],
     ids=["interrupted", "retried"],
 )
-def test_a_job_that_comes_back_to_a_rate_keeps_its_place_unless_it_is_retried(
+def test_a_requeued_rate_limited_job_keeps_its_place_unless_it_is_retried(
     store: Transport, clock: FakeClock, come_back, first_after
 ) -> None:
     store.enqueue([job("j1", limits=(SLOW,)), job("j2", limits=(SLOW,))])
@@ -145,7 +145,7 @@ def test_a_job_that_comes_back_to_a_rate_keeps_its_place_unless_it_is_retried(
     assert ids(store.reserve(wanted("q"))) == [first_after]
 
 
-def test_a_job_that_waits_for_a_rate_follows_one_that_gave_its_start_back(
+def test_a_released_rate_token_goes_to_the_next_waiting_job(
     store: Transport,
 ) -> None:
     store.enqueue([job("j1", "a", limits=(SLOW,)), job("j2", "b", limits=(SLOW,))])

@@ -330,7 +330,7 @@ def first_report(store: type[MemoryTransport] | str, seeds: int | range) -> Repo
 @pytest.mark.parametrize(
     ("store", "rules", "seeds"), STORES, ids=[store.__name__ for store, _, _ in STORES]
 )
-def test_a_store_with_a_bug_is_found_out(
+def test_a_store_with_a_bug_is_detected(
     store: type[MemoryTransport], rules: set[Rule], seeds: int | range
 ) -> None:
     report = first_report(store, seeds)
@@ -530,7 +530,7 @@ PLANTS: list[tuple[Callable[[Patch], None], set[Rule], int | range]] = [
 @pytest.mark.parametrize(
     ("plant", "rules", "seeds"), PLANTS, ids=[plant.__name__ for plant, _, _ in PLANTS]
 )
-def test_a_planted_bug_is_found_out(
+def test_a_planted_bug_is_detected(
     plant: Callable[[Patch], None], rules: set[Rule], seeds: int | range, monkeypatch: Patch
 ) -> None:
     plant(monkeypatch)

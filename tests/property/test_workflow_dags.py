@@ -158,7 +158,7 @@ def server_url(request: pytest.FixtureRequest) -> Iterator[str]:
 @pytest.mark.parametrize("on_failure", ["finish", "continue"])
 @settings(max_examples=EXAMPLES)
 @given(st.integers(1, 6), st.integers(1, 50), st.integers(0, 2**32))
-def test_random_graphs(
+def test_random_graphs_match_the_model(
     store: str, on_failure: OnFailure, depth: int, width: int, seed: int
 ) -> None:
     compare(store, on_failure, depth, width, seed)
@@ -167,7 +167,7 @@ def test_random_graphs(
 @pytest.mark.parametrize("on_failure", ["finish", "continue"])
 @settings(max_examples=ON_SERVERS)
 @given(st.integers(1, 6), st.integers(1, 50), st.integers(0, 2**32))
-def test_random_graphs_on_servers(
+def test_random_graphs_match_the_model_on_servers(
     server_url: str, on_failure: OnFailure, depth: int, width: int, seed: int
 ) -> None:
     compare(server_url, on_failure, depth, width, seed)
@@ -176,7 +176,7 @@ def test_random_graphs_on_servers(
 @pytest.mark.parametrize("on_failure", ["finish", "continue"])
 @settings(max_examples=BY_BROKER)
 @given(st.integers(1, 6), st.integers(1, 50), st.integers(0, 2**32))
-def test_random_graphs_by_rabbitmq(
+def test_random_graphs_match_the_model_on_rabbitmq(
     broker_url: str, on_failure: OnFailure, depth: int, width: int, seed: int
 ) -> None:
     compare(broker_url, on_failure, depth, width, seed)
@@ -216,13 +216,13 @@ def check(
 @pytest.mark.parametrize("store", STORES)
 @settings(max_examples=EXAMPLES)
 @given(st.integers(1, 6), st.integers(1, 12), st.integers(0, 2**32))
-def test_random_graphs_that_fail_fast(store: str, depth: int, width: int, seed: int) -> None:
+def test_fail_fast_graphs_match_the_model(store: str, depth: int, width: int, seed: int) -> None:
     compare_failing_fast(store, depth, width, seed)
 
 
 @settings(max_examples=ON_SERVERS)
 @given(st.integers(1, 6), st.integers(1, 12), st.integers(0, 2**32))
-def test_random_graphs_that_fail_fast_on_servers(
+def test_fail_fast_graphs_match_the_model_on_servers(
     server_url: str, depth: int, width: int, seed: int
 ) -> None:
     compare_failing_fast(server_url, depth, width, seed)
@@ -230,7 +230,7 @@ def test_random_graphs_that_fail_fast_on_servers(
 
 @settings(max_examples=BY_BROKER)
 @given(st.integers(1, 6), st.integers(1, 12), st.integers(0, 2**32))
-def test_random_graphs_that_fail_fast_by_rabbitmq(
+def test_fail_fast_graphs_match_the_model_on_rabbitmq(
     broker_url: str, depth: int, width: int, seed: int
 ) -> None:
     compare_failing_fast(broker_url, depth, width, seed)

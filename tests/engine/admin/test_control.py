@@ -47,7 +47,7 @@ def test_a_queue_without_a_name_is_refused(app: App) -> None:
         app.pause("")
 
 
-def test_a_user_without_a_name_has_a_number(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_user_without_a_name_is_recorded_by_uid(monkeypatch: pytest.MonkeyPatch) -> None:
     def unknown() -> str:
         raise KeyError("getpwuid(): uid not found: 1234")
 
@@ -66,9 +66,7 @@ def test_a_user_without_a_name_has_a_number(monkeypatch: pytest.MonkeyPatch) -> 
         ({"task": "two", "key": "k"}, 1),
     ],
 )
-def test_what_matches_is_revoked_and_nothing_else(
-    app: App, selection: dict[str, Any], count: int
-) -> None:
+def test_only_matching_jobs_are_revoked(app: App, selection: dict[str, Any], count: int) -> None:
     one, two = app.tasks["one"], app.tasks["two"]
     one.submit_many([(1,), (2,)])
     app.submit(replace(one.call(3), workflow="w"))
@@ -81,18 +79,18 @@ def test_what_matches_is_revoked_and_nothing_else(
     assert len(every) == 5
 
 
-def test_a_selection_of_everything_is_refused(app: App) -> None:
+def test_revoke_without_a_filter_is_refused(app: App) -> None:
     with pytest.raises(ConfigError, match="pass at least one of task, queue, key, workflow"):
         app.revoke()
 
 
-def test_more_jobs_than_a_batch(app: App) -> None:
+def test_revoke_handles_more_jobs_than_one_batch(app: App) -> None:
     app.tasks["one"].submit_many([(n,) for n in range(2 * BATCH + 1)])
     assert app.revoke(task="one") == 2 * BATCH + 1
     assert len(take(app, 10)) == 0
 
 
-def test_dependents_of_the_revoked_are_skipped(app: App) -> None:
+def test_dependents_of_revoked_jobs_are_skipped(app: App) -> None:
     first = app.tasks["one"].delay()
     after = (Dependency(first.id),)
     second = app.submit(replace(app.tasks["two"].call(), after=after))
@@ -100,7 +98,7 @@ def test_dependents_of_the_revoked_are_skipped(app: App) -> None:
     assert second.state is JobState.SKIPPED
 
 
-def test_running_jobs_are_asked_to_stop_and_then_ended_by_force(app: App) -> None:
+def test_running_jobs_are_cancelled_and_then_terminated(app: App) -> None:
     app.tasks["one"].submit_many([(1,), (2,)])
     wanted = Reservation(queues={"default": 1}, worker="w", lease=60.0, limit=1)
     deliveries = app.transport.reserve(wanted)
@@ -111,7 +109,7 @@ def test_running_jobs_are_asked_to_stop_and_then_ended_by_force(app: App) -> Non
     assert app.transport.check(deliveries) == [LeaseStatus.TERMINATE_REQUESTED]
 
 
-def test_whoever_follows_at_a_limit_is_revoked_too_and_strands_nobody(app: App) -> None:
+def test_revoking_jobs_held_by_a_limit_strands_no_job(app: App) -> None:
     limited = app.task(name="limited", concurrency_limit=1, concurrency_key="k")(lambda: 0)
     other = app.task(name="other", concurrency_limit=1, concurrency_key="k")(lambda: 0)
     limited.submit_many([() for _ in range(3)])
@@ -133,7 +131,7 @@ class Vacuum(TransportWrapper):
         return found
 
 
-def test_a_page_whose_last_job_is_deleted_does_not_end_it(app: App) -> None:
+def test_revoke_continues_when_the_last_job_of_a_page_is_deleted(app: App) -> None:
     app.tasks["one"].submit_many([(n,) for n in range(2 * BATCH + 10)])
     App(app.config, transport=Vacuum(app.transport)).revoke(task="one")
     assert app.transport.stats() == []

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.unit
         ({"dead_letter_ttl": "150m", "max_dead_letters": 1}, [3]),
     ],
 )
-def test_retention(settings, kept):
+def test_dead_letters_are_pruned_by_the_retention_settings(settings, kept):
     app = App(Config(**settings), clock=FakeClock())
     fail, ids = app.task(name="fail")(lambda: 1 / 0), []
     with worker_for(app) as worker:

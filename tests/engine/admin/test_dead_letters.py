@@ -40,7 +40,7 @@ def morgue() -> Morgue:
     return Morgue()
 
 
-def test_a_letter_tells_what_happened(morgue: Morgue) -> None:
+def test_a_dead_letter_records_its_failure(morgue: Morgue) -> None:
     job = morgue.fail.delay(1)
     morgue.run()
     letter = morgue.app.dead_letters.get(job.id)
@@ -51,7 +51,7 @@ def test_a_letter_tells_what_happened(morgue: Morgue) -> None:
     assert [entry.event for entry in letter.history] == ["dead"]
 
 
-def test_only_dead_letters_are_letters(morgue: Morgue) -> None:
+def test_other_jobs_are_not_dead_letters(morgue: Morgue) -> None:
     job = morgue.fail.delay(1)
     for job_id in (job.id, "NOBODY"):
         with pytest.raises(UnknownJob, match=f"no dead letter {job_id}"):
@@ -60,7 +60,7 @@ def test_only_dead_letters_are_letters(morgue: Morgue) -> None:
             morgue.app.dead_letters.replay(job_id)
 
 
-def test_they_are_listed_oldest_first_by_queue_and_by_task(morgue: Morgue) -> None:
+def test_dead_letters_are_listed_oldest_first_by_queue_and_task(morgue: Morgue) -> None:
     jobs = [morgue.fail.delay(1), morgue.other.delay(), morgue.fail.submit(2, queue="email")]
     morgue.run()
     box = morgue.app.dead_letters
@@ -78,7 +78,7 @@ def test_they_are_listed_oldest_first_by_queue_and_by_task(morgue: Morgue) -> No
 
 
 @pytest.mark.parametrize("limit", [None, 499, 500, 501, 1200])
-def test_listing_goes_on_page_by_page(morgue: Morgue, limit: int | None) -> None:
+def test_listing_continues_across_pages(morgue: Morgue, limit: int | None) -> None:
     morgue.fail.submit_many([(n,) for n in range(1001)])
     morgue.run()
     letters = list(morgue.app.dead_letters.list(limit=limit))
@@ -115,7 +115,7 @@ def test_replay_may_change_arguments_and_queue(morgue: Morgue) -> None:
     assert after(args=(5,), kwargs={}, queue="default") == ("default", ([5], {}))
 
 
-def test_an_edit_that_cannot_be_stored_leaves_the_letter(morgue: Morgue) -> None:
+def test_a_failed_edit_leaves_the_dead_letter_unchanged(morgue: Morgue) -> None:
     job = morgue.fail.delay(1)
     morgue.run()
     before = morgue.app.dead_letters.get(job.id)
@@ -126,7 +126,7 @@ def test_an_edit_that_cannot_be_stored_leaves_the_letter(morgue: Morgue) -> None
     assert morgue.app.dead_letters.get(job.id) == before
 
 
-def test_own_types_and_codecs_survive_an_edit(morgue: Morgue) -> None:
+def test_custom_types_and_codecs_survive_an_edit(morgue: Morgue) -> None:
     morgue.app.register_codec(complex, encode=str, decode=complex)
     morgue.app.add_codec(Text())
     tagged, own = morgue.fail.delay(1j), morgue.fail.call(1).options(codec="text").submit()
@@ -149,7 +149,7 @@ class Text:
         return msgspec.json.decode(data)
 
 
-def test_an_expiry_that_has_passed_is_taken_off(morgue: Morgue) -> None:
+def test_replay_removes_a_past_expiry(morgue: Morgue) -> None:
     jobs = [morgue.fail.submit(n, expires=60) for n in range(3)]
     morgue.run()
     box = morgue.app.dead_letters
@@ -163,7 +163,7 @@ def test_an_expiry_that_has_passed_is_taken_off(morgue: Morgue) -> None:
     assert [job.state for job in jobs] == ["EXPIRED", "QUEUED", "QUEUED"]
 
 
-def test_replay_all_by_queue_and_by_task(morgue: Morgue) -> None:
+def test_replay_all_filters_by_queue_and_task(morgue: Morgue) -> None:
     morgue.fail.submit_many([(n,) for n in range(600)])
     morgue.other.delay()
     morgue.run()
@@ -174,7 +174,7 @@ def test_replay_all_by_queue_and_by_task(morgue: Morgue) -> None:
     assert list(box.list()) == []
 
 
-def test_purge_deletes_for_good(morgue: Morgue) -> None:
+def test_purge_deletes_permanently(morgue: Morgue) -> None:
     jobs = [morgue.fail.delay(1), morgue.other.delay()]
     morgue.run()
     assert morgue.app.dead_letters.purge(queue="email") == 1

@@ -55,19 +55,19 @@ def told(record: JobRecord | None, *workers: WorkerRecord, **around: Any) -> dic
     return {finding.code: finding.text for finding in findings}
 
 
-def test_an_unknown_job() -> None:
+def test_an_unknown_job_is_reported_as_not_stored() -> None:
     assert "the job is not in the store" in told(None)["unknown_job"]
 
 
-def test_nothing_is_in_the_way() -> None:
+def test_an_unblocked_job_is_reported_as_ready() -> None:
     assert told(job(), worker()) == {"ready": "it is ready: the next free slot takes it"}
 
 
-def test_delayed() -> None:
+def test_a_delayed_job_reports_its_delay() -> None:
     assert told(job(visible_at=NOW + 45), worker()) == {"delayed": "it is delayed for another 45 s"}
 
 
-def test_its_queue_is_paused() -> None:
+def test_a_paused_queue_is_reported() -> None:
     pause = PausedQueue(queue="money", by="ann@desk", paused_at=NOW - 300, reason="audit\nof may")
     other = PausedQueue(queue="email", by="bob@desk", paused_at=NOW)
     text = "its queue 'money' was paused by ann@desk 5 min ago (audit); to resume: "
@@ -80,7 +80,7 @@ def test_its_queue_is_paused() -> None:
     ]
 
 
-def test_between_two_attempts() -> None:
+def test_a_retrying_job_reports_its_backoff_and_error() -> None:
     failure = Failure(type="builtins.OSError", message="disk\nfull")
     record = job(state=JobState.RETRYING, attempt=3, visible_at=NOW + 300, failure=failure)
     assert told(record, worker()) == {
@@ -90,11 +90,11 @@ def test_between_two_attempts() -> None:
     assert "ready" in told(job(state=JobState.RETRYING, attempt=2), worker())
 
 
-def test_expired_but_still_there() -> None:
+def test_an_expired_job_that_is_still_queued_is_reported() -> None:
     assert "it expired 5.0 s ago and will never run" in told(job(expires_at=NOW - 5))["expired"]
 
 
-def test_no_worker_at_all() -> None:
+def test_the_absence_of_live_workers_is_reported() -> None:
     assert told(job()) == {"no_worker": "no worker is running"}
     stale = worker(heartbeat_at=NOW - 100)
     assert told(job(), stale)["no_worker"] == (
@@ -102,7 +102,7 @@ def test_no_worker_at_all() -> None:
     )
 
 
-def test_no_worker_serves_its_queue() -> None:
+def test_an_unserved_queue_is_reported() -> None:
     finding = told(job(queue="mony"), worker(), worker(id="w2", queues=("email",)))
     assert finding == {
         "queue_not_served": "no live worker serves the queue 'mony'; did you mean 'money'? "
@@ -114,7 +114,7 @@ def parked(reason: str = "unknown_task", **fields: Any) -> JobRecord:
     return job(parked_reason=reason, parked_at=NOW - 600, visible_at=NOW + 20, **fields)
 
 
-def test_parked_because_nobody_knows_the_task() -> None:
+def test_a_parked_job_reports_that_no_worker_knows_its_task() -> None:
     findings = told(parked(task="shop.payy"), worker())
     assert findings == {
         "parked": "it is parked for 10 min: no worker that took it knows the task; "
@@ -123,7 +123,7 @@ def test_parked_because_nobody_knows_the_task() -> None:
     }
 
 
-def test_parked_while_another_worker_would_know_it() -> None:
+def test_a_parked_job_names_a_worker_that_knows_its_task() -> None:
     other = worker(id="w2", queues=("email",))
     findings = told(parked(), worker(tasks=()), other)
     assert findings["task_known_elsewhere"] == (
@@ -143,17 +143,17 @@ def test_parked_while_another_worker_would_know_it() -> None:
         ("a reason of the future", "a reason of the future"),
     ],
 )
-def test_parked_for_another_reason(reason: str, words: str) -> None:
+def test_each_park_reason_is_explained(reason: str, words: str) -> None:
     assert words in told(parked(reason), worker())["parked"]
 
 
-def test_a_worker_that_will_park_it() -> None:
+def test_a_worker_that_lacks_the_task_is_reported() -> None:
     assert told(job(), worker(tasks=("shop.refund",))) == {
         "task_unknown": "w1 serves its queue, but does not know the task 'shop.pay'"
     }
 
 
-def test_more_urgent_work_in_any_queue_of_its_workers() -> None:
+def test_higher_priority_jobs_in_any_served_queue_are_reported() -> None:
     queues = [
         QueueStats(queue="money", ready_by_priority={0: 3, 5: 20}),
         QueueStats(queue="default", ready_by_priority={1: 1200, -1: 7}),
@@ -165,7 +165,7 @@ def test_more_urgent_work_in_any_queue_of_its_workers() -> None:
     }
 
 
-def test_every_slot_is_busy() -> None:
+def test_busy_slots_are_reported() -> None:
     busy = [worker(running=4), worker(id="w2", running=4)]
     assert told(job(), *busy) == {"workers_busy": "all 8 slots that serve its queue are busy"}
     assert "ready" in told(job(), busy[0], worker(id="w2", running=3))
@@ -183,17 +183,17 @@ def running(**fields: Any) -> JobRecord:
     )
 
 
-def test_it_runs() -> None:
+def test_a_running_job_reports_its_worker_and_lease() -> None:
     assert told(running(), worker()) == {
         "running": "it is running for 30 s: w1 holds its lease for another 60 s"
     }
 
 
-def test_it_runs_and_was_asked_to_stop() -> None:
+def test_a_running_job_reports_its_revocation() -> None:
     assert "cancel_requested" in told(running(cancel_requested=True), worker())
 
 
-def test_its_worker_fell_silent() -> None:
+def test_a_stale_worker_and_its_expired_lease_are_reported() -> None:
     findings = told(running(lease_until=NOW - 3), worker(heartbeat_at=NOW - 63))
     assert findings == {
         "lease_over": "the lease of w1 expired 3.0 s ago; the next worker to poll reclaims it",
@@ -201,11 +201,11 @@ def test_its_worker_fell_silent() -> None:
     }
 
 
-def test_its_worker_is_gone() -> None:
+def test_a_deregistered_worker_is_reported() -> None:
     assert "exited without releasing the job" in told(running())["worker_gone"]
 
 
-def test_it_waits_for_others() -> None:
+def test_a_waiting_job_reports_its_dependencies() -> None:
     dependencies = {
         "J7": job(id="J7", task="shop.check"),
         "J8": job(id="J8", state=JobState.SUCCEEDED),
@@ -228,11 +228,11 @@ def test_it_waits_for_others() -> None:
         (JobState.SKIPPED, "it was skipped 3 min ago: a job that it needed did not succeed"),
     ],
 )
-def test_it_is_over(state: JobState, text: str) -> None:
+def test_a_finished_job_reports_how_it_ended(state: JobState, text: str) -> None:
     assert told(job(state=state, finished_at=NOW - 180)) == {state.lower(): text}
 
 
-def test_it_is_a_dead_letter() -> None:
+def test_a_dead_letter_is_reported() -> None:
     failure = Failure(type="builtins.OSError", message="no route")
     record = job(state=JobState.FAILED, dead_reason="max_attempts", failure=failure)
     assert told(record)["dead"] == (
@@ -243,7 +243,7 @@ def test_it_is_a_dead_letter() -> None:
 
 
 @pytest.mark.parametrize("state", [state for state in JobState if state is not JobState.UNKNOWN])
-def test_every_state_has_an_answer(state: JobState) -> None:
+def test_every_state_has_a_finding(state: JobState) -> None:
     assert diagnose(job(state=state), Situation(NOW))
 
 
@@ -262,11 +262,11 @@ def test_every_state_has_an_answer(state: JobState) -> None:
         (1e7, "116 d"),
     ],
 )
-def test_durations_in_words(seconds: float, words: str) -> None:
+def test_durations_are_formatted_with_a_unit(seconds: float, words: str) -> None:
     assert format_duration(seconds) == words
 
 
-def test_a_held_job_names_its_key_and_who_runs() -> None:
+def test_a_held_job_reports_its_key_and_running_count() -> None:
     three = Limit("concurrency", "user:7", 3)
     (finding, *_) = diagnose(job(held=Held(limit=three, running=3)), Situation(now=NOW))
     assert (finding.code, finding.text) == ("held", "held: 3 of 3 running for key user:7")

@@ -69,7 +69,7 @@ def test_an_app_is_found_from_the_current_directory(spec: str) -> None:
     assert isinstance(load_app(spec), App)
 
 
-def test_the_modules_that_it_includes_are_loaded() -> None:
+def test_included_modules_are_loaded() -> None:
     assert open_app(arguments("package.jobs:app")).tasks.names() == ["package.t.t"]
 
 
@@ -112,13 +112,13 @@ def test_the_modules_that_it_includes_are_loaded() -> None:
         ("bad_included:app", r"ZeroDivisionError: division by zero \(divides.py line 2"),
     ],
 )
-def test_what_is_wrong_is_told_with_the_place(spec: str, message: str) -> None:
+def test_a_load_error_is_reported_with_its_location(spec: str, message: str) -> None:
     with pytest.raises(ConfigError, match=message) as caught:
         open_app(arguments(spec))
     assert "\n" not in str(caught.value)
 
 
-def test_a_celery_app_is_known_as_one() -> None:
+def test_a_celery_app_is_recognized() -> None:
     (Path.cwd() / "old.py").write_text(
         "class Celery: ...\nCelery.__module__ = 'celery.app.base'\napp = Celery()\n"
     )
@@ -127,17 +127,17 @@ def test_a_celery_app_is_known_as_one() -> None:
 
 
 @pytest.mark.parametrize("spec", ["script:app", "exits_on_load:app"])
-def test_a_module_that_ends_the_program_does_not(spec: str) -> None:
+def test_a_module_that_exits_on_import_is_reported(spec: str) -> None:
     with pytest.raises(CommandFailed, match=r"ended the program \(exit 3\): is it a script\?"):
         open_app(arguments(spec))
 
 
-def test_a_store_that_fails_while_a_module_is_imported_keeps_its_kind() -> None:
+def test_a_store_error_during_import_keeps_its_type() -> None:
     with pytest.raises(StoreFull):
         load_app("full:app")
 
 
-def test_a_store_alone_needs_no_app(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_store_url_needs_no_app(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TASKMQ_APP", "nowhere:app")
     assert open_store(arguments(transport="memory://")).config.transport == "memory://"
     monkeypatch.delenv("TASKMQ_APP")
@@ -150,13 +150,13 @@ def test_the_app_comes_from_the_environment_too(monkeypatch: pytest.MonkeyPatch)
     assert open_store(arguments()) is open_app(arguments()) is sys.modules["good"].app
 
 
-def test_without_any_the_ways_are_told() -> None:
+def test_a_missing_app_and_store_are_reported_with_advice() -> None:
     with pytest.raises(ConfigError, match=r"no app given: pass --app module:attribute or set"):
         open_app(arguments())
     with pytest.raises(ConfigError, match=r"no store given: .* or pass --transport URL"):
         open_store(arguments())
 
 
-def test_both_are_one_too_many() -> None:
+def test_app_and_transport_together_are_refused() -> None:
     with pytest.raises(ConfigError, match="pass --app or --transport, not both"):
         open_store(arguments("good:app", "memory://"))

@@ -104,7 +104,7 @@ def submitted(run: Run, *argv: str) -> str:
 # -- call ----------------------------------------------------------------------------------------
 
 
-def test_call_prints_the_id_alone(run: Run) -> None:
+def test_call_prints_only_the_job_id(run: Run) -> None:
     job_id = submitted(run, "tasks.add", "--args", "[2, 3]")
     assert len(job_id) == 26
     assert the_app().result(job_id).state == "QUEUED"
@@ -148,7 +148,7 @@ def test_call_waits_and_prints_the_result(run: Run, run_worker: Callable[..., An
     assert ran.err.endswith("taskmq: error: builtins.ValueError: broken line\n")
 
 
-def test_call_that_waits_in_vain_says_why(run: Run) -> None:
+def test_call_explains_a_wait_timeout(run: Run) -> None:
     ran = run("call", "tasks.add", "--args", "[1]", "--timeout", "0")
     assert ran.code == 7
     assert ran.err.endswith("is QUEUED after 0 s: no worker is running\n")
@@ -174,7 +174,9 @@ def test_call_that_waits_in_vain_says_why(run: Run) -> None:
         (["tasks.add", "--args", f'["{"x" * 6000}"]'], 8, "over the limit of 5,000"),
     ],
 )
-def test_call_refuses_in_one_line(run: Run, argv: list[str], code: int, message: str) -> None:
+def test_call_reports_bad_input_in_one_line(
+    run: Run, argv: list[str], code: int, message: str
+) -> None:
     ran = run("call", *argv)
     assert (ran.code, ran.out) == (code, "")
     assert ran.err.startswith("taskmq: error: ")
@@ -198,7 +200,7 @@ def test_call_with_a_key_of_another_job_is_refused(run: Run) -> None:
         (["tasks.release"], 1, "", "the job deferred itself for 5.0 s"),
     ],
 )
-def test_call_local_runs_it_here_and_stores_nothing(
+def test_call_local_runs_in_process_and_stores_nothing(
     run: Run, argv: list[str], code: int, out: str, err: str
 ) -> None:
     ran = run("call", *argv, "--local")
@@ -230,7 +232,7 @@ def register(name: str, **fields: Any) -> None:
     the_app().transport.register(WorkerRecord(id=name, **record))
 
 
-def test_status_of_an_empty_store(run: Run) -> None:
+def test_status_describes_an_empty_store(run: Run) -> None:
     ran = run("status")
     assert ran.code == 0
     assert "Store  sqlite:///jobs.db\n  durable, shared by processes\n" in ran.out
@@ -256,7 +258,7 @@ def test_status_shows_workers_queues_and_priorities(run: Run) -> None:
     assert ["default", "0", "1"] in lines
 
 
-def test_status_tells_what_is_parked_and_why(run: Run) -> None:
+def test_status_lists_parked_jobs_with_their_reason(run: Run) -> None:
     submitted(run, "tasks.nothing")
     other = App(the_app().config)
     stranger = other.task(name="stranger.task")(print)
@@ -272,7 +274,7 @@ def test_status_tells_what_is_parked_and_why(run: Run) -> None:
     other.close()
 
 
-def test_status_as_json(run: Run) -> None:
+def test_status_prints_json(run: Run) -> None:
     submitted(run, "tasks.add", "--args", "[1]", "--priority", "2")
     register("w1")
     document = run("status", "--json").json
@@ -283,7 +285,7 @@ def test_status_as_json(run: Run) -> None:
     assert (queue["queue"], queue["ready"], queue["ready_by_priority"]) == ("default", 1, {"2": 1})
 
 
-def test_status_counts_held_jobs_and_inspect_says_what_holds_one(run: Run) -> None:
+def test_status_counts_held_jobs_and_inspect_names_the_limit(run: Run) -> None:
     run("status")  # which imports the app
     app = the_app()
 
@@ -302,7 +304,7 @@ def test_status_counts_held_jobs_and_inspect_says_what_holds_one(run: Run) -> No
     app.close()
 
 
-def test_status_of_a_store_without_an_app(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_status_works_without_an_app(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     submitted(run, "tasks.add", "--args", "[1]")
     monkeypatch.delenv("TASKMQ_APP")
     assert "default      1" in run("status", "--transport", "sqlite:///jobs.db").out
@@ -314,7 +316,7 @@ def test_status_of_a_store_without_an_app(run: Run, monkeypatch: pytest.MonkeyPa
 # -- inspect -------------------------------------------------------------------------------------
 
 
-def test_inspect_a_waiting_job(run: Run) -> None:
+def test_inspect_shows_a_waiting_job(run: Run) -> None:
     job_id = submitted(run, "tasks.add", "--args", "[1, 2]", "--eta", "3600", "--priority", "4")
     out = run("inspect", job_id).out
     assert out.startswith(f"{job_id}  tasks.add\n")
@@ -323,7 +325,7 @@ def test_inspect_a_waiting_job(run: Run) -> None:
     assert "How it stands\n  it is delayed for another 60 min\n  no worker is running\n" in out
 
 
-def test_inspect_a_job_whose_bytes_are_damaged(run: Run) -> None:
+def test_inspect_shows_a_job_with_a_damaged_envelope(run: Run) -> None:
     job_id = submitted(run, "tasks.add", "--args", "[1]")
     the_app().close()
     with sqlite3.connect("jobs.db") as connection:
@@ -336,7 +338,7 @@ def test_inspect_a_job_whose_bytes_are_damaged(run: Run) -> None:
     assert run("inspect", job_id, "--json").json["job"]["envelope"] == "garbage"
 
 
-def test_inspect_a_finished_job(run: Run) -> None:
+def test_inspect_shows_the_result_of_a_finished_job(run: Run) -> None:
     job_id = submitted(run, "tasks.add", "--args", "[1, 2]")
     work()
     out = run("inspect", job_id).out
@@ -344,7 +346,7 @@ def test_inspect_a_finished_job(run: Run) -> None:
     assert "How it ended\n  it succeeded 0." in out
 
 
-def test_inspect_a_job_that_waits_for_another(run: Run) -> None:
+def test_inspect_shows_the_dependencies_of_a_job(run: Run) -> None:
     first = submitted(run, "tasks.add", "--args", "[1]", "--eta", "60")
     app = the_app()
     call = app.tasks["tasks.add"].call(5)
@@ -362,7 +364,7 @@ def test_inspect_as_json_has_stable_codes(run: Run) -> None:
     assert document["job"]["state"] == "QUEUED"
 
 
-def test_inspect_an_unknown_job(run: Run) -> None:
+def test_inspect_fails_for_an_unknown_job(run: Run) -> None:
     ran = run("inspect", "NOBODY")
     assert (ran.code, ran.out) == (6, "")
     assert ran.err.startswith("taskmq: error: no job NOBODY: the job is not in the store")
@@ -377,7 +379,7 @@ def dead(run: Run, *whys: str) -> list[str]:
     return ids
 
 
-def test_dlq_list(run: Run) -> None:
+def test_dlq_list_prints_a_row_per_dead_letter(run: Run) -> None:
     assert run("dlq", "list").out == "  none\n"
     first, second = dead(run, "one", "two " * 50)
     lines = run("dlq", "list", "--queue", "email").out.splitlines()
@@ -390,7 +392,7 @@ def test_dlq_list(run: Run) -> None:
     assert [each["id"] for each in run("dlq", "list", "--json").json] == [first, second]
 
 
-def test_dlq_show(run: Run) -> None:
+def test_dlq_show_prints_arguments_and_traceback(run: Run) -> None:
     (job_id,) = dead(run, "one")
     out = run("dlq", "show", job_id).out
     assert '  args        ["one"]\n' in out
@@ -401,7 +403,7 @@ def test_dlq_show(run: Run) -> None:
     assert run("dlq", "show", "NOBODY").code == 6
 
 
-def test_dlq_replay_one_by_one(run: Run) -> None:
+def test_dlq_replay_requeues_the_named_jobs(run: Run) -> None:
     first, second = dead(run, "one", "two")
     ran = run("dlq", "replay", first, second, "--queue", "other")
     assert ran.out == f"{first} queued again\n{second} queued again\n"
@@ -410,14 +412,14 @@ def test_dlq_replay_one_by_one(run: Run) -> None:
     assert (ran.code, ran.err) == (6, f"taskmq: error: no dead letter {first}\n")
 
 
-def test_dlq_replay_with_new_arguments(run: Run) -> None:
+def test_dlq_replay_accepts_new_arguments(run: Run) -> None:
     (job_id,) = dead(run, "one")
     run("dlq", "replay", job_id, "--args", "[]", "--kwargs", '{"why": "three"}')
     envelope = run("inspect", job_id, "--json").json["job"]["envelope"]
     assert (envelope["args"], envelope["kwargs"]) == ([], {"why": "three"})
 
 
-def test_dlq_replay_all_that_match(run: Run) -> None:
+def test_dlq_replay_all_applies_its_filters(run: Run) -> None:
     dead(run, "one", "two")
     assert run("dlq", "replay", "--all", "--queue", "other").out == "0 jobs queued again\n"
     assert run("dlq", "replay", "--all", "--task", "tasks.fail").out == "2 jobs queued again\n"
@@ -438,7 +440,7 @@ def test_dlq_replay_all_that_match(run: Run) -> None:
         (["purge", "--all"], "this permanently deletes jobs: pass --yes"),
     ],
 )
-def test_dlq_refuses_what_is_not_clear(
+def test_dlq_refuses_ambiguous_arguments(
     run: Run, argv: list[str], message: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sys, "stdin", io.StringIO("y\n"))
@@ -448,7 +450,7 @@ def test_dlq_refuses_what_is_not_clear(
     assert ran.err.count("\n") == 1
 
 
-def test_dlq_purge(run: Run) -> None:
+def test_dlq_purge_deletes_matching_dead_letters(run: Run) -> None:
     dead(run, "one", "two")
     assert run("dlq", "purge", "--queue", "other", "--yes").out == "0 dead letters deleted\n"
     assert run("dlq", "purge", "--task", "tasks.fail", "--yes").out == "2 dead letters deleted\n"
@@ -466,7 +468,7 @@ class Terminal(io.StringIO):
     ("answer", "code", "left"),
     [("y\n", 0, 0), ("YES\n", 0, 0), ("n\n", 1, 2), ("\n", 1, 2), ("", 1, 2)],
 )
-def test_purge_asks_at_a_terminal(
+def test_purge_asks_for_confirmation_on_a_terminal(
     run: Run, answer: str, code: int, left: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     submitted(run, "tasks.add", "--args", "[1]")
@@ -479,16 +481,14 @@ def test_purge_asks_at_a_terminal(
     assert ran.out == ("2 jobs deleted\n" if code == 0 else "")
 
 
-def test_purge_of_a_queue_that_is_not_there(run: Run) -> None:
+def test_purge_of_an_unknown_queue_deletes_nothing(run: Run) -> None:
     assert run("purge", "--queue", "nowhere", "--yes").out == "0 jobs deleted\n"
 
 
 # -- what all commands share ---------------------------------------------------------------------
 
 
-def test_a_misspelt_variable_is_told_before_anything_is_done(
-    run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_misspelt_variable_is_reported_first(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TASKMQ_CONCURENCY", "8")
     ran = run("status")
     assert ran.code == 2
@@ -521,7 +521,7 @@ def test_an_unexpected_error_is_one_line_too(run: Run, monkeypatch: pytest.Monke
 # -- pause, resume, revoke -----------------------------------------------------------------------
 
 
-def test_a_paused_queue_is_told_everywhere(run: Run) -> None:
+def test_a_pause_is_shown_by_status_and_inspect(run: Run) -> None:
     job_id = submitted(run, "tasks.fail")
     ran = run("pause", "email", "--reason", "the provider is down")
     assert (ran.code, ran.err) == (0, "")
@@ -539,7 +539,7 @@ def test_a_paused_queue_is_told_everywhere(run: Run) -> None:
     assert "Paused" not in run("status").out
 
 
-def test_pausing_a_queue_that_nothing_names_says_so(run: Run) -> None:
+def test_pausing_an_unknown_queue_warns(run: Run) -> None:
     ran = run("pause", "emial")
     assert (ran.code, ran.err) == (
         0,
@@ -550,7 +550,7 @@ def test_pausing_a_queue_that_nothing_names_says_so(run: Run) -> None:
     assert "queue 'email' is not paused (paused queues: emial)" in ran.err
 
 
-def test_revoke_by_id(run: Run) -> None:
+def test_revoke_takes_job_ids(run: Run) -> None:
     job_id = submitted(run, "tasks.add", "--args", "[1]")
     assert (ran := run("revoke", job_id)).code == 0
     assert ran.out == f"{job_id} revoked\n"
@@ -559,7 +559,7 @@ def test_revoke_by_id(run: Run) -> None:
     assert (ran.code, ran.out.count("is finished or unknown")) == (1, 2)
 
 
-def test_revoke_by_what_jobs_are(run: Run) -> None:
+def test_revoke_takes_filters(run: Run) -> None:
     for number in range(3):
         submitted(run, "tasks.add", "--args", f"[{number}]", "--key", f"k{number}")
     submitted(run, "tasks.nothing", "--queue", "other")
@@ -572,7 +572,7 @@ def test_revoke_by_what_jobs_are(run: Run) -> None:
     assert run("revoke", "--workflow", "w", "--yes").out == "0 jobs revoked\n"
 
 
-def test_what_was_revoked_is_listed_with_who_and_when(run: Run) -> None:
+def test_revoked_lists_jobs_with_author_and_time(run: Run) -> None:
     first = submitted(run, "tasks.add", "--args", "[1]", "--key", "k")
     second = submitted(run, "tasks.add", "--args", "[2]")
     third = submitted(run, "tasks.nothing", "--queue", "other")
@@ -605,7 +605,7 @@ def test_what_was_revoked_is_listed_with_who_and_when(run: Run) -> None:
         (["--task", "t"], "revoking jobs cannot be undone: pass --yes"),
     ],
 )
-def test_revoke_refuses_what_is_not_clear(
+def test_revoke_refuses_ambiguous_arguments(
     run: Run, argv: list[str], message: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sys, "stdin", io.StringIO("y\n"))

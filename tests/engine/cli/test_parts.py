@@ -62,7 +62,7 @@ def make(kind: type[errors.TaskmqError]) -> errors.TaskmqError:
         (errors.JobRevoked, 1),
     ],
 )
-def test_codes(error: type[errors.TaskmqError], code: int) -> None:
+def test_errors_map_to_their_exit_codes(error: type[errors.TaskmqError], code: int) -> None:
     assert exit_for(make(error)) == code
 
 
@@ -76,14 +76,14 @@ def test_every_error_of_the_engine_has_a_code_and_one_line(kind: type[errors.Tas
     assert "unexpected" not in one_line(error)
 
 
-def test_an_error_that_nobody_expected_says_so() -> None:
+def test_an_unexpected_error_is_labelled_as_unexpected() -> None:
     assert exit_for(ValueError("x")) is Exit.BUG
     assert one_line(ValueError("x")) == (
         "unexpected ValueError: x (--traceback shows where; please report it)"
     )
 
 
-def test_a_remote_error_is_told_without_its_traceback() -> None:
+def test_a_remote_error_is_shown_without_its_traceback() -> None:
     assert one_line(make(errors.RemoteError)) == "builtins.OSError: no route"
     assert one_line(errors.RemoteError("worker_lost", "")) == "worker_lost"
     assert exit_for(CommandFailed("no", Exit.TIMEOUT)) is Exit.TIMEOUT
@@ -107,20 +107,20 @@ def test_a_table_is_aligned_with_numbers_to_the_right() -> None:
     ]
 
 
-def test_a_table_without_rows() -> None:
+def test_an_empty_table_prints_none() -> None:
     printer, stream = printed()
     printer.table(("QUEUE",), [])
     assert stream.getvalue() == "  none\n"
 
 
-def test_facts_leave_out_what_is_empty() -> None:
+def test_facts_omit_empty_values() -> None:
     printer, stream = printed()
     printer.facts({"state": "QUEUED", "key": None, "worker": "", "attempt": 0})
     assert stream.getvalue().splitlines() == ["  state    QUEUED", "  attempt  0"]
     printer.facts({})
 
 
-def test_color_is_only_style() -> None:
+def test_color_does_not_change_the_text() -> None:
     printer, stream = printed(color=True)
     printer.heading("Queues")
     assert stream.getvalue() == "\x1b[1mQueues\x1b[0m\n"
@@ -142,7 +142,7 @@ class Terminal(io.StringIO):
         (io.StringIO(), {}, False),
     ],
 )
-def test_color_is_for_terminals_that_want_it(
+def test_color_is_used_only_on_terminals_that_allow_it(
     stream: io.StringIO, environ: dict[str, str], wanted: bool
 ) -> None:
     assert wants_color(stream, environ) is wanted
@@ -154,7 +154,7 @@ def test_instants_are_shown_in_the_time_zone_of_the_app() -> None:
     assert east.instant(0.0) == "1970-01-01 08:00:00 CST"
 
 
-def test_json_output_takes_what_json_lacks() -> None:
+def test_json_output_accepts_non_json_values() -> None:
     printer, stream = printed()
     printer.json({"a": object, "b": [b"\xff"]})
     assert '"a": "<class \'object\'>"' in stream.getvalue()
@@ -163,7 +163,7 @@ def test_json_output_takes_what_json_lacks() -> None:
 # -- values --------------------------------------------------------------------------------------
 
 
-def test_json_arguments() -> None:
+def test_json_arguments_are_parsed() -> None:
     assert parse_json("--args", '[1, "a"]', list) == [1, "a"]
     assert parse_json("--kwargs", '{"a": 1}', dict) == {"a": 1}
     assert parse_json("--args", None, list) is None
@@ -198,7 +198,7 @@ def test_instants_are_seconds_or_iso() -> None:
         parse_instant("--eta", "2030-01-31T09:00:00")
 
 
-def test_payloads_and_long_texts() -> None:
+def test_payloads_and_long_texts_are_shortened() -> None:
     assert payload_text(Payload("json", b'{"a":1}')) == '{"a":1}'
     assert payload_text(Payload("yaml", b"12345")) == "5 bytes of yaml"
     assert shorten("a\n b") == "a b"
@@ -221,7 +221,7 @@ def subparsers(
 
 
 @pytest.mark.parametrize("path", subparsers(build_parser()), ids=" ".join)
-def test_help_everywhere_with_examples(
+def test_every_command_has_help_with_examples(
     path: tuple[str, ...], capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit) as ended:
@@ -243,7 +243,7 @@ def commands(parser: argparse.ArgumentParser) -> Iterator[Command]:
         yield parser.get_default("command")
 
 
-def test_every_command_is_there() -> None:
+def test_every_command_is_registered() -> None:
     """They are imported only when they are called."""
     found = list(commands(build_parser()))
     assert len(found) > 30
@@ -275,7 +275,7 @@ def test_a_worker_imports_no_other_command() -> None:
         assert f"taskmq.cli.{other}" not in imported
 
 
-def test_version(capsys: pytest.CaptureFixture[str]) -> None:
+def test_version_option_prints_the_versions(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         main(["--version"])
     assert ended.value.code == 0
@@ -291,7 +291,7 @@ def test_version(capsys: pytest.CaptureFixture[str]) -> None:
         ["--app", "wrong:one", "--traceback", "status", "--app", "a:b", "--transport", "c"],
     ],
 )
-def test_common_options_stand_before_or_behind_the_command(argv: list[str]) -> None:
+def test_common_options_work_before_or_after_the_command(argv: list[str]) -> None:
     arguments = build_parser().parse_args(argv)
     assert (arguments.app, arguments.transport, arguments.traceback) == ("a:b", "c", True)
 
@@ -318,7 +318,7 @@ def test_common_options_stand_before_or_behind_the_command(argv: list[str]) -> N
         (["dlq", "list", "--limit", "0"], "expected a positive integer, got '0'"),
     ],
 )
-def test_an_error_of_usage_is_one_line(
+def test_a_usage_error_is_one_line(
     argv: list[str], message: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit) as ended:
@@ -331,7 +331,7 @@ def test_an_error_of_usage_is_one_line(
     assert message in err
 
 
-def test_options_of_the_processes_pool() -> None:
+def test_processes_pool_options_are_parsed() -> None:
     given = ["--max-memory-per-child=300M", "--autoscale=2,8", "--max-jobs-per-child=100"]
     arguments = build_parser().parse_args(["worker", *given, "--start-method", "spawn"])
     assert arguments.max_memory_per_child == 300 * 1024 * 1024
@@ -347,7 +347,7 @@ def test_options_of_the_processes_pool() -> None:
         ("--autoscale", "8", "two numbers such as 2,8"),
     ],
 )
-def test_wrong_options_of_the_processes_pool(
+def test_invalid_processes_pool_options_are_refused(
     option: str, text: str, wants: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with pytest.raises(SystemExit):

@@ -25,12 +25,12 @@ def path(tmp_path: Path) -> Iterator[Path]:
     assert not (tmp_path / "probe").exists()
 
 
-def test_live_and_ready_are_two_questions(path: Path) -> None:
+def test_liveness_and_readiness_are_checked_separately(path: Path) -> None:
     assert ask(path, "live", 5.0) == (True, LIVE)
     assert ask(path, "ready", 5.0) == (False, LIVE)
 
 
-def test_it_speaks_http(path: Path) -> None:
+def test_the_health_socket_speaks_http(path: Path) -> None:
     answers = []
     for request in (
         b"GET /live HTTP/1.1\r\nHost: worker\r\n\r\n",
@@ -47,7 +47,7 @@ def test_it_speaks_http(path: Path) -> None:
     assert [lines[0] for lines in answers[1:]] == [b"HTTP/1.0 404 Not Found"] * 2
 
 
-def test_a_client_that_says_nothing_holds_nobody_up(path: Path) -> None:
+def test_a_silent_client_does_not_block_others(path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as silent:
         silent.connect(str(path))
         assert ask(path, "live", 5.0)[0]
@@ -63,12 +63,12 @@ def test_the_socket_of_a_dead_worker_is_replaced(tmp_path: Path) -> None:
     server.stop()
 
 
-def test_the_socket_of_a_living_worker_is_not(path: Path) -> None:
+def test_the_socket_of_a_live_worker_is_not_replaced(path: Path) -> None:
     with pytest.raises(ConfigError, match="another worker answers at"):
         HealthServer(path, lambda: LIVE)
 
 
-def test_where_it_cannot_be_is_told_in_one_line(tmp_path: Path) -> None:
+def test_an_unusable_socket_path_is_reported_in_one_line(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("somebody's")
     with pytest.raises(ConfigError, match=r"cannot listen at .*file"):
         HealthServer(tmp_path / "file", lambda: LIVE)
@@ -77,7 +77,7 @@ def test_where_it_cannot_be_is_told_in_one_line(tmp_path: Path) -> None:
         HealthServer(tmp_path / ("x" * 100), lambda: LIVE)
 
 
-def test_something_else_at_the_socket_is_no_worker(tmp_path: Path) -> None:
+def test_a_foreign_process_on_the_socket_is_reported(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind(str(tmp_path / "other"))
         listener.listen()

@@ -103,7 +103,7 @@ def error_of(ran: Ran) -> str:
 # -- workers -------------------------------------------------------------------------------------
 
 
-def test_a_worker_until_idle(project: Project) -> None:
+def test_worker_until_idle_runs_jobs_and_exits(project: Project) -> None:
     for _ in range(3):
         project.submit("tasks.add", "--args", "[1, 2]")
     project.submit("tasks.send", "--args", '[""]')
@@ -116,7 +116,7 @@ def test_a_worker_until_idle(project: Project) -> None:
     assert ": 3 succeeded, 1 failed" in ran.stderr.splitlines()[-1]
 
 
-def test_events_and_logs_as_json_lines_on_their_own_streams(project: Project) -> None:
+def test_events_and_logs_go_to_separate_streams_as_json_lines(project: Project) -> None:
     job_id = project.submit("tasks.add", "--args", "[1, 2]")
     ran = project.run(
         "worker", "--once", "-Q", "default", "--events", "stdout", "--log-format", "json"
@@ -138,13 +138,13 @@ def test_events_and_logs_as_json_lines_on_their_own_streams(project: Project) ->
     assert (done["job_id"], done["level"], done["queue"]) == (job_id, "info", "default")
 
 
-def test_a_quiet_worker_says_nothing(project: Project) -> None:
+def test_a_quiet_worker_prints_nothing(project: Project) -> None:
     project.submit("tasks.add", "--args", "[1, 2]")
     ran = project.run("worker", "--until-idle", "-Q", "default,email", "--log-level", "warning")
     assert (ran.returncode, ran.stdout, ran.stderr) == (0, "", "")
 
 
-def test_a_variable_that_the_app_does_not_read_is_said_to_have_no_effect(project: Project) -> None:
+def test_an_ignored_environment_variable_is_warned_about(project: Project) -> None:
     project.environ |= {"TASKMQ_CONCURRENCY": "7", "TASKMQ_DEFAULT_QUEUE": "default"}
     ran = project.run("worker", "--until-idle")
     warnings = [line for line in ran.stderr.splitlines() if "has no effect" in line]
@@ -154,7 +154,9 @@ def test_a_variable_that_the_app_does_not_read_is_said_to_have_no_effect(project
 
 @pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGINT])
 @pytest.mark.parametrize("command", ["worker", "dev"])
-def test_a_signal_lets_what_runs_end(project: Project, stop: signal.Signals, command: str) -> None:
+def test_a_signal_lets_running_jobs_finish(
+    project: Project, stop: signal.Signals, command: str
+) -> None:
     worker = project.start(command, "-c", "1", "--pool", "threads")
     job_id = project.submit("tasks.slow", "--args", "[0.5]")
     wait_for((project.folder / "started").exists)
@@ -165,7 +167,7 @@ def test_a_signal_lets_what_runs_end(project: Project, stop: signal.Signals, com
     assert "state       SUCCEEDED" in project.run("inspect", job_id).stdout
 
 
-def test_a_second_signal_gives_back_what_runs_and_says_so(project: Project) -> None:
+def test_a_second_signal_releases_running_jobs_and_logs_it(project: Project) -> None:
     worker = project.start("worker", "-c", "1")
     project.submit("tasks.slow", "--args", "[60]")
     wait_for((project.folder / "started").exists)
@@ -206,12 +208,12 @@ def test_a_worker_refuses_wrong_settings(
     assert message in error_of(ran)
 
 
-def test_a_short_lease_brings_its_heartbeat_along(project: Project) -> None:
+def test_a_short_lease_shortens_the_heartbeat_interval(project: Project) -> None:
     ran = project.run("worker", "--until-idle", "--lease", "3")
     assert ran.returncode == 0
 
 
-def test_a_worker_on_memory_warns_that_nobody_reaches_it(project: Project) -> None:
+def test_a_worker_on_a_memory_store_warns_that_it_is_local(project: Project) -> None:
     (project.folder / "alone.py").write_text(
         "from taskmq import App, Config\napp = App(Config())\n"
     )
@@ -224,7 +226,7 @@ def test_a_worker_on_memory_warns_that_nobody_reaches_it(project: Project) -> No
 # -- quiet ends ----------------------------------------------------------------------------------
 
 
-def test_a_reader_that_stops_reading_is_no_error(project: Project) -> None:
+def test_a_closed_output_pipe_prints_no_error(project: Project) -> None:
     status = project.start("status", "--watch", "0")
     assert status.stdout is not None
     assert status.stdout.read(1)
@@ -248,7 +250,9 @@ def test_ctrl_c_is_quiet(project: Project) -> None:
 
 
 @pytest.mark.parametrize("command", [["status"], ["worker", "--until-idle", "-Q", "default,email"]])
-def test_a_corrupt_database(project: Project, command: list[str]) -> None:
+def test_a_corrupt_database_exits_with_recovery_advice(
+    project: Project, command: list[str]
+) -> None:
     project.database.write_bytes(b"this is no database at all" * 100)
     ran = project.run(*command)
     assert ran.returncode == 4
@@ -256,7 +260,7 @@ def test_a_corrupt_database(project: Project, command: list[str]) -> None:
     assert ".recover" in ran.stderr
 
 
-def test_a_truncated_database(project: Project) -> None:
+def test_a_truncated_database_is_reported_as_corrupt(project: Project) -> None:
     for _ in range(3):
         project.submit("tasks.add", "--args", "[1, 2]")
     with project.database.open("r+b") as file:
@@ -266,7 +270,7 @@ def test_a_truncated_database(project: Project) -> None:
     assert "sqlite3" in error_of(ran)
 
 
-def test_a_locked_database(project: Project) -> None:
+def test_a_locked_database_is_reported_as_unavailable(project: Project) -> None:
     project.submit("tasks.add", "--args", "[1, 2]")
     holder = sqlite3.connect(project.database)
     holder.execute("BEGIN EXCLUSIVE")
@@ -290,7 +294,7 @@ def without_superpowers() -> None:
 
 @pytest.mark.skipif(sys.platform != "linux", reason="drops a capability of Linux")
 @pytest.mark.parametrize("mode", [0o000, 0o400])
-def test_a_database_that_may_not_be_read_or_written(project: Project, mode: int) -> None:
+def test_a_database_without_permissions_is_reported(project: Project, mode: int) -> None:
     project.submit("tasks.add", "--args", "[1, 2]")
     project.database.chmod(mode)
     ran = project.run("status", preexec_fn=without_superpowers)
@@ -298,7 +302,7 @@ def test_a_database_that_may_not_be_read_or_written(project: Project, mode: int)
     assert "jobs.db is not readable and writable for this user" in error_of(ran)
 
 
-def test_a_directory_that_does_not_exist(project: Project) -> None:
+def test_a_missing_directory_is_reported(project: Project) -> None:
     del project.environ["TASKMQ_APP"]
     ran = project.run("status", "--transport", "sqlite:///nowhere/jobs.db")
     assert ran.returncode == 2
@@ -320,7 +324,7 @@ sqlite3.connect = connect
 """
 
 
-def test_a_full_disk(project: Project) -> None:
+def test_a_full_disk_is_reported_and_loses_no_job(project: Project) -> None:
     project.submit("tasks.add", "--args", "[1, 2]")
     (project.folder / "full.py").write_text(FULL_DISK + "from tasks import app\n")
     payload = json.dumps(["x" * 100_000, 1])
@@ -330,7 +334,7 @@ def test_a_full_disk(project: Project) -> None:
     assert "default      1" in project.run("status").stdout  # what was there is still there
 
 
-def test_a_message_over_the_limit(project: Project) -> None:
+def test_an_oversized_message_is_refused(project: Project) -> None:
     project.environ["TASKMQ_TRANSPORT"] = "sqlite:///jobs.db"
     project.environ["TASKMQ_MAX_MESSAGE_BYTES"] = "1000"
     (project.folder / "small.py").write_text(

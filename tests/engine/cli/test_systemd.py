@@ -11,7 +11,7 @@ from taskmq.cli.systemd import ServiceManager
 pytestmark = pytest.mark.unit
 
 
-def test_its_variables_are_taken_out_of_the_environment() -> None:
+def test_systemd_variables_are_removed_from_the_environment() -> None:
     environ = {"NOTIFY_SOCKET": "/x", "WATCHDOG_USEC": "3000000", "PATH": "/bin"}
     manager = ServiceManager.from_env(environ)
     assert manager.listens
@@ -30,17 +30,17 @@ def test_its_variables_are_taken_out_of_the_environment() -> None:
         {"NOTIFY_SOCKET": "/x", "WATCHDOG_USEC": "3000000", "WATCHDOG_PID": "1"},
     ],
 )
-def test_without_a_watchdog_of_our_own_there_is_none(environ: dict[str, str]) -> None:
+def test_the_watchdog_is_off_unless_set_for_this_process(environ: dict[str, str]) -> None:
     assert ServiceManager.from_env(environ).watchdog is None
 
 
-def test_a_watchdog_of_this_process() -> None:
+def test_the_watchdog_timeout_is_read_for_this_process() -> None:
     environ = {"NOTIFY_SOCKET": "/x", "WATCHDOG_USEC": "10", "WATCHDOG_PID": str(os.getpid())}
     assert ServiceManager.from_env(environ).watchdog == 0.00001
 
 
 @pytest.mark.parametrize("abstract", [False, True])
-def test_it_is_told(tmp_path: Path, abstract: bool) -> None:
+def test_notifications_reach_the_service_manager(tmp_path: Path, abstract: bool) -> None:
     name = f"taskmq-test-{os.getpid()}" if abstract else str(tmp_path / "notify")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         listener.bind("\0" + name if abstract else name)
@@ -57,6 +57,6 @@ def test_it_is_told(tmp_path: Path, abstract: bool) -> None:
     ]
 
 
-def test_nobody_there_is_no_error(tmp_path: Path) -> None:
+def test_a_missing_service_manager_is_not_an_error(tmp_path: Path) -> None:
     ServiceManager(str(tmp_path / "gone")).ready("a")
     ServiceManager().ready("a")

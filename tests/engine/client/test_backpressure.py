@@ -45,7 +45,7 @@ class OnListen(TransportWrapper):
         return listener
 
 
-def test_a_full_queue_refuses_by_name_and_depth() -> None:
+def test_a_full_queue_raises_with_its_name_and_depth() -> None:
     app = an_app("reject")
     app.tasks["work"].submit_many([(1,), (2,)])
     with pytest.raises(
@@ -63,7 +63,7 @@ def test_a_producer_waits_until_a_worker_made_room() -> None:
     assert task.delay(3).state is JobState.QUEUED
 
 
-def test_a_producer_waits_no_longer_than_it_should() -> None:
+def test_a_producer_waits_at_most_block_timeout() -> None:
     app = an_app("block")
     app.tasks["work"].submit_many([(1,), (2,)])
     sealed = [app.seal(app.tasks["work"].call(3), 0.0)]
@@ -81,7 +81,7 @@ def test_a_batch_that_would_never_fit_is_refused_at_once() -> None:
         app.tasks["work"].submit_many([(1,), (2,), (3,)])
 
 
-def test_the_oldest_makes_room_as_a_dead_letter() -> None:
+def test_drop_oldest_dead_letters_the_oldest_job() -> None:
     app = an_app("drop_oldest")
     first, *_ = app.tasks["work"].submit_many([(1,), (2,)])
     app.tasks["work"].delay(3)
@@ -102,7 +102,7 @@ def test_eager_mode_never_waits() -> None:
     assert flood.delay().get() == "full"
 
 
-def test_every_transport_that_the_engine_has_keeps_to_it() -> None:
+def test_every_built_in_transport_enforces_capacity() -> None:
     assert open_transport("memory://", clock=App(Config()).clock).capabilities.capacity
 
 

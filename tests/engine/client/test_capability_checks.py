@@ -70,7 +70,7 @@ CASES: list[tuple[str, Callable[[App], None], dict[str, QueueConfig], str]] = [
 
 
 @pytest.mark.parametrize(("lack", "define", "queues", "who"), CASES)
-def test_a_worker_does_not_start(
+def test_a_worker_does_not_start_without_a_needed_capability(
     lack: str, define: Callable[[App], None], queues: dict[str, QueueConfig], who: str
 ) -> None:
     app = app_on(poor(lack), queues=queues)
@@ -84,7 +84,7 @@ def test_a_worker_does_not_start(
 
 
 @pytest.mark.parametrize(("lack", "define", "queues", "who"), CASES[:6])
-def test_nothing_is_submitted(
+def test_a_submit_is_refused_without_a_needed_capability(
     lack: str, define: Callable[[App], None], queues: dict[str, QueueConfig], who: str
 ) -> None:
     store = poor(lack)
@@ -98,14 +98,14 @@ def test_nothing_is_submitted(
     assert store.stats() == []
 
 
-def test_jobs_that_wait_for_others_need_dependencies() -> None:
+def test_dependent_jobs_need_the_dependencies_capability() -> None:
     app = app_on(poor("dependencies"))
     task = app.task(name="t")(_nothing)
     with pytest.raises(ConfigError, match="a job of 't' waits for other jobs"):
         app.submit(msgspec.structs.replace(task.call(), after=(Dependency("x"),)))
 
 
-def test_conditions_of_workflows_need_workflows() -> None:
+def test_workflow_conditions_need_the_workflows_capability() -> None:
     app = app_on(poor("workflows"))
     task = app.task(name="t")(_nothing)
     app.submit(task.call())
@@ -113,14 +113,14 @@ def test_conditions_of_workflows_need_workflows() -> None:
         app.submit(msgspec.structs.replace(task.call(), fail_fast=True))
 
 
-def test_what_the_program_does_not_use_is_not_asked_for() -> None:
+def test_unused_capabilities_are_not_required() -> None:
     app = app_on(poor(*(set(CAPABILITIES) - {"wakeups"})))
     task = app.task(name="t")(_nothing)
     task.delay()
     assert Worker(app).run_until_idle(30).succeeded == 1
 
 
-def test_required_capabilities_of_a_given_store() -> None:
+def test_required_capabilities_of_a_given_store_are_checked() -> None:
     with pytest.raises(ConfigError, match="require names 'durable', which the store Poor cannot"):
         app_on(poor(), require=("durable",))
 
@@ -138,7 +138,7 @@ def test_required_capabilities_of_a_url_are_checked_when_it_is_opened() -> None:
         Worker(app).run_until_idle(5)
 
 
-def test_a_url_with_a_password_is_not_told() -> None:
+def test_the_error_does_not_show_the_url_password() -> None:
     app = App(Config(transport="shelf://user:secret@host"))
     assert app.store_name == "shelf://"
 
@@ -160,12 +160,12 @@ def test_every_capability_can_be_required() -> None:
     assert set(CAPABILITIES) == {name for name, value in fields.items() if isinstance(value, bool)}
 
 
-def test_the_environment_gives_names_with_commas() -> None:
+def test_require_is_read_from_the_environment_as_a_list() -> None:
     config = Config.from_env({"TASKMQ_REQUIRE": "durable, shared", "TASKMQ_PLUGINS": "a.b"})
     assert (config.require, config.plugins) == (("durable", "shared"), ("a.b",))
 
 
-def test_advice_for_every_capability() -> None:
+def test_every_missing_capability_has_advice() -> None:
     for name in CAPABILITIES:
         app = App(Config(require=(name,)))
         store = poor(name)

@@ -52,7 +52,7 @@ def without_id(envelope: Envelope) -> dict[str, object]:
 
 @pytest.mark.parametrize("serializer", ["msgspec", "json"])
 @pytest.mark.parametrize("has_types", [False, True])
-def test_many_are_sealed_as_each_alone(serializer: str, has_types: bool) -> None:
+def test_batch_sealing_equals_sealing_one_by_one(serializer: str, has_types: bool) -> None:
     app = make_app(serializer=serializer)
     if has_types:
         app.register_codec(complex, encode=str, decode=complex)
@@ -70,7 +70,7 @@ def test_many_are_sealed_as_each_alone(serializer: str, has_types: bool) -> None
     assert [one.envelope.dedup for one in many[8:10]] == ["for:a", "for:b"]
 
 
-def test_what_is_alike_has_one_pattern_which_says_all_but_its_own_fields() -> None:
+def test_similar_calls_share_one_pattern() -> None:
     app = make_app()
     plain = app.tasks["plain"]
     many = app.seal_many([plain.call(number) for number in range(5)], NOW)
@@ -94,7 +94,7 @@ def test_a_pattern_is_kept_until_its_task_has_another_policy() -> None:
     assert app.seal(app.tasks["due"].call(), NOW + 9).envelope.expires_at == NOW + 69
 
 
-def test_names_that_a_program_makes_up_do_not_pile_up() -> None:
+def test_the_pattern_cache_is_bounded_for_generated_task_names() -> None:
     app = make_app()
     for number in range(1_100):
         task = app.task(name=f"made.up.{number}")(anything)
@@ -102,7 +102,7 @@ def test_names_that_a_program_makes_up_do_not_pile_up() -> None:
     assert len(app._envelope_builder._patterns) <= 1_000
 
 
-def test_what_one_of_a_batch_cannot_be_is_said_as_for_it_alone() -> None:
+def test_a_bad_call_raises_the_same_error_in_a_batch_as_alone() -> None:
     app = make_app(max_message_bytes=300)
     plain = app.tasks["plain"]
 
@@ -125,7 +125,7 @@ def test_what_one_of_a_batch_cannot_be_is_said_as_for_it_alone() -> None:
         app.seal_many([Call(plain, (1,), {}, Options(**bad))] * 2, NOW)  # type: ignore[arg-type]
 
 
-def test_json_that_a_caller_has_written_over_several_lines_stays_whole() -> None:
+def test_multiline_raw_json_is_sealed_intact() -> None:
     app = make_app()
     plain = app.tasks["plain"]
     lines = msgspec.Raw(b"[1,\n2]")

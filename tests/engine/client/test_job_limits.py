@@ -35,7 +35,7 @@ def test_a_plain_call_has_no_limits_and_its_envelope_does_not_mention_them(app: 
     assert b"fair" not in data
 
 
-def test_limits_come_in_order_concurrency_own_rate_rate_of_the_queue(app: App) -> None:
+def test_limits_are_ordered_concurrency_then_task_rate_then_queue_rate(app: App) -> None:
     task = app.task(
         queue="limited",
         concurrency_key="user:{user_id}",
@@ -50,7 +50,7 @@ def test_limits_come_in_order_concurrency_own_rate_rate_of_the_queue(app: App) -
     )
 
 
-def test_without_a_key_the_task_is_the_key_and_without_a_limit_it_is_one(app: App) -> None:
+def test_the_key_defaults_to_the_task_and_the_concurrency_limit_to_one(app: App) -> None:
     rated = app.task(name="rated", rate_limit="5/h")(body)
     two = app.task(name="two", concurrency_limit=2)(body)
     alone = app.task(name="alone", concurrency_key="all")(body)
@@ -59,7 +59,7 @@ def test_without_a_key_the_task_is_the_key_and_without_a_limit_it_is_one(app: Ap
     assert sealed(app, alone.call(1)).limits == (Limit("concurrency", "all", 1),)
 
 
-def test_turns_have_the_weight_that_the_queue_declares(app: App) -> None:
+def test_fairness_weights_come_from_the_queue_config(app: App) -> None:
     task = app.task(queue="limited", fair_key="{plan}")(body)
     assert sealed(app, task.call(1)).fair == Fair("free")
     assert sealed(app, task.call(1, plan="gold")).fair == Fair("gold", 3.0)
@@ -89,7 +89,7 @@ def test_a_template_that_names_no_parameter_is_refused_with_the_task(app: App) -
 
 
 @pytest.mark.parametrize("place", [0, "user_id"])
-def test_the_result_of_another_job_is_no_key(app: App, place: int | str) -> None:
+def test_a_dependency_result_cannot_be_a_key(app: App, place: int | str) -> None:
     task = app.task(concurrency_key="user:{user_id}")(body)
     call = replace(Call(task), after=(Dependency("other", into=place),))
     with pytest.raises(ConfigError, match="result of another job is not known yet"):

@@ -27,7 +27,7 @@ def test_a_name_is_looked_up_and_never_imported() -> None:
     assert (list(registry), len(registry), registry.names()) == ([task], 1, ["add"])
 
 
-def test_an_unknown_name_names_the_nearest() -> None:
+def test_an_unknown_name_suggests_the_closest_match() -> None:
     registry = Registry()
     registry.add(FunctionTask(add, name="shop.add"))
     with pytest.raises(UnknownTask, match=r"no task 'shop\.ad'; did you mean 'shop\.add'"):

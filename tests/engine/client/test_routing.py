@@ -26,7 +26,7 @@ ROUTES = {"a.*": {"queue": "glob", "priority": 3}, "a.exact": "exact", re.compil
         ("a.x", {"router": lambda name, args, kwargs: None}, {}, ("glob", 3)),
     ],
 )
-def test_precedence(name, policy, options, expected):
+def test_routing_follows_the_documented_precedence(name, policy, options, expected):
     task = App(Config(), router=ROUTES).task(name=name, **policy)(lambda n: n)
     for result in (task.submit(7, **options), *task.submit_many([(7,), (7,)], **options)):
         assert (result.record.queue, result.record.priority) == expected

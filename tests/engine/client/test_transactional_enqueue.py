@@ -77,7 +77,9 @@ def depth(app: App) -> int:
     return sum(each.ready for each in app.transport.stats())
 
 
-def test_commit_and_rollback(app: App, connect: Callable[[], Any]) -> None:
+def test_a_commit_stores_the_job_and_a_rollback_discards_it(
+    app: App, connect: Callable[[], Any]
+) -> None:
     note = app.tasks["demo.note"]
     with closing(connect()) as connection:
         connection.execute("CREATE TABLE orders (id integer)")
@@ -97,7 +99,7 @@ def test_commit_and_rollback(app: App, connect: Callable[[], Any]) -> None:
     assert handle.state == "SUCCEEDED"
 
 
-def test_a_commit_wakes_who_waits(app: App, connect: Callable[[], Any]) -> None:
+def test_a_commit_wakes_listeners(app: App, connect: Callable[[], Any]) -> None:
     listener = app.transport.listen(["default"])
     with closing(connect()) as connection:
         listener.clear()
@@ -107,7 +109,9 @@ def test_a_commit_wakes_who_waits(app: App, connect: Callable[[], Any]) -> None:
     listener.close()
 
 
-def test_all_that_jobs_bring_along(app: App, connect: Callable[[], Any]) -> None:
+def test_keys_and_batches_work_and_a_refusal_leaves_the_transaction_usable(
+    app: App, connect: Callable[[], Any]
+) -> None:
     """Keys hold, and what is refused leaves the transaction usable."""
     note = app.tasks["demo.note"]
     with closing(connect()) as connection:
@@ -122,7 +126,7 @@ def test_all_that_jobs_bring_along(app: App, connect: Callable[[], Any]) -> None
 
 
 @pytest.mark.parametrize("kind", ["connection", "session"])
-def test_sqlalchemy(app: App, url: str, kind: str) -> None:
+def test_a_sqlalchemy_transaction_is_joined(app: App, url: str, kind: str) -> None:
     engine = sqlalchemy.create_engine(
         url.replace("postgresql://", "postgresql+psycopg://"), poolclass=sqlalchemy.NullPool
     )
@@ -174,7 +178,7 @@ os.kill(os.getpid(), 9)
 """
 
 
-def test_django_and_then_killed(app: App, url: str) -> None:
+def test_a_django_commit_survives_a_kill(app: App, url: str) -> None:
     kind = url.partition(":")[0]
     ended = subprocess.run(
         [sys.executable, "-c", DJANGO, kind, url], capture_output=True, text=True, timeout=PATIENCE
@@ -184,7 +188,7 @@ def test_django_and_then_killed(app: App, url: str) -> None:
     assert RAN == [2]
 
 
-def test_connections_that_cannot_be(app: App, url: str, tmp_path: Path) -> None:
+def test_unusable_connections_are_refused(app: App, url: str, tmp_path: Path) -> None:
     note = app.tasks["demo.note"]
     with pytest.raises(ConfigError, match="must be a database connection"):
         note.submit(1, connection=object())
@@ -196,7 +200,7 @@ def test_connections_that_cannot_be(app: App, url: str, tmp_path: Path) -> None:
     assert depth(app) == 0
 
 
-def test_connection_that_commits_by_itself(app: App, url: str) -> None:
+def test_an_autocommit_connection_needs_an_open_transaction(app: App, url: str) -> None:
     opened: Any
     if url.startswith("sqlite"):
         opened = sqlite3.connect(url.removeprefix("sqlite:///"), isolation_level=None)
@@ -211,7 +215,9 @@ def test_connection_that_commits_by_itself(app: App, url: str) -> None:
     assert depth(app) == 1
 
 
-def test_another_database_has_no_schema(postgres_server: Postgres, postgres_url: str) -> None:
+def test_a_connection_to_a_database_without_the_schema_is_refused(
+    postgres_server: Postgres, postgres_url: str
+) -> None:
     app = make_app(postgres_url)
     with (
         psycopg.connect(postgres_server.url) as connection,

@@ -12,7 +12,7 @@ pytestmark = pytest.mark.unit
 
 
 @pytest.mark.parametrize(("track", "first"), [(False, "PENDING"), (True, "STARTED")])
-def test_the_states_of_a_running_job(track, first):
+def test_a_running_job_has_celery_states(track, first):
     app, seen = App(Config(eager=True)), []
 
     @app.task(retry=Retry(max_attempts=2))
@@ -31,7 +31,7 @@ def test_the_states_of_a_running_job(track, first):
     assert "ValueError: v" in view.traceback
 
 
-def test_unknown_expired_and_unstored_results():
+def test_unknown_expired_and_unstored_results_behave_as_in_celery():
     app = App(Config(eager=True))
     work = app.task(name="work", store_result=False)(lambda: 1)
     assert compat.celery_result(work.delay()).get() is None

@@ -101,7 +101,7 @@ def test_one_of_several_runs_and_the_others_are_skipped(app: App) -> None:
     ]
 
 
-def test_the_window_begins_with_the_success(app: App, clock: FakeClock) -> None:
+def test_the_dedup_window_starts_at_the_success(app: App, clock: FakeClock) -> None:
     count, ran = counting(app, dedup="order:{order}", dedup_ttl=100.0)
     count.delay()
     work(app)
@@ -132,7 +132,7 @@ def test_a_call_may_bring_its_own_key_and_window(app: App, clock: FakeClock) -> 
     assert skipped(second)
 
 
-def test_keys_are_shared_by_tasks_and_known_to_no_other_lease(app: App) -> None:
+def test_keys_are_shared_across_tasks_and_separate_from_other_leases(app: App) -> None:
     count, ran = counting(app, dedup="k")
     other = app.task(name="other")(lambda: None)
     assert app.transport.acquire("k", "somebody", 1000)
@@ -143,7 +143,7 @@ def test_keys_are_shared_by_tasks_and_known_to_no_other_lease(app: App) -> None:
     assert skipped(late)
 
 
-def test_own_retries_pass(app: App, clock: FakeClock) -> None:
+def test_retries_of_the_claiming_job_are_not_skipped(app: App, clock: FakeClock) -> None:
     attempts: list[int] = []
 
     @app.task(name="flaky", dedup="k", retry=Retry(base=50_000.0, max_delay=50_000, jitter=False))
@@ -186,7 +186,7 @@ def test_a_dead_letter_frees_its_key(app: App) -> None:
 
 
 @pytest.mark.parametrize("how", [RejectJob("no"), "revoked"])
-def test_whatever_ends_a_job_for_good_frees_its_key(app: App, how: Any) -> None:
+def test_every_terminal_failure_frees_the_key(app: App, how: Any) -> None:
     ended: list[str] = []
 
     @app.task(name="t", dedup="k")
@@ -220,7 +220,7 @@ def test_jobs_that_depend_on_a_skipped_one_get_none(app: App) -> None:
     assert seen == [None]
 
 
-def test_a_claim_that_nobody_keeps_ends_after_two_leases(app: App, clock: FakeClock) -> None:
+def test_an_unrenewed_claim_expires_after_two_leases(app: App, clock: FakeClock) -> None:
     """As of a job that was lost once too often: the store ends it, and knows nothing of keys."""
     count, ran = counting(app, dedup="k", max_deliveries=1)
     first = count.delay()
@@ -242,7 +242,7 @@ def _wanted(limit: int = 1) -> Reservation:
     return Reservation(queues={"default": 1}, worker="w", lease=60.0, limit=limit)
 
 
-def test_a_redelivered_job_passes_although_its_claim_is_there(app: App, clock: FakeClock) -> None:
+def test_a_redelivered_job_runs_despite_its_own_claim(app: App, clock: FakeClock) -> None:
     count, ran = counting(app, dedup="k")
     first = count.delay()
     (delivery,) = app.transport.reserve(_wanted())
@@ -252,7 +252,7 @@ def test_a_redelivered_job_passes_although_its_claim_is_there(app: App, clock: F
     assert ran == [first.id]
 
 
-def test_ended_keys_leave_nothing_in_the_store(tmp_path: Path, clock: FakeClock) -> None:
+def test_expired_keys_are_deleted_from_the_store(tmp_path: Path, clock: FakeClock) -> None:
     store = open_transport(f"sqlite:///{tmp_path}/jobs.db", clock=clock)
     for number in range(50):
         store.acquire(f"dedup:{number}", "job", 10.0)
@@ -271,7 +271,7 @@ class Job:
         self.delivery = delivery
 
 
-def test_what_runs_for_long_keeps_its_claim(app: App, clock: FakeClock) -> None:
+def test_a_long_job_keeps_its_claim(app: App, clock: FakeClock) -> None:
     count, _ = counting(app, dedup="k")
     plain = app.task(name="plain")(lambda: None)
     count.delay()
@@ -355,7 +355,7 @@ def _delivered(app: App, store: Transport) -> Delivery:
     return delivery
 
 
-def test_without_an_answer_it_does_not_start(clock: FakeClock) -> None:
+def test_a_job_does_not_start_if_the_claim_cannot_be_checked(clock: FakeClock) -> None:
     app, store = broken(clock)
     count, ran = counting(app, dedup="k")
     count.delay()
@@ -371,7 +371,7 @@ def test_without_an_answer_it_does_not_start(clock: FakeClock) -> None:
     assert outcome.settlement.failure.message == "a child has no store"
 
 
-def test_what_has_run_has_run(clock: FakeClock) -> None:
+def test_a_success_is_acked_even_if_the_claim_update_fails(clock: FakeClock) -> None:
     app, store = broken(clock)
 
     @app.task(name="t", dedup="k")
@@ -412,7 +412,7 @@ def test_a_lost_lease_leaves_the_claim_to_the_next_holder(clock: FakeClock) -> N
     assert not store.acquire("dedup:k", "other", 1.0)
 
 
-def test_the_end_of_a_child_closes_what_it_claimed(clock: FakeClock) -> None:
+def test_a_lost_child_frees_the_claim_only_at_its_last_delivery(clock: FakeClock) -> None:
     app, store = broken(clock)
     count, _ = counting(app, dedup="k", max_deliveries=2)
     count.delay()
@@ -447,7 +447,7 @@ def test_options_are_checked() -> None:
         app.task(name="x")(lambda: None).call().options(dedup="")
 
 
-def test_eagerly() -> None:
+def test_dedup_works_in_eager_mode() -> None:
     app = App(Config(eager=True))
     count, ran = counting(app, dedup="k")
     assert count.delay().get() == 1
@@ -456,7 +456,7 @@ def test_eagerly() -> None:
 
 
 @pytest.mark.parametrize("store", ["memory://", "sqlite:///{}/jobs.db"])
-def test_coroutines(tmp_path: Path, store: str) -> None:
+def test_dedup_works_for_async_tasks(tmp_path: Path, store: str) -> None:
     app = App(Config(transport=store.format(tmp_path), pool="asyncio", concurrency=8))
     ran: list[str] = []
 
@@ -473,7 +473,7 @@ def test_coroutines(tmp_path: Path, store: str) -> None:
     app.close()
 
 
-def test_threads_ask_together(tmp_path: Path) -> None:
+def test_concurrent_threads_run_each_key_once(tmp_path: Path) -> None:
     app = App(Config(transport=f"sqlite:///{tmp_path}/jobs.db", concurrency=8))
     count, ran = counting(app, dedup="{order}")
     for order in [*range(10)] * 5:
@@ -518,7 +518,9 @@ def log_of(folder: Path) -> list[str]:
 
 
 @pytest.mark.parametrize("pool", ["threads", "processes"])
-def test_killed_between_claim_and_finish(shared: App, tmp_path: Path, pool: str) -> None:
+def test_a_job_killed_after_claiming_reruns_and_its_duplicate_is_skipped(
+    shared: App, tmp_path: Path, pool: str
+) -> None:
     """The job's own redelivery passes, and the other job with the key is skipped."""
     first = shared.tasks["slow"].delay(1, 3600.0)
     worker = start_worker(tmp_path, "-P", pool, "-c", "2")
@@ -532,9 +534,7 @@ def test_killed_between_claim_and_finish(shared: App, tmp_path: Path, pool: str)
 
 
 @pytest.mark.parametrize("pool", ["threads", "processes"])
-def test_the_job_that_was_killed_runs_again_and_no_other(
-    shared: App, tmp_path: Path, pool: str
-) -> None:
+def test_only_the_killed_job_runs_again(shared: App, tmp_path: Path, pool: str) -> None:
     deadly = shared.tasks["deadly"]
     first = deadly.delay(1, 1)
     worker = start_worker(tmp_path, "-P", pool, "-c", "1")
@@ -600,7 +600,7 @@ def test_a_job_shows_its_key_and_that_it_was_skipped(shared: App, tmp_path: Path
         work(shared)
 
 
-def test_a_worker_without_a_shared_store_says_why(tmp_path: Path) -> None:
+def test_a_worker_without_a_shared_store_explains_the_dedup_error(tmp_path: Path) -> None:
     """Children of the processes pool cannot ask a store of one process."""
     app = App(Config(transport="memory://", pool="processes", start_method="fork", concurrency=1))
     count, ran = counting(app, dedup="k")

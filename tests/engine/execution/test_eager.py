@@ -71,7 +71,7 @@ def test_retries_run_with_their_delays_skipped(app: App) -> None:
     assert [after - before for before, after in itertools.pairwise(starts)] == [DAY, DAY]
 
 
-def test_a_failure_is_in_the_handle(app: App) -> None:
+def test_a_failure_is_reported_through_the_handle(app: App) -> None:
     @app.task
     def fail() -> NoReturn:
         raise ValueError("no")
@@ -89,7 +89,7 @@ def test_a_delayed_job_runs_at_once_and_later_ones_keep_their_time(app: App) -> 
     assert when.submit(eta=-DAY).get() >= start + DAY
 
 
-def test_what_expired_never_runs(app: App) -> None:
+def test_an_expired_job_never_runs(app: App) -> None:
     task: Task[[], Any] = app.task(name="t")(lambda: pytest.fail("ran"))
     for options in ({"expires": 0.0}, {"expires": -1.0}, {"eta": 60.0, "expires": 30.0}):
         result = task.call().options(**options).submit()
@@ -98,7 +98,7 @@ def test_what_expired_never_runs(app: App) -> None:
             result.get()
 
 
-def test_a_job_of_a_job_runs_after_it(app: App) -> None:
+def test_a_job_submitted_by_a_task_runs_after_that_task(app: App) -> None:
     order: list[str] = []
     child = app.task(name="child")(lambda: order.append("child"))
 
@@ -122,7 +122,7 @@ def test_a_task_may_wait_for_another(app: App) -> None:
     assert parent.delay(5).get() == 5
 
 
-def test_a_chain_of_jobs_needs_no_stack(app: App) -> None:
+def test_a_long_chain_of_jobs_does_not_recurse(app: App) -> None:
     @app.task
     def count(left: int) -> None:
         if left:
@@ -132,14 +132,14 @@ def test_a_chain_of_jobs_needs_no_stack(app: App) -> None:
     assert app.transport.stats() == []
 
 
-def test_dependents_run_with_the_results_of_what_they_waited_for(app: App) -> None:
+def test_dependents_receive_the_results_of_their_dependencies(app: App) -> None:
     add: Any = app.task(name="add")(lambda x, y: x + y)
     first = add.call(1, 2).options(id="FIRST")
     second: Call[int] = Call(add, (10,), after=(Dependency("FIRST", 1),))
     assert [each.get() for each in app.submit_many([second, first])] == [13, 3]
 
 
-def test_what_cannot_run_is_parked_and_waiting_for_it_ends(app: App) -> None:
+def test_an_unrunnable_job_is_parked_and_waiting_for_it_fails(app: App) -> None:
     stranger = App(Config()).task(name="stranger")(print)
     result = app.submit(Call(stranger))
     assert (result.state, result.info["parked_reason"]) == ("QUEUED", "unknown_task")
@@ -169,7 +169,7 @@ def test_modules_are_loaded_as_a_worker_does(monkeypatch: pytest.MonkeyPatch) ->
     assert loaded == ["m"]
 
 
-def test_an_interrupt_passes_and_the_next_submit_works(app: App) -> None:
+def test_an_interrupt_propagates_and_the_next_submit_works(app: App) -> None:
     bodies: list[Callable[[], Any]] = [lambda: (_ for _ in ()).throw(KeyboardInterrupt), dict]
 
     @app.task
@@ -209,13 +209,13 @@ def test_a_coroutine_submits_and_a_coroutine_task_runs(app: App) -> None:
     assert double.delay(5).get() == 10
 
 
-def test_it_brings_its_own_store() -> None:
+def test_eager_mode_uses_its_own_store() -> None:
     with pytest.raises(ConfigError, match="eager=True uses its own in-memory store"):
         App(Config(eager=True), transport=open_transport("memory://"))
     assert not App(Config(eager=True, transport="sqlite:///x.db")).transport.capabilities.durable
 
 
-def test_a_leap_moves_both_hands_and_never_back() -> None:
+def test_skipping_moves_both_clocks_and_never_backwards() -> None:
     inner = FakeClock()
     clock = SkippingClock(inner)
     now, monotonic = clock.now(), clock.monotonic()
@@ -229,7 +229,7 @@ def test_a_leap_moves_both_hands_and_never_back() -> None:
 @pytest.mark.parametrize(
     ("nested", "wanted"), [(False, ["outer", "inner"]), (True, ["inner", "outer"])]
 )
-def test_when_a_job_that_a_task_submits_runs(nested, wanted):
+def test_eager_nested_decides_when_a_submitted_job_runs(nested, wanted):
     app, order = App(Config(eager=True, eager_nested=nested)), []
 
     @app.task

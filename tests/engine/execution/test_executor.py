@@ -87,7 +87,7 @@ class Large:
     """What a task has in a local variable."""
 
 
-def test_a_failure_lets_go_of_its_frames_without_the_garbage_collector() -> None:
+def test_a_failure_frees_its_frames_without_the_garbage_collector() -> None:
     """Also where the task ties error and frame to a ring, and an error is behind the error."""
     seen: list[weakref.ref[Large]] = []
 
@@ -119,7 +119,7 @@ def test_a_return_is_an_ack_with_its_value() -> None:
     assert bench.events() == ["task.started", "task.succeeded"]
 
 
-def test_a_value_is_encoded_only_if_somebody_wants_it() -> None:
+def test_a_result_is_encoded_only_if_stored_or_passed_on() -> None:
     bench = Bench(lambda: object())
     settlement = bench.run(store_result=False)
     assert isinstance(settlement, Ack)
@@ -135,7 +135,7 @@ def test_none_is_a_value_too() -> None:
     assert settlement.result == Payload("json", b"null")
 
 
-def test_a_value_that_has_no_wire_form_is_a_dead_letter_at_once() -> None:
+def test_an_unencodable_result_is_a_dead_letter_at_once() -> None:
     bench = Bench(lambda: object(), retry=Retry())
     settlement = bench.run()
     assert isinstance(settlement, DeadLetter)
@@ -143,7 +143,7 @@ def test_a_value_that_has_no_wire_form_is_a_dead_letter_at_once() -> None:
     assert "cannot encode a builtins.object" in settlement.failure.message
 
 
-def test_the_time_in_the_task_is_measured() -> None:
+def test_the_task_runtime_is_measured() -> None:
     bench = Bench(lambda: bench.clock.advance(2.5))
     assert bench.executor.execute(bench.delivery()).runtime == 2.5
 
@@ -168,7 +168,7 @@ def test_an_exception_without_a_policy_is_a_dead_letter() -> None:
     assert bench.events() == ["task.started", "task.failed"]
 
 
-def test_an_exception_of_the_whitelist_is_retried_up_to_the_ceiling() -> None:
+def test_a_retryable_exception_is_retried_up_to_max_attempts() -> None:
     bench = Bench(fail, retry=Retry(max_attempts=2, base=4, jitter=False))
     first, second = bench.run(attempt=1), bench.run(attempt=2)
     assert isinstance(first, RetryLater)
@@ -185,7 +185,7 @@ def test_an_exception_of_the_whitelist_is_retried_up_to_the_ceiling() -> None:
 
 
 @pytest.mark.parametrize("policy", [{}, {"retry": Retry(max_attempts=9)}])
-def test_a_job_has_a_ceiling_of_its_own(policy: dict[str, Any]) -> None:
+def test_a_job_can_override_max_attempts(policy: dict[str, Any]) -> None:
     """The rest is that of its task's policy, or of the default one."""
     bench = Bench(fail, **policy)
     ends = [bench.run(attempt=attempt, max_attempts=2) for attempt in (1, 2)]
@@ -195,7 +195,7 @@ def test_a_job_has_a_ceiling_of_its_own(policy: dict[str, Any]) -> None:
     assert type(asking.run(attempt=2, max_attempts=2)) is DeadLetter
 
 
-def test_an_exception_outside_of_the_whitelist_is_a_dead_letter_at_once() -> None:
+def test_a_non_retryable_exception_is_a_dead_letter_at_once() -> None:
     settlement = Bench(fail, retry=Retry(retry_on=(OSError,))).run()
     assert isinstance(settlement, DeadLetter)
     assert settlement.reason == "error"
@@ -213,7 +213,7 @@ def test_system_exit_of_a_task_fails_the_task_alone() -> None:
     assert settlement.failure.type == "builtins.SystemExit"
 
 
-def test_an_interrupt_belongs_to_the_terminal_and_leaves_the_job_unsettled() -> None:
+def test_a_keyboard_interrupt_propagates_and_leaves_the_job_unsettled() -> None:
     bench = Bench(lambda: fail(KeyboardInterrupt()))
     with pytest.raises(KeyboardInterrupt):
         bench.run()
@@ -237,7 +237,7 @@ def test_a_task_asks_for_a_retry_and_its_policy_sets_the_delay() -> None:
     assert second.reason == "max_attempts"
 
 
-def test_what_is_left_of_a_job_that_asked_once_too_often_is_the_error_it_named() -> None:
+def test_an_exhausted_retry_request_fails_with_its_error() -> None:
     bench = Bench(lambda: fail(current_task().retry(error=OSError("disk"))))
     first, last = bench.run(attempt=1), bench.run(attempt=3)
     assert isinstance(first, RetryLater)
@@ -247,7 +247,7 @@ def test_what_is_left_of_a_job_that_asked_once_too_often_is_the_error_it_named()
     assert last.failure.message == "disk"
 
 
-def test_a_delay_of_its_own_wins_but_not_over_the_ceiling() -> None:
+def test_an_explicit_delay_overrides_the_backoff_but_not_max_attempts() -> None:
     bench = Bench(lambda: fail(RetryJob("busy", delay=7)))  # without a policy: the default one
     assert [type(bench.run(attempt=n)) for n in (1, 2, 3)] == [RetryLater, RetryLater, DeadLetter]
     settlement = bench.run(attempt=2)
@@ -255,14 +255,14 @@ def test_a_delay_of_its_own_wins_but_not_over_the_ceiling() -> None:
     assert settlement.delay == 7
 
 
-def test_a_caller_that_counts_itself_has_no_ceiling() -> None:
+def test_an_unlimited_retry_ignores_max_attempts() -> None:
     bench = Bench(lambda: fail(RetryJob(unlimited=True)), ack="on_completion")
     settlement = bench.run(attempt=1000)
     assert isinstance(settlement, RetryLater)
     assert settlement.delay == 0
 
 
-def test_a_retry_tells_the_error_behind_it_and_may_bring_a_new_envelope() -> None:
+def test_a_retry_records_its_error_and_may_replace_the_envelope() -> None:
     bench = Bench(lambda: None)
     replacement = bench.app.seal(bench.task.call(), 0.0)
     bench.task.body = lambda: fail(RetryJob(error=OSError("disk"), envelope=replacement))
@@ -272,7 +272,7 @@ def test_a_retry_tells_the_error_behind_it_and_may_bring_a_new_envelope() -> Non
     assert settlement.envelope is replacement
 
 
-def test_release_gives_the_job_back_and_costs_nothing() -> None:
+def test_release_defers_the_job_without_counting_an_attempt() -> None:
     bench = Bench(lambda: fail(ReleaseJob(delay=5)))
     settlement = bench.run()
     assert isinstance(settlement, Defer)
@@ -331,12 +331,12 @@ def test_arguments_that_do_not_fit_are_parked(args: list[int]) -> None:
     assert parked(bench.run(1, 2, envelope=changed)) == "arguments_do_not_fit"
 
 
-def test_a_type_error_of_the_body_is_its_own() -> None:
+def test_a_type_error_in_the_body_is_an_ordinary_failure() -> None:
     for body in (lambda: len(5), lambda: (lambda x: x)()):  # type: ignore[arg-type, call-arg]  # the errors under test
         assert isinstance(Bench(body).run(), DeadLetter)
 
 
-def test_a_type_error_that_comes_straight_from_c_is_looked_at_twice() -> None:
+def test_a_type_error_from_a_builtin_task_is_a_dead_letter() -> None:
     assert isinstance(Bench(len).run(5), DeadLetter)  # it fits, and fails
 
 
@@ -378,11 +378,11 @@ def test_a_codec_of_the_application_carries_arguments_and_result() -> None:
     assert parked(bench.run(1, envelope=broken)) == "undecodable_arguments"
 
 
-def test_a_later_protocol_is_parked() -> None:
+def test_a_newer_envelope_version_is_parked() -> None:
     assert parked(Bench(lambda: None).run(data=b'{"v":2}')) == "unsupported_version"
 
 
-def test_bytes_that_are_no_envelope_are_a_dead_letter() -> None:
+def test_a_malformed_envelope_is_a_dead_letter() -> None:
     bench = Bench(lambda: None)
     settlement = bench.run(data=b"garbage")
     assert isinstance(settlement, DeadLetter)
@@ -390,20 +390,20 @@ def test_bytes_that_are_no_envelope_are_a_dead_letter() -> None:
     assert bench.events() == ["task.dropped"]
 
 
-def test_what_expired_on_its_way_is_not_run() -> None:
+def test_a_job_that_expired_after_reservation_does_not_run() -> None:
     bench = Bench(lambda: pytest.fail("ran"))
     assert isinstance(bench.run(expires=0.0), Expire)
     assert bench.events() == ["task.dropped"]
 
 
-def test_a_parked_job_is_offered_again_ever_more_rarely() -> None:
+def test_a_parked_job_is_offered_again_with_backoff() -> None:
     assert [park_delay(at, 1000.0) for at in (None, 1000.0, 900.0, 0.0)] == [1.0, 1.0, 10.0, 30.0]
 
 
 # -- dependencies --------------------------------------------------------------------------------
 
 
-def test_results_go_where_the_envelope_says() -> None:
+def test_dependency_results_are_inserted_at_their_positions() -> None:
     bench = Bench(lambda *args, **kwargs: [args, kwargs])
     after = (
         Dependency("J1", 0),
@@ -424,7 +424,7 @@ def test_results_go_where_the_envelope_says() -> None:
     ]
 
 
-def test_a_mixed_up_workflow_never_hurts_the_executor() -> None:
+def test_inconsistent_dependencies_do_not_crash_the_executor() -> None:
     bench = Bench(lambda **kwargs: kwargs)
     after = (Dependency("J1", "a"), Dependency("J2", "a", collect=True), Dependency("J1", "a"))
     inputs = {"J1": Payload("json", b"1"), "J2": Payload("json", b"2")}
@@ -482,7 +482,7 @@ def hooked(error: BaseException | None = None) -> tuple[Bench, Hooked]:
     return bench, bench.task
 
 
-def test_the_order_of_hooks() -> None:
+def test_hooks_run_in_order() -> None:
     bench, task = hooked()
     bench.run()
     assert task.seen == [
@@ -505,7 +505,7 @@ def test_the_order_of_hooks() -> None:
         (ReleaseJob(), 1, [("after_return", "QUEUED")]),
     ],
 )
-def test_each_end_has_its_hook(error: BaseException, attempt: int, told: list[Any]) -> None:
+def test_each_outcome_calls_its_hook(error: BaseException, attempt: int, told: list[Any]) -> None:
     bench, task = hooked(error)
     bench.run(attempt=attempt)
     assert task.seen[2:] == told
@@ -531,7 +531,7 @@ def test_a_hook_that_fails_later_is_logged_and_changes_nothing(
     assert "of task t failed (job " in caplog.text
 
 
-def test_with_hooks_arguments_are_checked_before_any_of_them() -> None:
+def test_arguments_are_checked_before_any_hook() -> None:
     bench, task = hooked()
     assert parked(bench.run(envelope={"args": msgspec.Raw(b"[1,2]")})) == "arguments_do_not_fit"
     assert task.seen == []
@@ -540,7 +540,7 @@ def test_with_hooks_arguments_are_checked_before_any_of_them() -> None:
 # -- while it runs -------------------------------------------------------------------------------
 
 
-def test_the_worker_reaches_the_context_of_what_runs() -> None:
+def test_the_worker_can_reach_the_context_of_a_running_job() -> None:
     def body() -> None:
         context = bench.executor.running[current_task().id]
         assert context is current_task()

@@ -92,7 +92,7 @@ def converter(function: Callable[..., Any], *, bound: bool = False) -> Callable[
         (datetime.date | None, DAY),
     ],
 )
-def test_a_value_comes_back_as_its_annotation_says(hint: Any, value: Any) -> None:
+def test_a_value_is_converted_to_its_annotated_type(hint: Any, value: Any) -> None:
     assert needs_conversion(hint)
     result = convert(sent(value), hint)
     assert result == value
@@ -102,7 +102,7 @@ def test_a_value_comes_back_as_its_annotation_says(hint: Any, value: Any) -> Non
 @pytest.mark.parametrize(
     "hint", [int, str, float, bool, list, dict, dict[str, int], Any, str | None]
 )
-def test_what_json_keeps_is_left_alone(hint: Any) -> None:
+def test_plain_json_values_are_not_converted(hint: Any) -> None:
     assert not needs_conversion(hint)
 
 
@@ -119,14 +119,14 @@ def test_an_annotation_that_only_a_checker_can_resolve_does_not_affect_the_other
     assert result_type(later) is None
 
 
-def test_arguments_by_position_and_by_name() -> None:
+def test_positional_and_keyword_arguments_are_converted() -> None:
     def task(day: datetime.date, count: int, *, tags: set[str]) -> None: ...
 
     assert converter(task)(["2030-01-02", 1], {"tags": ["a"]}) == ([DAY, 1], {"tags": {"a"}})
     assert converter(task)([], {"day": "2030-01-02"}) == ([], {"day": DAY})
 
 
-def test_the_rest_of_the_arguments() -> None:
+def test_variadic_arguments_are_converted() -> None:
     def task(day: datetime.date, *days: datetime.date, **more: set[int]) -> None: ...
 
     args, kwargs = converter(task)(["2030-01-02"] * 3, {"days": [1], "more": [2, 2]})
@@ -134,7 +134,7 @@ def test_the_rest_of_the_arguments() -> None:
     assert kwargs == {"days": {1}, "more": {2}}
 
 
-def test_the_parameter_that_is_filled_in_already_is_not_counted() -> None:
+def test_a_bound_first_parameter_is_skipped() -> None:
     def task(self: Any, day: datetime.date) -> None: ...
 
     assert converter(task, bound=True)(["2030-01-02"], {}) == ([DAY], {})
@@ -183,12 +183,12 @@ class Picky:
         ("blue", Color),
     ],
 )
-def test_what_does_not_fit_is_a_decode_error(value: Any, hint: Any) -> None:
+def test_a_mismatched_value_is_a_decode_error(value: Any, hint: Any) -> None:
     with pytest.raises(DecodeError):
         convert(value, hint)
 
 
-def test_result_types() -> None:
+def test_result_type_is_set_only_when_conversion_is_needed() -> None:
     def dated() -> datetime.date: ...  # type: ignore[empty-body]  # only its annotation counts
 
     def plain() -> int: ...  # type: ignore[empty-body]  # only its annotation counts

@@ -28,7 +28,7 @@ def caught(error: BaseException) -> Failure:
         return describe(raised)
 
 
-def test_type_message_arguments_and_traceback() -> None:
+def test_a_failure_records_type_message_arguments_and_traceback() -> None:
     failure = caught(ValueError("bad", 42))
     assert failure.type == "builtins.ValueError"
     assert failure.message == "('bad', 42)"
@@ -38,22 +38,22 @@ def test_type_message_arguments_and_traceback() -> None:
     assert "in caught" not in failure.traceback  # who ran it is of no interest
 
 
-def test_an_own_type_has_its_qualified_name() -> None:
+def test_a_custom_exception_has_its_qualified_name() -> None:
     assert caught(Mute()).type.endswith("test_failures.Mute")
 
 
-def test_the_cause_is_told() -> None:
+def test_the_traceback_includes_the_cause() -> None:
     error = ValueError("outer")
     error.__cause__ = KeyError("inner")
     assert "KeyError: 'inner'" in caught(error).traceback
 
 
-def test_an_exception_that_was_never_raised() -> None:
+def test_an_exception_that_was_never_raised_is_described() -> None:
     assert describe(KeyError("a")).traceback == "KeyError: 'a'\n"
 
 
 @pytest.mark.parametrize("error", [Mute(), ValueError(Mute())])
-def test_an_exception_that_cannot_speak_is_no_trouble(error: Exception) -> None:
+def test_an_exception_whose_str_raises_is_described(error: Exception) -> None:
     failure = caught(error)
     assert failure.message == "<no text: str() raised LookupError>"
     assert failure.args == ()

@@ -26,7 +26,7 @@ def test_ids_sort_by_time() -> None:
     assert new_id(1.0) < new_id(1.5) < new_id(1_000.0) < new_id(2_000_000_000.0)
 
 
-def test_without_a_time_it_is_now() -> None:
+def test_the_timestamp_defaults_to_now() -> None:
     before = time.time()
     assert before - 0.001 <= timestamp_of(new_id()) <= time.time()
 
@@ -66,6 +66,6 @@ def test_a_forked_child_draws_other_ids() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "short", "U" * 26, "0" * 27])
-def test_what_is_no_ulid_is_refused(text: str) -> None:
+def test_an_invalid_ulid_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="not a ULID"):
         timestamp_of(text)

@@ -23,23 +23,23 @@ pytestmark = pytest.mark.unit
         ("1000/d", Rate(1000, 86_400.0)),
     ],
 )
-def test_a_rate_is_read(text: str, rate: Rate) -> None:
+def test_a_rate_is_parsed(text: str, rate: Rate) -> None:
     assert Rate.parse(text) == rate
 
 
 @pytest.mark.parametrize("text", ["", "10", "10/", "/s", "0/s", "-1/s", "1.5/s", "10/w", "10/s/m"])
-def test_what_is_no_rate_is_refused_by_name(text: str) -> None:
+def test_invalid_rate_text_is_refused_by_name(text: str) -> None:
     with pytest.raises(ConfigError, match="rate_limit must be like '10/s'"):
         Rate.parse(text, "rate_limit")
 
 
 @pytest.mark.parametrize("values", [(0,), (True,), (1, 0.0), (1, -1.0), (1, 1.0, 0)])
-def test_a_rate_that_cannot_be_is_refused(values: tuple[int, ...]) -> None:
+def test_an_out_of_range_rate_is_refused(values: tuple[int, ...]) -> None:
     with pytest.raises(ConfigError, match=r"^Rate\."):
         Rate(*values)
 
 
-def test_without_a_burst_as_many_come_at_once_as_in_a_tenth_of_a_second() -> None:
+def test_the_default_burst_is_a_tenth_of_a_second() -> None:
     assert Rate.parse("100/m").limit("k").burst == 1
     assert Rate.parse("1000/s").limit("k").burst == 100
     assert Rate(1000, burst=1).limit("k").burst == 1
@@ -74,7 +74,7 @@ def test_no_window_has_more_than_the_burst_and_the_rate(
 
 
 @given(limit=LIMITS, now=st.floats(1.7e9, 1.9e9))
-def test_the_gate_opens_when_it_says(limit: Limit, now: float) -> None:
+def test_a_rate_gate_opens_at_the_computed_time(limit: Limit, now: float) -> None:
     until = 0.0
     while room(limit, until, now):
         until = following(limit, until, now)
@@ -83,7 +83,7 @@ def test_the_gate_opens_when_it_says(limit: Limit, now: float) -> None:
     assert room(limit, until, at) >= 1
 
 
-def test_an_envelope_with_a_limit_that_cannot_be_is_malformed() -> None:
+def test_an_envelope_with_an_invalid_limit_is_malformed() -> None:
     for limit in ({"kind": "rate", "key": "k"}, {"kind": "concurrency", "key": "k", "amount": 0}):
         data = {"v": 1, "id": "a", "task": "t", "queue": "q", "limits": [limit]}
         with pytest.raises(MalformedEnvelope):
@@ -98,7 +98,7 @@ def test_a_template_names_arguments() -> None:
             check_template("key", bad)
 
 
-def test_a_template_that_does_not_fit_says_why() -> None:
+def test_a_mismatched_template_is_explained() -> None:
     assert render("key", "u:{x}", {"x": 7}) == "u:7"
     with pytest.raises(ConfigError, match=r"key='u:\{y\}' does not fit the arguments: KeyError"):
         render("key", "u:{y}", {"x": 7})

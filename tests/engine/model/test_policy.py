@@ -10,7 +10,7 @@ from taskmq.model.policy import TaskPolicy
 pytestmark = pytest.mark.unit
 
 
-def test_defaults_and_a_full_policy() -> None:
+def test_default_and_full_policies_are_accepted() -> None:
     assert TaskPolicy().ack == "on_success"
     TaskPolicy(
         queue="email",

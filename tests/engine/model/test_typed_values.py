@@ -30,7 +30,7 @@ pytestmark = pytest.mark.unit
         ("max_message_bytes", "64kb", 65_536),
     ],
 )
-def test_units(name, typed, value):
+def test_durations_and_sizes_accept_units(name, typed, value):
     assert getattr(Config(**{name: typed}), name) == value
     assert getattr(Config.from_env({f"TASKMQ_{name.upper()}": typed}), name) == value
 
@@ -71,7 +71,7 @@ def test_a_wrong_unit_is_named(variable, wanted):
         ],
     ],
 )
-def test_urls(typed, url):
+def test_urls_are_normalized(typed, url):
     assert normalized(typed) == url
 
 

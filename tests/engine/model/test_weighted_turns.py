@@ -36,7 +36,9 @@ def test_single_turns_add_up_to_the_weights() -> None:
     st.dictionaries(st.sampled_from("abcdef"), st.integers(1, 20), min_size=1),
     st.lists(st.integers(1, 30), min_size=1, max_size=30),
 )
-def test_no_queue_is_a_turn_off_its_share(weights: dict[str, int], sizes: list[int]) -> None:
+def test_every_queue_stays_within_one_turn_of_its_share(
+    weights: dict[str, int], sizes: list[int]
+) -> None:
     served = _serve(Turns(), weights, sizes)
     total = sum(sizes)
     for queue, weight in weights.items():
@@ -49,7 +51,7 @@ def test_no_queue_is_a_turn_off_its_share(weights: dict[str, int], sizes: list[i
     st.dictionaries(st.sampled_from("abcd"), st.integers(1, 9)),
     st.integers(1, 12),
 )
-def test_takes_what_there_is_up_to_the_limit(
+def test_share_takes_the_available_jobs_up_to_the_limit(
     available: dict[str, int], weights: dict[str, int], limit: int
 ) -> None:
     taken = Turns().share(available, weights, limit)
@@ -57,7 +59,7 @@ def test_takes_what_there_is_up_to_the_limit(
     assert all(0 < count <= available[queue] for queue, count in taken.items())
 
 
-def test_queue_without_a_weight_counts_once() -> None:
+def test_the_default_weight_is_one() -> None:
     assert Turns().share({"a": 9, "b": 9}, {"a": 2}, 6) == {"a": 4, "b": 2}
 
 
@@ -75,6 +77,6 @@ def test_absent_queue_does_not_save_up_turns(others: dict[str, int]) -> None:
     assert max(taken.values()) - min(taken.values()) <= 2
 
 
-def test_nothing_is_shared_among_none() -> None:
+def test_no_queues_get_an_empty_share() -> None:
     assert Turns().share({}, {}, 5) == {}
     assert Turns().share({"a": 0}, {"a": 1}, 5) == {}

@@ -113,7 +113,7 @@ class Clock:
     ("kind", "store"),
     [("native", "sqlite"), ("celery", "redis"), ("celery", "rabbitmq"), ("native", "postgres")],
 )
-def test_counts_after_a_retry_and_a_killed_child(kind, store, tmp_path, request):
+def test_counters_include_a_retry_and_a_killed_child(kind, store, tmp_path, request):
     url = (
         f"sqlite:///{tmp_path}/q.db"
         if store == "sqlite"
@@ -150,7 +150,7 @@ def test_counts_after_a_retry_and_a_killed_child(kind, store, tmp_path, request)
 
 
 @pytest.mark.parametrize("pool", ["solo", "threads", "asyncio"])
-def test_times_drops_and_unknown_task_names(pool):
+def test_times_drops_and_unknown_task_names_are_recorded(pool):
     clock, metrics = Clock(), WorkerMetrics()
     app = App(Config(pool=pool), clock=clock)
 
@@ -175,7 +175,7 @@ def test_times_drops_and_unknown_task_names(pool):
     }
 
 
-def test_a_refused_settlement_is_a_lease_loss_and_no_success():
+def test_a_refused_settlement_counts_as_a_lease_loss_and_not_a_success():
     clock, metrics = Clock(), WorkerMetrics()
     app = App(Config(pool="solo"), clock=clock)
 

@@ -42,7 +42,7 @@ async def connect(url, kind, **options):
 
 
 @pytest.mark.parametrize(("database", "kind"), KINDS, indirect=["database"])
-def test_commit_and_rollback(make_shop, database, kind):
+def test_a_commit_stores_the_jobs_and_a_rollback_discards_them(make_shop, database, kind):
     async def submit(shop):
         note = shop.note
         async with connect(database, kind) as c:
@@ -68,7 +68,7 @@ def test_commit_and_rollback(make_shop, database, kind):
 
 
 @on_postgres
-def test_an_asyncpg_pool(make_shop, database):
+def test_an_asyncpg_pool_connection_works_within_a_transaction(make_shop, database):
     shop = make_shop()
 
     async def submit():
@@ -87,7 +87,7 @@ def test_an_asyncpg_pool(make_shop, database):
 @pytest.mark.parametrize(
     ("database", "kind"), [KINDS[1], KINDS[2], KINDS[5]], indirect=["database"]
 )
-def test_connections_that_cannot_be_used(make_shop, database, kind, postgres_server, tmp_path):
+def test_unusable_connections_are_refused(make_shop, database, kind, postgres_server, tmp_path):
     shop = make_shop()
     other = f"sqlite:///{tmp_path}/other.db" if "sqlite" in kind else postgres_server.url
 
@@ -147,7 +147,7 @@ def test_a_blocked_submit_leaves_the_loop_free_and_can_be_cancelled(
 
 
 @pytest.mark.parametrize("database", ["sqlite"], indirect=True)
-def test_more_transactions_than_executor_threads(make_shop, database):
+def test_more_transactions_than_executor_threads_do_not_deadlock(make_shop, database):
     shop = make_shop()
 
     async def order(number):

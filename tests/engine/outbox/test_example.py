@@ -13,7 +13,7 @@ EXAMPLE = Path(__file__).parents[3] / "examples" / "outbox" / "shop.py"
 
 
 @pytest.mark.parametrize("pool", ["threads", "processes"])
-def test_example(redis_url, tmp_path, pool):
+def test_the_example_runs_only_the_committed_job(redis_url, tmp_path, pool):
     shutil.copy(EXAMPLE, tmp_path)
     place = {"cwd": tmp_path, "env": {**os.environ, "REDIS_URL": redis_url}}
     command = [sys.executable, "-m", "taskmq", "worker", "--app", "shop:app", "--pool", pool]

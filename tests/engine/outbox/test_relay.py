@@ -58,7 +58,7 @@ def test_only_committed_jobs_run_with_their_order_and_options(shop, connection):
     assert shop.app.outbox.backlog.waiting() == 0
 
 
-def test_sqlalchemy_session(shop, database):
+def test_a_sqlalchemy_session_is_joined(shop, database):
     url = database.replace("postgresql://", "postgresql+psycopg://")
     with sqlalchemy.orm.Session(sqlalchemy.create_engine(url, poolclass=sqlalchemy.NullPool)) as s:
         shop.note.submit(1, connection=s)
@@ -181,7 +181,7 @@ def test_a_workflow_is_part_of_the_transaction(make_shop, database, connection, 
 
 
 @on_sqlite
-def test_revoking_one_task_of_a_workflow_in_the_outbox(shop, connection):
+def test_one_task_of_a_workflow_in_the_outbox_can_be_revoked(shop, connection):
     total = chord([shop.note.call(1), shop.note.call(2)], shop.total.partial()).submit(
         connection=connection
     )
@@ -190,7 +190,7 @@ def test_revoking_one_task_of_a_workflow_in_the_outbox(shop, connection):
     assert (shop.drain(), total.state) == ([1, 2], "REVOKED")
 
 
-def test_revoking_a_job_in_the_outbox(shop, connection):
+def test_a_job_in_the_outbox_can_be_revoked(shop, connection):
     revoked, _ = shop.note.submit_many([(1,), (2,)], connection=connection)
     connection.commit()
     assert revoked.revoke()
@@ -281,7 +281,7 @@ def test_without_an_outbox_the_error_says_how_to_set_one():
         App(Config()).call("note").submit(connection=object())
 
 
-def test_the_setting():
+def test_the_outbox_setting_is_validated_and_hides_its_password():
     assert "secret" not in repr(Config.from_env({"TASKMQ_OUTBOX": "postgres://a:secret@db/shop"}))
     for url in ("mysql://a:secret@db/shop", "sqlite:///:memory:", "shop.db", 3):
         with pytest.raises(ConfigError, match="outbox must be the URL of") as refused:

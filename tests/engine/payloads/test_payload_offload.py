@@ -51,7 +51,7 @@ def work(app: App, **config: Any) -> Any:
 
 
 @pytest.mark.parametrize("pool", ["solo", "threads", "asyncio"])
-def test_there_and_back(app: App, folder: Path, pool: str) -> None:
+def test_large_arguments_and_results_round_trip(app: App, folder: Path, pool: str) -> None:
     name = "adouble" if pool == "asyncio" else "double"
     results = [app.tasks[name].delay(BIG), app.tasks[name].delay("ab")]
     if pool == "asyncio":
@@ -68,7 +68,7 @@ def test_there_and_back(app: App, folder: Path, pool: str) -> None:
 
 
 @pytest.mark.parametrize("method", ["fork", "spawn"])
-def test_in_child_processes(app: App, folder: Path, method: str) -> None:
+def test_offloading_works_in_child_processes(app: App, folder: Path, method: str) -> None:
     result = app.tasks["double"].delay(BIG)
     command = [sys.executable, "-m", "taskmq", "-A", "payload_app:app", "worker", "--until-idle"]
     environ = {**os.environ, "PYTHONPATH": str(Path(__file__).parent), "TASKMQ_DEBUG": "1"}
@@ -84,14 +84,14 @@ def test_in_child_processes(app: App, folder: Path, method: str) -> None:
     assert result.get(0) == BIG * 2
 
 
-def test_a_retry_reads_them_again(app: App) -> None:
+def test_a_retry_reads_the_offloaded_arguments_again(app: App) -> None:
     result = app.tasks["flaky"].delay(BIG)
     work(app)
     assert result.get(0) == 5000
     assert result.info["attempt"] == 2
 
 
-def test_eagerly(tmp_path: Path) -> None:
+def test_offloading_works_in_eager_mode(tmp_path: Path) -> None:
     url = f"file://{tmp_path}/payloads"
     app = App(Config(eager=True, payload_store=url, offload_above=100))
 
@@ -103,7 +103,7 @@ def test_eagerly(tmp_path: Path) -> None:
     assert [name.split(".")[1] for name in payloads(tmp_path)] == ["a", "r"]
 
 
-def test_what_is_lost_is_a_dead_letter_that_says_so(app: App, folder: Path) -> None:
+def test_a_lost_payload_makes_a_dead_letter_with_that_reason(app: App, folder: Path) -> None:
     missing, damaged = app.tasks["double"].delay(BIG), app.tasks["double"].delay(BIG)
     for path in (folder / "payloads").rglob("*.a.*"):
         if job_of(path.name) == missing.id:
@@ -156,7 +156,7 @@ def test_a_result_is_handed_to_the_next_job(app: App, folder: Path) -> None:
     assert len(result.get(0)) == 20_000
 
 
-def test_a_result_that_is_lost_is_told_to_whoever_asks(app: App, folder: Path) -> None:
+def test_reading_a_lost_result_raises(app: App, folder: Path) -> None:
     result = app.tasks["double"].delay(BIG)
     work(app)
     for path in (folder / "payloads").rglob("*.r.*"):
@@ -177,7 +177,7 @@ class Moody(FilePayloadStore):
         return super().get(name)
 
 
-def test_a_store_that_does_not_answer_costs_nothing_but_time(tmp_path: Path) -> None:
+def test_a_payload_store_outage_only_delays_jobs(tmp_path: Path) -> None:
     store = Moody(tmp_path)
     app = App(Config(offload_above=100), payloads=store)
 
@@ -199,7 +199,7 @@ def test_a_store_that_does_not_answer_costs_nothing_but_time(tmp_path: Path) -> 
     assert result.get(0) == 5000
 
 
-def test_killed_between_the_result_and_its_settlement(app: App, folder: Path) -> None:
+def test_a_kill_between_offloading_and_settling_loses_nothing(app: App, folder: Path) -> None:
     result = app.tasks["fatal"].delay(BIG)
     command = [sys.executable, "-m", "taskmq", "-A", "payload_app:app", "worker", "-P", "threads"]
     environ = {**os.environ, "PYTHONPATH": str(Path(__file__).parent)}
@@ -238,7 +238,7 @@ def taskmq(folder: Path, *arguments: str, code: int = 0) -> str:
     return run.stdout + run.stderr
 
 
-def test_the_command_line(app: App, folder: Path) -> None:
+def test_the_command_line_shows_offloaded_payloads(app: App, folder: Path) -> None:
     result = app.tasks["double"].delay(BIG)
     shown = taskmq(folder, "inspect", result.id)
     assert "xxxx" in shown
@@ -261,7 +261,7 @@ def test_the_command_line(app: App, folder: Path) -> None:
     assert payloads(folder) == []
 
 
-def test_no_sweep_by_a_store_that_knows_nothing(tmp_path: Path, folder: Path) -> None:
+def test_gc_is_refused_with_a_process_local_store(tmp_path: Path, folder: Path) -> None:
     run = subprocess.run(
         [sys.executable, "-m", "taskmq", "--transport", "memory://", "payloads", "gc", "--yes"],
         env={**os.environ, "TASKMQ_PAYLOAD_STORE": f"file://{tmp_path}"},

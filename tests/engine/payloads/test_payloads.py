@@ -57,7 +57,7 @@ def store(request: pytest.FixtureRequest, tmp_path: Path) -> PayloadStore:
 # -- stores --------------------------------------------------------------------------------------
 
 
-def test_what_is_put_is_there(store: PayloadStore) -> None:
+def test_a_stored_payload_can_be_read(store: PayloadStore) -> None:
     before = time.time()
     assert list(store.stored()) == []
     assert store.get(name()) is None
@@ -76,7 +76,7 @@ def test_what_is_put_is_there(store: PayloadStore) -> None:
 @pytest.mark.parametrize(
     "bad", ["../../etc/passwd", "job.a." + "g" * 32, "", "a/b.a." + "0" * 32, "j.f." + "0" * 32]
 )
-def test_nothing_but_names_of_payloads_is_touched(store: PayloadStore, bad: str) -> None:
+def test_only_files_with_payload_names_are_touched(store: PayloadStore, bad: str) -> None:
     calls: list[Callable[[], object]] = [
         lambda: store.get(bad),
         lambda: store.put(bad, b""),
@@ -95,12 +95,12 @@ def test_any_job_id_makes_a_name_and_is_read_back(job: str) -> None:
     assert job_of(made) == job
 
 
-def test_a_job_id_that_no_file_could_bear_is_refused() -> None:
+def test_a_job_id_too_long_for_a_file_name_is_refused() -> None:
     with pytest.raises(EncodeError, match="too long for a payload store"):
         name("x" * 101)
 
 
-def test_files_are_whole_and_private(tmp_path: Path) -> None:
+def test_files_are_written_atomically_and_are_private(tmp_path: Path) -> None:
     store = FilePayloadStore(tmp_path / "payloads")
     store.put(name(), b"abc")
     (path,) = [path for path in (tmp_path / "payloads").rglob("*") if path.is_file()]
@@ -109,7 +109,7 @@ def test_files_are_whole_and_private(tmp_path: Path) -> None:
     assert path.parent.stat().st_mode & 0o077 == 0
 
 
-def test_a_disk_that_is_full_is_told_and_leaves_nothing(
+def test_a_full_disk_is_reported_and_leaves_no_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def full(descriptor: int) -> None:
@@ -122,7 +122,7 @@ def test_a_disk_that_is_full_is_told_and_leaves_nothing(
     assert [path for path in tmp_path.rglob("*") if path.is_file()] == []
 
 
-def test_a_folder_that_cannot_be_used_is_told(tmp_path: Path) -> None:
+def test_an_unusable_folder_is_reported(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     store = FilePayloadStore(tmp_path / "file")
     calls: list[Callable[[], object]] = [
@@ -136,7 +136,7 @@ def test_a_folder_that_cannot_be_used_is_told(tmp_path: Path) -> None:
             call()
 
 
-def test_what_was_never_finished_is_taken_out_after_a_day(tmp_path: Path) -> None:
+def test_temporary_files_are_deleted_after_a_day(tmp_path: Path) -> None:
     store = FilePayloadStore(tmp_path)
     store.put(name(), b"abc")
     (shard,) = tmp_path.iterdir()
@@ -166,7 +166,7 @@ def test_writers_of_the_same_name_do_not_disturb_readers(tmp_path: Path) -> None
     assert seen == {data}
 
 
-def test_urls_of_payload_stores() -> None:
+def test_payload_store_urls_are_resolved_or_refused() -> None:
     with pytest.raises(ConfigError, match="is not a payload store URL"):
         open_payload_store("file://")
     with pytest.raises(ConfigError, match=r"payload store nosuch://: .*nosuch"):
@@ -177,13 +177,13 @@ def test_urls_of_payload_stores() -> None:
     assert open_payload_store("own://x", plugins) is made
 
 
-def test_without_fsspec_it_is_told_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_fsspec_is_reported_with_install_advice(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "fsspec", None)
     with pytest.raises(ConfigError, match=r"pip install fsspec"):
         open_payload_store("s3://bucket")
 
 
-def test_errors_of_a_driver_are_ours(tmp_path: Path) -> None:
+def test_driver_errors_are_translated(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     store = open_payload_store(f"local://{tmp_path}/file")
     with pytest.raises(PayloadUnavailable, match="payload store local:// is unavailable"):
@@ -232,7 +232,7 @@ def test_an_envelope_with_large_arguments_refers_to_them(store: PayloadStore) ->
     assert (fetched.codec, bytes(fetched.kwargs)) == ("json", b'{"a":1}')
 
 
-def test_an_argument_that_no_message_could_hold(store: PayloadStore) -> None:
+def test_an_argument_over_the_message_limit_is_offloaded(store: PayloadStore) -> None:
     app = make_app(store, max_message_bytes=2000)
     huge = "y" * 3_000_000
     sealed = app.seal(app.tasks["echo"].call(huge), 0.0)
@@ -241,7 +241,7 @@ def test_an_argument_that_no_message_could_hold(store: PayloadStore) -> None:
         make_app(store, None, max_message_bytes=2000).seal(app.tasks["echo"].call(huge), 0.0)
 
 
-def test_codecs_of_any_kind(store: PayloadStore) -> None:
+def test_offloading_keeps_the_codec(store: PayloadStore) -> None:
     class Text:
         name = "text"
         is_json = False
@@ -260,7 +260,7 @@ def test_codecs_of_any_kind(store: PayloadStore) -> None:
     assert app.arguments_of(sealed.envelope) == ([BIG], {})
 
 
-def test_the_same_arguments_have_the_same_fingerprint_wherever_they_are(
+def test_offloading_does_not_change_the_fingerprint(
     store: PayloadStore,
 ) -> None:
     app, inline = make_app(store), make_app(store, None)
@@ -284,7 +284,7 @@ def test_an_app_without_a_payload_store_cannot_read_it(store: PayloadStore) -> N
     assert reader.arguments_of(sealed.envelope) == ([BIG], {})
 
 
-def test_missing_and_damaged_payloads(store: PayloadStore) -> None:
+def test_missing_and_damaged_payloads_raise_payload_lost(store: PayloadStore) -> None:
     app = make_app(store)
     envelope = app.seal(app.tasks["echo"].call(BIG), 0.0).envelope
     stored = reference_of(envelope).name
@@ -301,7 +301,7 @@ def test_missing_and_damaged_payloads(store: PayloadStore) -> None:
     assert lost.value.reason == "payload_missing"
 
 
-def test_what_is_no_reference(store: PayloadStore) -> None:
+def test_an_invalid_reference_is_a_decode_error(store: PayloadStore) -> None:
     app = make_app(store)
     envelope = app.seal(app.tasks["echo"].call(BIG), 0.0).envelope
     bad = {"name": "../../etc/passwd", "size": 1, "sha256": "0", "codec": "json"}
@@ -315,7 +315,7 @@ def test_what_is_no_reference(store: PayloadStore) -> None:
         app.codecs.decode(Payload(OFFLOADED, b"\xff"))
 
 
-def test_nobody_can_register_the_name_of_references() -> None:
+def test_the_reference_codec_name_cannot_be_registered() -> None:
     class Offloaded:
         name = OFFLOADED
         is_json = True
@@ -330,7 +330,7 @@ def test_nobody_can_register_the_name_of_references() -> None:
         App(Config()).add_codec(Offloaded())
 
 
-def test_a_key_that_stands_for_another_job_leaves_nothing(store: PayloadStore) -> None:
+def test_a_duplicate_key_leaves_no_payload(store: PayloadStore) -> None:
     app = make_app(store)
     first = app.tasks["echo"].submit(BIG, key="k")
     again = app.tasks["echo"].submit(BIG, key="k")
@@ -365,7 +365,7 @@ class Down:
         raise PayloadUnavailable("no answer")
 
 
-def test_results_go_and_come_back(store: PayloadStore) -> None:
+def test_large_results_round_trip(store: PayloadStore) -> None:
     offload = Offload(lambda: store, 10)
     small, large = Payload("json", b'"x"'), Payload("json", b'"%s"' % BIG.encode())
     assert offload.send_result("j", small) is small
@@ -374,13 +374,13 @@ def test_results_go_and_come_back(store: PayloadStore) -> None:
     assert offload.fetch_result(sent) == large
 
 
-def test_a_result_stays_in_the_job_store_where_there_is_no_other_place() -> None:
+def test_a_result_stays_in_the_job_store_if_offloading_fails() -> None:
     large = Payload("json", b'"%s"' % BIG.encode())
     offload = Offload(Down, 10)
     assert offload.send_result("j", large) is large
 
 
-def test_a_payload_store_that_does_not_answer_stores_nothing() -> None:
+def test_a_payload_store_outage_fails_the_submit() -> None:
     app = make_app(Down())
     with pytest.raises(PayloadUnavailable):
         app.tasks["echo"].delay(BIG)
@@ -412,7 +412,7 @@ class Shelf:
             yield StoredPayload(each, len(self.data[each]), self.at[each])
 
 
-def test_a_sweep_keeps_what_a_job_refers_to() -> None:
+def test_a_sweep_keeps_referenced_payloads() -> None:
     shelf = Shelf()
     app = make_app(shelf)
     kept = app.tasks["echo"].delay(BIG)
@@ -428,7 +428,7 @@ def test_a_sweep_keeps_what_a_job_refers_to() -> None:
     assert gone.id != kept.id
 
 
-def test_a_sweep_leaves_what_is_young_or_of_no_known_age() -> None:
+def test_a_sweep_keeps_young_payloads_and_those_of_unknown_age() -> None:
     shelf = Shelf()
     for job in ("young", "ageless", "old"):
         shelf.put(name(job), b"x")
@@ -469,7 +469,7 @@ def handed_over(app: App) -> tuple[str, str]:
     return first.id, second.id
 
 
-def test_what_was_handed_over_stays_while_another_job_may_need_it() -> None:
+def test_a_result_is_kept_while_a_dependent_may_need_it() -> None:
     shelf = Shelf()
     app = make_app(shelf)
     first, second = handed_over(app)
@@ -503,7 +503,7 @@ def test_a_result_in_a_workflow_stays_until_the_workflow_is_gone() -> None:
     assert sweep(app.transport, shelf, now=HOUR).deleted == 1
 
 
-def test_a_result_that_another_job_has_as_its_own_stays() -> None:
+def test_a_delegated_result_is_kept() -> None:
     """As of a job that had delegated its work."""
     shelf = Shelf()
     app = make_app(shelf)
@@ -520,7 +520,7 @@ def test_a_result_that_another_job_has_as_its_own_stays() -> None:
     assert sweep(app.transport, shelf, now=HOUR).deleted == 1
 
 
-def test_a_scan_that_lost_its_place_deletes_nothing_of_that_kind() -> None:
+def test_an_incomplete_scan_deletes_no_result() -> None:
     class Forgetful(TransportWrapper):
         """Forgets the job after which a page is asked for, as a busy store may."""
 

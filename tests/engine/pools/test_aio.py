@@ -90,7 +90,7 @@ def sleeper(bench: Bench, **policy: Any) -> Task[..., Any]:
     return made
 
 
-def test_what_a_coroutine_returns_and_raises(bench: Bench) -> None:
+def test_coroutine_results_and_errors_become_settlements(bench: Bench) -> None:
     @bench.app.task(retry=Retry(max_attempts=2, retry_on=(OSError,)))
     async def divide(x: int, y: int) -> float:
         await asyncio.sleep(0)
@@ -109,7 +109,7 @@ def test_what_a_coroutine_returns_and_raises(bench: Bench) -> None:
     assert "taskmq/" not in failed.failure.traceback
 
 
-def test_as_many_coroutines_at_once_as_there_are_slots(bench: Bench) -> None:
+def test_concurrent_coroutines_equal_the_slot_count(bench: Bench) -> None:
     running, most = 0, 0
 
     @bench.app.task
@@ -201,7 +201,7 @@ def test_a_retry_policy_covers_the_timeout(bench: Bench) -> None:
     assert isinstance(bench.run(sleeper(bench, timeout=0.02, retry=Retry())), RetryLater)
 
 
-def test_a_task_may_clean_up_and_return_something_when_its_time_is_over(bench: Bench) -> None:
+def test_a_task_may_catch_its_timeout_and_return(bench: Bench) -> None:
     @bench.app.task(timeout=0.02)
     async def partial() -> str:
         try:
@@ -216,7 +216,7 @@ def test_a_task_may_clean_up_and_return_something_when_its_time_is_over(bench: B
     assert done.result.data == b'"half"'
 
 
-def test_a_timeout_that_was_not_used_ends_with_its_job(bench: Bench) -> None:
+def test_an_unused_timeout_is_cancelled_with_its_job(bench: Bench) -> None:
     @bench.app.task(timeout=0.02)
     async def quick() -> None: ...
 
@@ -233,7 +233,7 @@ def test_a_revoked_job_and_a_lost_lease_cancel_the_coroutine(bench: Bench, lost:
     assert bench.next() == Revoke(delivery)
 
 
-def test_a_job_that_swallows_its_cancellation_goes_on(bench: Bench) -> None:
+def test_a_job_that_swallows_its_cancellation_continues(bench: Bench) -> None:
     release: SimpleQueue[tuple[asyncio.AbstractEventLoop, asyncio.Event]] = SimpleQueue()
 
     @bench.app.task
@@ -258,7 +258,7 @@ def test_a_job_that_swallows_its_cancellation_goes_on(bench: Bench) -> None:
     assert done.result.data == b"true"
 
 
-def test_a_cancelled_error_of_the_tasks_own_is_a_failure(bench: Bench) -> None:
+def test_a_cancelled_error_raised_by_the_task_is_a_failure(bench: Bench) -> None:
     @bench.app.task
     async def confused() -> None:
         inner = asyncio.ensure_future(asyncio.sleep(PATIENCE))
@@ -290,7 +290,7 @@ def test_a_coroutine_that_raises_anything_costs_no_slot(
     assert isinstance(bench.run(fine), Ack)
 
 
-def test_a_task_that_ends_the_loop_does_not(bench: Bench) -> None:
+def test_a_task_cannot_stop_the_event_loop(bench: Bench) -> None:
     @bench.app.task
     async def stop_loop() -> None:
         asyncio.get_running_loop().stop()
@@ -325,7 +325,7 @@ def test_each_job_has_a_context_of_its_own(bench: Bench) -> None:
         assert done.result.data == b"[0,0,true]"
 
 
-def test_plain_functions_run_in_threads_beside_the_loop_in_slots_like_others(bench: Bench) -> None:
+def test_sync_tasks_run_in_threads_and_use_slots(bench: Bench) -> None:
     meet = threading.Barrier(4)
 
     @bench.app.task
@@ -379,7 +379,7 @@ def test_a_job_that_cannot_run_takes_no_slot(bench: Bench) -> None:
     assert isinstance(bench.run(fine), Ack)
 
 
-def test_abort_gives_back_what_lets_itself_be_cancelled(bench: Bench) -> None:
+def test_abort_returns_the_jobs_that_were_cancelled(bench: Bench) -> None:
     cleaned: list[bool] = []
     hold = threading.Event()
 
@@ -408,7 +408,7 @@ def test_abort_gives_back_what_lets_itself_be_cancelled(bench: Bench) -> None:
     assert isinstance(bench.next(), Ack)
 
 
-def test_stop_ends_what_tasks_have_left_in_the_loop(bench: Bench) -> None:
+def test_stop_cancels_leftover_asyncio_tasks(bench: Bench) -> None:
     ended = threading.Event()
 
     async def background() -> None:
@@ -435,7 +435,7 @@ def test_a_pool_that_never_started_stops() -> None:
     assert AsyncioPool(1, Executor(app)).stop(0)
 
 
-def test_another_event_loop_is_used_if_it_is_asked_for(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_configured_event_loop_is_used(monkeypatch: pytest.MonkeyPatch) -> None:
     class Loop(asyncio.SelectorEventLoop):
         pass
 
@@ -457,7 +457,7 @@ def test_another_event_loop_is_used_if_it_is_asked_for(monkeypatch: pytest.Monke
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_every_delivery_ends_once_whatever_comes_between(seed: int) -> None:
+def test_every_delivery_ends_once_in_any_interleaving(seed: int) -> None:
     chance = random.Random(seed)
     bench = Bench(chance.choice([1, 3, 30]))
 

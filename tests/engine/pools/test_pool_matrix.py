@@ -46,7 +46,7 @@ def attempts(job: Any) -> list[list[tuple[str, str]]]:
     return found
 
 
-def test_the_page_says_what_was_seen(matrix: Any) -> None:
+def test_the_page_matches_the_observed_behaviour(matrix: Any) -> None:
     assert PAGE.read_text() == matrix["page"], "python -m tests.engine.pools.pool_matrix writes it"
 
 
@@ -59,7 +59,7 @@ def test_no_attempt_calls_a_hook_twice_or_out_of_order(jobs: dict[str, Any]) -> 
             assert len(VERDICTS & set(letters)) <= 1, name
 
 
-def test_whoever_fails_or_expires_is_told_of_once(jobs: dict[str, Any]) -> None:
+def test_each_failure_or_expiry_is_reported_once(jobs: dict[str, Any]) -> None:
     for name, job in jobs.items():
         ended = job["end"].startswith(("FAILED", "EXPIRED"))
         ended = ended or name.endswith("revoked unstarted")
@@ -70,7 +70,7 @@ def test_whoever_fails_or_expires_is_told_of_once(jobs: dict[str, Any]) -> None:
         ), name
 
 
-def test_after_return_is_told_the_state_that_is_stored(jobs: dict[str, Any]) -> None:
+def test_after_return_receives_the_stored_state(jobs: dict[str, Any]) -> None:
     for name, job in jobs.items():
         last = [
             told for letter, told in zip(job["hooks"], job["told"], strict=True) if "A" in letter
@@ -86,7 +86,7 @@ def test_after_return_is_told_the_state_that_is_stored(jobs: dict[str, Any]) -> 
         ("killed too often", "WorkerLost"),
     ],
 )
-def test_hooks_are_told_which_limit_it_was(matrix: Any, row: str, error: str) -> None:
+def test_hooks_receive_the_exceeded_time_limit(matrix: Any, row: str, error: str) -> None:
     job = matrix["seen"]["`processes`"][row]
     told = [told for attempt in attempts(job) for letter, told in attempt if letter in "RF"]
     assert set(told) == {error}

@@ -92,7 +92,7 @@ def test_deliveries_and_events_cross_the_pipe() -> None:
     assert wire.decode_reports(frame) == [wire.EventBatch([event])]
 
 
-def test_frames_come_whole_however_the_bytes_are_cut() -> None:
+def test_frames_are_reassembled_from_any_split() -> None:
     draw = random.Random(1)
     sent = [[wire.Exiting("x" * draw.randrange(300))] for _ in range(200)]
     stream = b"".join(bytes(wire.encode(reports)) for reports in sent)
@@ -115,7 +115,7 @@ def test_a_token_is_taken_once() -> None:
     channel.close()
 
 
-def test_what_was_taken_back_is_not_sent_if_that_can_be_helped() -> None:
+def test_withdrawn_work_is_not_sent_unless_its_frame_has_begun() -> None:
     channel = Channel()
     large = msgspec.structs.replace(DELIVERY, envelope=b"x" * 1_000_000)
     channel.send([wire.Work(1, large)])
@@ -133,7 +133,7 @@ def test_a_hard_limit_is_found_in_the_envelope_and_not_in_the_arguments() -> Non
     assert limits_of(b'no envelope "hard_timeout"')[1][1] is None
 
 
-def test_only_a_job_that_may_run_once_is_given_up() -> None:
+def test_only_on_receipt_jobs_are_at_most_once() -> None:
     assert is_at_most_once(sealed(ack="on_receipt").data)
     assert not is_at_most_once(sealed().data)
     assert not is_at_most_once(b"no envelope")
@@ -151,7 +151,7 @@ def test_short_jobs_are_sent_ahead_and_long_ones_are_not() -> None:
     assert measure.ahead() == 0
 
 
-def test_children_that_die_at_once_are_made_more_and_more_slowly() -> None:
+def test_crashing_children_are_respawned_with_backoff() -> None:
     backoff = RespawnBackoff(lambda: 100.0)
     assert [backoff.failed(lived=False) for _ in range(4)] == [0.0, 0.1, 0.2, 0.4]
     assert backoff.until == 100.4
@@ -163,13 +163,13 @@ def test_children_that_die_at_once_are_made_more_and_more_slowly() -> None:
     assert backoff.failed(lived=False) == 0.0
 
 
-def test_how_a_process_ended_in_words() -> None:
+def test_exit_statuses_are_described() -> None:
     assert describe_exit(9) == "was killed by signal 9 (SIGKILL)"
     assert describe_exit(3 << 8) == "ended with exit code 3"
     assert describe_exit(-1) == "could not be started"
 
 
-def test_the_app_is_found_where_a_module_has_it() -> None:
+def test_the_app_is_found_in_its_module() -> None:
     assert spec_of(app_of_this_module).endswith(":app_of_this_module")
     with pytest.raises(ConfigError, match="assign it to a variable"):
         spec_of(App(Config()))

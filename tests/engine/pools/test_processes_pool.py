@@ -132,7 +132,7 @@ def test_jobs_run_in_other_processes_and_their_results_come_back(bench: MakeBenc
     assert os.getpid() not in pids
 
 
-def test_what_has_not_started_can_be_taken_back_whatever_the_child_does(bench: MakeBench) -> None:
+def test_unstarted_jobs_can_be_withdrawn_from_a_busy_child(bench: MakeBench) -> None:
     b = bench(concurrency=1)
 
     @b.app.task
@@ -176,7 +176,7 @@ def test_short_jobs_do_not_wait_behind_a_long_one(bench: MakeBench) -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(150)
-def test_hundreds_of_large_jobs_each_in_a_child_of_its_own(bench: MakeBench) -> None:
+def test_hundreds_of_large_jobs_run_with_one_child_each(bench: MakeBench) -> None:
     b = bench(max_jobs_per_child=1)
 
     @b.app.task
@@ -268,7 +268,7 @@ def test_hooks_of_a_child_run_in_it_before_its_first_job_and_after_its_last(
     b.word(f"stopped-{first}")
 
 
-def test_a_child_that_has_grown_is_replaced_between_jobs(bench: MakeBench) -> None:
+def test_a_child_over_its_memory_limit_is_replaced_between_jobs(bench: MakeBench) -> None:
     fork = resident_bytes()  # a child begins as large as its parent
     b = bench(concurrency=1, max_memory_per_child=fork + 100 * 1024 * 1024)
     hoard: list[bytes] = []
@@ -286,7 +286,7 @@ def test_a_child_that_has_grown_is_replaced_between_jobs(bench: MakeBench) -> No
     assert first == second != third
 
 
-def test_a_revoked_job_is_told_in_the_middle_of_its_work(bench: MakeBench) -> None:
+def test_a_running_task_sees_its_revocation(bench: MakeBench) -> None:
     b = bench()
 
     @b.app.task
@@ -307,7 +307,7 @@ def test_a_revoked_job_is_told_in_the_middle_of_its_work(bench: MakeBench) -> No
     assert not b.pool.remote
 
 
-def test_a_task_hears_that_its_lease_is_lost(bench: MakeBench) -> None:
+def test_a_running_task_sees_its_lost_lease(bench: MakeBench) -> None:
     b = bench(concurrency=1)
 
     @b.app.task
@@ -346,7 +346,7 @@ def test_terminate_kills_the_child_and_revokes_the_job(bench: MakeBench) -> None
     assert isinstance(b.settled(2)[1], Ack)
 
 
-def test_abort_gives_what_ran_and_no_outcome_of_it(bench: MakeBench) -> None:
+def test_abort_returns_running_deliveries_without_outcomes(bench: MakeBench) -> None:
     b = bench()
 
     @b.app.task
@@ -362,7 +362,7 @@ def test_abort_gives_what_ran_and_no_outcome_of_it(bench: MakeBench) -> None:
     assert not b.pool.remote
 
 
-def test_stop_lets_what_runs_end(bench: MakeBench) -> None:
+def test_stop_lets_running_jobs_finish(bench: MakeBench) -> None:
     b = bench()
 
     @b.app.task
@@ -546,7 +546,7 @@ def test_a_pool_that_was_prepared_and_not_started_leaves_nothing(bench: MakeBenc
         os.kill(fork_server, 0)
 
 
-def test_a_child_that_dies_costs_its_job_a_reclaim_and_the_last_one_is_told(
+def test_a_child_death_counts_as_a_reclaim_and_the_last_is_reported(
     bench: MakeBench, caplog: pytest.LogCaptureFixture
 ) -> None:
     b = bench(concurrency=1)
@@ -583,7 +583,7 @@ def test_a_child_that_dies_costs_its_job_a_reclaim_and_the_last_one_is_told(
     assert "ended with exit code 3, while it ran job" in caplog.text
 
 
-def test_that_a_job_started_is_told_before_how_it_ended(bench: MakeBench) -> None:
+def test_the_start_event_precedes_the_outcome(bench: MakeBench) -> None:
     """Also where the parent, busy until then, hears of both at once."""
     b = bench(concurrency=1)
 
@@ -623,7 +623,7 @@ def test_that_a_job_started_is_told_before_how_it_ended(bench: MakeBench) -> Non
 
 
 @pytest.mark.parametrize("kind", ["solo", "threads"])
-def test_hooks_of_a_child_run_once_in_a_pool_without_children(kind: str) -> None:
+def test_child_hooks_run_once_in_pools_without_children(kind: str) -> None:
     app = App(Config(pool=kind))
     told: list[str] = []
 

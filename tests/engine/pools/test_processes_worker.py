@@ -75,7 +75,7 @@ def test_drains_a_queue(app: App) -> None:
     assert os.getpid() not in {result.get() for result in results}
 
 
-def test_slots_grow_and_shrink_while_it_runs(app: App) -> None:
+def test_slots_can_be_resized_while_the_worker_runs(app: App) -> None:
     def grow(worker: Worker) -> None:
         assert worker.grow(2) == 4
         jobs = app.tasks["meet"].submit_many([(4,)] * 4)
@@ -88,7 +88,7 @@ def test_slots_grow_and_shrink_while_it_runs(app: App) -> None:
     run_with(app, grow)
 
 
-def test_scales_itself_to_the_load(app: App) -> None:
+def test_the_pool_autoscales_with_the_load(app: App) -> None:
     def load(worker: Worker) -> None:
         jobs = app.tasks["meet"].submit_many([(3,)] * 3)
         assert [job.wait(PATIENCE) for job in jobs] == [JobState.SUCCEEDED] * 3
@@ -96,7 +96,7 @@ def test_scales_itself_to_the_load(app: App) -> None:
     run_with(app, load, autoscale=(1, 3))
 
 
-def test_a_revoke_with_terminate_kills_what_runs(app: App, tmp_path: Path) -> None:
+def test_a_revoke_with_terminate_kills_the_running_job(app: App, tmp_path: Path) -> None:
     def terminate(worker: Worker) -> None:
         job = app.tasks["sleep"].delay(60)
         while not (tmp_path / "sleeps").exists():

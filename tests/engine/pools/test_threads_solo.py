@@ -130,7 +130,7 @@ def test_withdrawn_deliveries_never_start() -> None:
     assert done.ids == ["0"]
 
 
-def test_each_is_started_or_withdrawn_whatever_the_timing() -> None:
+def test_each_delivery_is_either_started_or_withdrawn() -> None:
     pool, done, withdrawn, total = ThreadPool(4), Finished(1), list[str](), 0
     pool.start(ack, done)
     chance = random.Random(7)
@@ -158,7 +158,7 @@ def test_all_slots_work_at_once() -> None:
     assert pool.stop(PATIENCE)
 
 
-def test_slots_that_fell_asleep_wake_for_later_work() -> None:
+def test_idle_slots_wake_for_later_work() -> None:
     pool = ThreadPool(3)
     done = Finished(200)
     pool.start(ack, done)
@@ -168,7 +168,7 @@ def test_slots_that_fell_asleep_wake_for_later_work() -> None:
     assert pool.stop(PATIENCE)
 
 
-def test_stop_says_whether_something_still_runs() -> None:
+def test_stop_reports_whether_jobs_are_still_running() -> None:
     pool, done = ThreadPool(2), Finished(1)
     started, release = threading.Event(), threading.Event()
     pool.start(blocking(started, release), done)
@@ -241,7 +241,7 @@ def test_when_jobs_turn_out_short_one_slot_is_enough() -> None:
     assert pool.stop(PATIENCE)
 
 
-def test_a_lead_that_meets_a_long_job_is_relieved() -> None:
+def test_another_slot_takes_over_when_the_active_one_runs_a_long_job() -> None:
     """And once more, if its successor meets one."""
     release = threading.Event()
 
@@ -266,18 +266,18 @@ def observed(brevity: ShortJobDetector, count: int, runtime: float, awake: int) 
     return brevity.is_certain
 
 
-def test_slots_that_are_in_each_others_way_find_out_that_jobs_are_short() -> None:
+def test_short_jobs_are_detected_despite_thread_contention() -> None:
     assert observed(ShortJobDetector(), CONFIRMED_SCORE, SHORT * 4, awake=8)
     assert not observed(ShortJobDetector(), 10 * CONFIRMED_SCORE, SHORT * 4, awake=1)
 
 
-def test_one_job_that_was_held_up_changes_nothing() -> None:
+def test_one_slow_job_does_not_reset_short_job_detection() -> None:
     brevity = ShortJobDetector()
     observed(brevity, 2 * CONFIRMED_SCORE, 0.0, awake=1)
     assert observed(brevity, 1, 1.0, awake=1)
 
 
-def test_the_next_trial_comes_later_where_jobs_wait_for_something_else() -> None:
+def test_single_slot_trials_back_off_for_io_bound_jobs() -> None:
     """Jobs of which one slot alone would do few."""
     brevity, alone, together = ShortJobDetector(), 0, 0
     for _ in range(100_000):
@@ -308,7 +308,7 @@ def test_slots_have_names() -> None:
     assert names == ["taskmq-slot-1"]
 
 
-def test_solo_hands_outcomes_over_before_everything_is_done() -> None:
+def test_solo_reports_outcomes_before_its_batch_ends() -> None:
     pool, done = SoloPool(), Finished(1)
     pool.start(lambda delivery: Outcome(Ack(delivery), runtime=1.0), done)
     pool.submit(deliveries(3))

@@ -41,7 +41,7 @@ def has_runs(app: App, wanted: int) -> bool:
     return runs(app) >= wanted
 
 
-def test_a_signal_stops_it_and_a_second_one_ends_the_process(
+def test_a_signal_stops_the_scheduler_and_a_second_ends_the_process(
     app: App, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ended: list[int] = []
@@ -57,7 +57,7 @@ def test_a_signal_stops_it_and_a_second_one_ends_the_process(
     assert signal.getsignal(signal.SIGTERM) is before
 
 
-def test_it_runs_as_long_as_the_worker_does(app: App) -> None:
+def test_the_embedded_scheduler_runs_as_long_as_the_worker(app: App) -> None:
     class Announcer(WorkerHook):
         ready = threading.Event()
 
@@ -81,7 +81,7 @@ def test_it_runs_as_long_as_the_worker_does(app: App) -> None:
     assert runs(app) == stopped_with
 
 
-def test_a_thread_outlives_an_error_that_nobody_expects(
+def test_the_scheduler_thread_survives_an_unexpected_error(
     app: App, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(runner, "RETRY_DELAY", 0.01)
@@ -115,7 +115,7 @@ def test_a_damaged_store_ends_a_thread_with_one_line(
     assert "the scheduler is stopping: it is damaged" in caplog.text
 
 
-def test_a_store_that_cannot_be_listened_to_is_looked_at(
+def test_the_store_is_polled_if_listening_fails(
     app: App, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     listen, failures = app.transport.listen, iter([True, True, True])
@@ -134,7 +134,7 @@ def test_a_store_that_cannot_be_listened_to_is_looked_at(
     assert "cannot read the schedules" in caplog.text
 
 
-def test_it_may_run_again(app: App) -> None:
+def test_a_stopped_scheduler_can_be_restarted(app: App) -> None:
     scheduler = Scheduler(app)
     for _ in range(2):
         wanted = runs(app) + 1

@@ -74,7 +74,7 @@ def the_app() -> App:
     return app
 
 
-def test_list_says_when_and_why_not(run: Run) -> None:
+def test_list_shows_the_next_run_or_why_there_is_none(run: Run) -> None:
     ran = run("schedule", "list")
     header, line = ran.out.splitlines()
     assert header.split() == ["NAME", "TASK", "WHEN", "NEXT", "LAST", "STATE"]
@@ -90,7 +90,7 @@ def test_list_says_when_and_why_not(run: Run) -> None:
     assert "no scheduler may be running" in states["overdue:"]
 
 
-def test_json_has_everything(run: Run) -> None:
+def test_json_output_has_every_field(run: Run) -> None:
     run("schedule", "run", "nightly")
     (document,) = run("schedule", "list", "--json").json
     assert document == run("schedule", "show", "nightly", "--json").json
@@ -102,7 +102,7 @@ def test_json_has_everything(run: Run) -> None:
     assert len(document["runs"]) == 1
 
 
-def test_show(run: Run) -> None:
+def test_show_prints_the_definition_and_runs(run: Run) -> None:
     job_id = run("schedule", "run", "nightly").out.strip()
     out = run("schedule", "show", "nightly").out
     assert job_id in out
@@ -110,7 +110,7 @@ def test_show(run: Run) -> None:
     assert "queue    email" in out
 
 
-def test_add_stores_all_that_was_said(run: Run) -> None:
+def test_add_stores_every_option(run: Run) -> None:
     ran = run(
         "schedule",
         "add",
@@ -195,7 +195,7 @@ def test_errors_are_one_line(run: Run, arguments: tuple[str, ...], code: int, te
     assert text in ran.err
 
 
-def test_errors_of_usage_are_one_line(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
+def test_usage_errors_are_one_line(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
     for arguments in (
         ("add", "x", "tasks.send"),
         ("add", "x", "tasks.send", "--every", "9", "--at", "9"),
@@ -207,7 +207,7 @@ def test_errors_of_usage_are_one_line(run: Run, capsys: pytest.CaptureFixture[st
         assert capsys.readouterr().err.count("\n") == 1
 
 
-def test_replace_and_remove(run: Run) -> None:
+def test_a_schedule_can_be_replaced_and_removed(run: Run) -> None:
     run("schedule", "add", "x", "tasks.send", "--every", "60")
     again = run("schedule", "add", "x", "tasks.send", "--every", "90")
     assert again.code == 2
@@ -218,7 +218,7 @@ def test_replace_and_remove(run: Run) -> None:
     assert run("schedule", "remove", "x").code == 6
 
 
-def test_pause_tells_who_was_first(run: Run) -> None:
+def test_a_second_pause_names_the_first_author(run: Run) -> None:
     run("schedule", "add", "x", "tasks.send", "--every", "60")
     assert run("schedule", "pause", "nightly", "x").out.count("is paused") == 2
     assert f"was paused by {whoami()} " in run("schedule", "pause", "x").out
@@ -234,14 +234,14 @@ def test_next_of_an_expression_needs_no_store(run: Run, monkeypatch: pytest.Monk
     assert all(" 02:30:00 CE" in line or " 03:00:00 CEST" in line for line in lines)
 
 
-def test_next_of_a_schedule(run: Run) -> None:
+def test_next_lists_the_runs_of_a_schedule(run: Run) -> None:
     assert len(run("schedule", "next", "nightly", "-n", "3").out.splitlines()) == 3
     run("schedule", "add", "past", "tasks.send", "--at", "-60")
     assert run("schedule", "next", "past").out == "never\n"
     assert run("schedule", "next", "nightly", "-n", "2", "--json").json[0].count(":") >= 2
 
 
-def test_a_store_without_an_app_is_enough_to_look_and_to_run(
+def test_schedules_can_be_listed_and_run_without_an_app(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("TASKMQ_APP")

@@ -47,7 +47,7 @@ class Mortal(TransportWrapper):
 
 
 @pytest.mark.parametrize("kind", ["memory", "sqlite"])
-def test_every_tick_is_one_job_whoever_dies_where(kind: str, tmp_path: Path) -> None:
+def test_every_due_time_gives_one_job_at_any_crash_point(kind: str, tmp_path: Path) -> None:
     """Two schedulers; a dead one is followed by the other, or by itself, once its lease is over."""
     draw, clock = random.Random(7), FakeClock(NOW)
     url = "memory://" if kind == "memory" else f"sqlite:///{tmp_path}/jobs.db"

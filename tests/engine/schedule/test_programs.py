@@ -74,7 +74,7 @@ def pass_time(app: App, seconds: float, *schedulers: Scheduler) -> None:
 # -- several programs ------------------------------------------------------------------------------
 
 
-def test_a_leader_enqueues_what_it_has_no_task_for_as_its_program_wants_it(
+def test_a_leader_without_the_task_uses_the_stored_template(
     make_app: MakeApp,
 ) -> None:
     shop = make_app("send", queue="email", timeout=7, retry=Retry(max_attempts=3), expires=100)
@@ -147,7 +147,7 @@ def test_a_program_that_starts_with_the_same_definitions_writes_nothing(
 # -- deploys ---------------------------------------------------------------------------------------
 
 
-def test_a_new_version_decides_though_the_old_one_leads(make_app: MakeApp) -> None:
+def test_a_new_version_takes_effect_while_the_old_one_leads(make_app: MakeApp) -> None:
     old, new = make_app("send", queue="old"), make_app("send", queue="new")
     old.schedule(every("send", seconds=10))
     new.schedule(every("send", seconds=5))
@@ -164,7 +164,9 @@ def test_a_new_version_decides_though_the_old_one_leads(make_app: MakeApp) -> No
     ]
 
 
-def test_a_new_rule_is_not_late_for_what_was_before_it(make_app: MakeApp, clock: FakeClock) -> None:
+def test_a_changed_rule_does_not_catch_up_on_earlier_times(
+    make_app: MakeApp, clock: FakeClock
+) -> None:
     app = make_app("send")
     app.schedule(cron("send", "0 0 1 * *"))
     pass_time(app, 2, Scheduler(app, program="shop:app"))
@@ -178,7 +180,7 @@ def test_a_new_rule_is_not_late_for_what_was_before_it(make_app: MakeApp, clock:
     assert len(jobs(app)) == 1
 
 
-def test_another_policy_is_late_rather_than_lost(make_app: MakeApp, clock: FakeClock) -> None:
+def test_changed_options_keep_a_missed_run(make_app: MakeApp, clock: FakeClock) -> None:
     app = make_app("send")
     app.schedule(every("send", seconds=1000))
     pass_time(app, 1, Scheduler(app, program="shop:app"))
@@ -208,7 +210,7 @@ def test_schedules_that_are_defined_later_count_too(make_app: MakeApp) -> None:
     assert len(jobs(app)) == 1
 
 
-def test_a_definition_that_was_mended_runs_again(make_app: MakeApp, clock: FakeClock) -> None:
+def test_a_fixed_definition_runs_again(make_app: MakeApp, clock: FakeClock) -> None:
     app = make_app("send")
     app.schedule(every("sedn", seconds=10))
     Scheduler(app, program="shop:app").step()
@@ -240,7 +242,7 @@ def test_large_arguments_are_in_the_payload_store_once_for_each_run(
 # -- what is in the store --------------------------------------------------------------------------
 
 
-def test_a_scheduler_without_schedules_neither_leads_nor_asks(
+def test_a_scheduler_without_schedules_neither_leads_nor_polls(
     make_app: MakeApp, store: MemoryTransport, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     app = make_app("send")
@@ -304,9 +306,7 @@ def test_a_document_that_cannot_be_read_stops_nothing_else(
     schedules.remove("no zone")
 
 
-def test_a_journal_that_cannot_be_read_is_begun_anew(
-    make_app: MakeApp, store: MemoryTransport
-) -> None:
+def test_an_unreadable_journal_is_reset(make_app: MakeApp, store: MemoryTransport) -> None:
     app = make_app("send")
     app.schedule(every("send", seconds=10))
     scheduler = Scheduler(app)
@@ -327,7 +327,7 @@ def test_a_journal_that_cannot_be_read_is_begun_anew(
     assert [job.headers[DUE_AT] - NOW for job in jobs(app)] == [10, 20, 30]
 
 
-def test_what_is_over_does_not_stay(
+def test_a_finished_added_schedule_is_removed(
     make_app: MakeApp, store: MemoryTransport, clock: FakeClock
 ) -> None:
     app = make_app("send")
@@ -346,7 +346,7 @@ def test_what_is_over_does_not_stay(
     assert len([job for job in jobs(app) if job.headers[SCHEDULE] == "defined"]) == 1
 
 
-def test_a_journal_whose_schedule_is_gone_goes_too(
+def test_an_orphaned_journal_is_deleted(
     make_app: MakeApp, store: MemoryTransport, clock: FakeClock
 ) -> None:
     app = make_app("send")
@@ -377,7 +377,7 @@ def test_a_journal_does_not_grow(make_app: MakeApp, store: MemoryTransport) -> N
 # -- refusals --------------------------------------------------------------------------------------
 
 
-def test_a_full_queue_puts_off_its_own_runs_alone(
+def test_a_full_queue_delays_only_its_own_runs(
     make_app: MakeApp, caplog: pytest.LogCaptureFixture
 ) -> None:
     config = Config(queues={"small": QueueConfig(capacity=1, overflow="block")})
@@ -396,7 +396,7 @@ def test_a_full_queue_puts_off_its_own_runs_alone(
     assert [job.headers[DUE_AT] - NOW for job in jobs(app) if job.queue == "small"] == [20]
 
 
-def test_what_cannot_be_added(make_app: MakeApp, store: MemoryTransport) -> None:
+def test_invalid_schedules_cannot_be_added(make_app: MakeApp, store: MemoryTransport) -> None:
     app = make_app("send")
     schedules = Schedules(app)
     with pytest.raises(UnknownTask, match="did you mean 'send'"):
@@ -418,7 +418,7 @@ def test_what_cannot_be_added(make_app: MakeApp, store: MemoryTransport) -> None
     assert (entry.by, entry.paused_by) == ("bob", "ann")
 
 
-def test_who_changes_something_is_the_user_unless_said(make_app: MakeApp) -> None:
+def test_the_author_defaults_to_the_current_user(make_app: MakeApp) -> None:
     app = make_app("send")
     Schedules(app).add(every("send", seconds=1))
     Schedules(app).pause("send")
@@ -430,7 +430,7 @@ def test_who_changes_something_is_the_user_unless_said(make_app: MakeApp) -> Non
 # -- runs ------------------------------------------------------------------------------------------
 
 
-def test_a_run_by_hand_counts_for_those_that_must_not_overlap(make_app: MakeApp) -> None:
+def test_a_manual_run_counts_for_the_overlap_policy(make_app: MakeApp) -> None:
     app = make_app("send")
     app.schedule(every("send", seconds=10, overlap="skip"))
     scheduler = Scheduler(app)
@@ -440,7 +440,7 @@ def test_a_run_by_hand_counts_for_those_that_must_not_overlap(make_app: MakeApp)
     assert len(jobs(app)) == 1
 
 
-def test_events_tell_of_runs(make_app: MakeApp) -> None:
+def test_runs_emit_submitted_events(make_app: MakeApp) -> None:
     class Sink:
         def __init__(self) -> None:
             self.events: list[Event] = []
@@ -458,7 +458,7 @@ def test_events_tell_of_runs(make_app: MakeApp) -> None:
 
 
 @pytest.mark.parametrize("jump", [-3600.0, -10 * 86_400.0 + 1, 3600.0, 86_400.0 * 400])
-def test_a_clock_that_was_wrong_for_a_while(
+def test_a_clock_jump_repeats_no_run_and_scheduling_resumes(
     make_app: MakeApp, clock: FakeClock, jump: float
 ) -> None:
     """Nothing is run twice for an instant, and it goes on when the clock is right again."""
@@ -476,7 +476,7 @@ def test_a_clock_that_was_wrong_for_a_while(
     assert len(due) == len(set(due))
 
 
-def test_a_first_run_that_is_due_before_anybody_looks_is_not_lost(
+def test_a_first_run_due_before_any_scheduler_starts_is_not_lost(
     make_app: MakeApp, clock: FakeClock
 ) -> None:
     app = make_app("send")
@@ -486,7 +486,7 @@ def test_a_first_run_that_is_due_before_anybody_looks_is_not_lost(
     assert [job.headers[DUE_AT] for job in jobs(app)] == [NOW + 10]
 
 
-def test_start_and_end(make_app: MakeApp, clock: FakeClock) -> None:
+def test_runs_stay_within_start_and_end(make_app: MakeApp, clock: FakeClock) -> None:
     app = make_app("send")
     start, end = (datetime.fromtimestamp(NOW + each, timezone.utc) for each in (20, 40))
     app.schedule(every("send", seconds=10, start=start, end=end))

@@ -72,7 +72,7 @@ def run_all(app: App, seconds: float, *schedulers: Scheduler, step: float = 1.0)
             scheduler.step()
 
 
-def test_a_run_is_enqueued_when_it_is_due_and_says_when_that_was(app: App) -> None:
+def test_a_due_run_is_enqueued_with_its_due_time(app: App) -> None:
     app.schedule(every("note", seconds=60, kwargs={"text": "hi"}, options={"queue": "q"}))
     scheduler = Scheduler(app)
     scheduler.step()
@@ -85,7 +85,7 @@ def test_a_run_is_enqueued_when_it_is_due_and_says_when_that_was(app: App) -> No
     assert job.enqueued_at == pytest.approx(1_700_000_040.0, abs=1.0)
 
 
-def test_one_of_several_leads(app: App) -> None:
+def test_one_of_several_schedulers_leads(app: App) -> None:
     app.schedule(every("note", seconds=10))
     schedulers = [Scheduler(app) for _ in range(3)]
     for scheduler in schedulers:
@@ -96,7 +96,7 @@ def test_one_of_several_leads(app: App) -> None:
     assert len(due_of(app)) == 10
 
 
-def test_another_one_leads_soon_after_the_leader_is_gone(app: App) -> None:
+def test_another_scheduler_takes_over_from_a_dead_leader(app: App) -> None:
     app.schedule(every("note", seconds=10, misfire="run_all"))
     first, second = Scheduler(app), Scheduler(app)
     first.step()
@@ -123,7 +123,7 @@ def test_a_frozen_leader_finds_out_before_it_enqueues(app: App, clock: FakeClock
     assert due_of(app) == [NOW + 10]
 
 
-def test_every_run_once_though_leaders_die_before_they_note_it(
+def test_each_run_is_enqueued_once_if_leaders_die_before_recording_it(
     app: App, store: MortalStore, clock: FakeClock
 ) -> None:
     app.schedule(every("note", seconds=60, misfire="run_all"))
@@ -167,7 +167,7 @@ def test_a_broken_schedule_disables_itself_and_no_other(
 @pytest.mark.parametrize(
     ("misfire", "runs"), [("run_once", [600]), ("skip", []), ("run_all", [400, 500, 600])]
 )
-def test_what_nobody_enqueued_in_time(
+def test_missed_runs_follow_the_misfire_policy(
     app: App, clock: FakeClock, misfire: Any, runs: list[int]
 ) -> None:
     anchor = datetime.fromtimestamp(NOW, timezone.utc)
@@ -183,7 +183,7 @@ def test_what_nobody_enqueued_in_time(
 
 
 @pytest.mark.parametrize(("overlap", "jobs"), [("allow", 5), ("skip", 1), ("queue_one", 2)])
-def test_runs_while_an_earlier_one_has_not_ended(app: App, overlap: Any, jobs: int) -> None:
+def test_overlapping_runs_follow_the_overlap_policy(app: App, overlap: Any, jobs: int) -> None:
     app.schedule(every("note", seconds=10, overlap=overlap))
     scheduler = Scheduler(app)
     scheduler.step()
@@ -194,7 +194,7 @@ def test_runs_while_an_earlier_one_has_not_ended(app: App, overlap: Any, jobs: i
     assert journal.skipped == 5 - jobs
 
 
-def test_jitter_puts_a_run_off_by_the_same_time_in_every_process(app: App) -> None:
+def test_jitter_is_the_same_in_every_process(app: App) -> None:
     app.schedule(every("note", seconds=100, jitter=50))
     scheduler = Scheduler(app)
     scheduler.step()
@@ -238,7 +238,7 @@ def test_changes_take_effect_at_once(app: App, clock: FakeClock) -> None:
     assert app.transport.get([job_id])[0] is not None
 
 
-def test_what_the_program_defines_follows_the_program(app: App, clock: FakeClock) -> None:
+def test_stored_schedules_follow_the_code(app: App, clock: FakeClock) -> None:
     schedules = Schedules(app)
     schedules.add(every("note", seconds=5, name="added"), by="ann")
     app.schedule(every("note", seconds=10), every("note", seconds=20, name="gone"))
@@ -257,7 +257,7 @@ def test_what_the_program_defines_follows_the_program(app: App, clock: FakeClock
         schedules.get("ntoe")
 
 
-def test_an_outage_is_waited_for(
+def test_the_scheduler_waits_out_an_outage(
     app: App, store: MortalStore, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO")

@@ -102,7 +102,7 @@ def test_jobs_are_kept_in_an_outage_and_stored_in_order_after_it(place: Place) -
 
 
 @ON_BOTH
-def test_only_the_first_job_waits_for_a_store_that_is_silent(place: Place) -> None:
+def test_only_the_first_job_waits_for_an_unresponsive_store(place: Place) -> None:
     app = place.app(publish_timeout=1.0)
     ids = echo(app, 0)
     place.proxy.black_hole()
@@ -129,7 +129,7 @@ def test_a_batch_whose_answer_was_lost_is_stored_once(place: Place) -> None:
     assert stored(app) == ids
 
 
-def test_a_job_follows_what_it_waits_for(place: Place) -> None:
+def test_a_job_is_spooled_after_its_spooled_dependency(place: Place) -> None:
     """It is kept too, although the store works again and does not know the other yet."""
     app, other = place.app(), place.app()
     place.cut()
@@ -147,7 +147,7 @@ def test_a_job_follows_what_it_waits_for(place: Place) -> None:
 
 
 @ON_BOTH
-def test_a_key_counts_when_the_job_is_stored(place: Place) -> None:
+def test_an_idempotency_key_applies_when_the_job_is_stored(place: Place) -> None:
     app = place.app()
     known = app.tasks["echo"].submit(1, key="k")
     place.cut()
@@ -166,7 +166,7 @@ def test_a_key_counts_when_the_job_is_stored(place: Place) -> None:
     assert place.file.discard([conflict.id]) == 1
 
 
-def test_a_full_queue_holds_up_its_own_jobs_alone(place: Place) -> None:
+def test_a_full_queue_blocks_only_its_own_jobs(place: Place) -> None:
     app = place.app(queues={"small": QueueConfig(capacity=1)})
     app.task(name="small", queue="small")(lambda value: value)
     place.cut()
@@ -193,7 +193,7 @@ def submit_and_die(place: Place, ids: Any) -> None:
     os._exit(0)
 
 
-def test_a_worker_stores_what_a_dead_producer_left(place: Place) -> None:
+def test_a_worker_forwards_the_jobs_of_a_dead_producer(place: Place) -> None:
     place.cut()
     context = multiprocessing.get_context("fork")
     queue = context.Queue()
@@ -214,7 +214,7 @@ def test_a_worker_stores_what_a_dead_producer_left(place: Place) -> None:
     assert not place.file.waiting()
 
 
-def test_the_next_producer_stores_what_the_last_one_left(place: Place) -> None:
+def test_the_next_producer_forwards_leftover_jobs(place: Place) -> None:
     place.cut()
     app = place.app()
     left = echo(app, 1, 2)
@@ -226,7 +226,7 @@ def test_the_next_producer_stores_what_the_last_one_left(place: Place) -> None:
     assert sorted(stored(after)) == sorted(left + new)
 
 
-def test_two_producers_and_every_job_once(place: Place) -> None:
+def test_two_producers_store_every_job_once(place: Place) -> None:
     place.cut()
     apps = [place.app(), place.app()]
     ids = [echo(app, number) for number in range(30) for app in apps]
@@ -234,7 +234,7 @@ def test_two_producers_and_every_job_once(place: Place) -> None:
     assert stored(apps[0]) == [each for batch in ids for each in batch]
 
 
-def test_from_the_command_line(
+def test_the_command_line_lists_and_flushes_the_spool(
     place: Place, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     place.cut()
@@ -254,14 +254,14 @@ def test_from_the_command_line(
     assert stored(app) == ids[1:]
 
 
-def test_nothing_is_pretended_if_the_spool_cannot_be_written(place: Place) -> None:
+def test_a_submit_fails_if_the_spool_cannot_be_written(place: Place) -> None:
     app = place.app(spool=str(place.path.parent / "missing" / "spool.db"))
     place.cut()
     with pytest.raises(TransportUnavailable, match="spooling the jobs failed too"):
         echo(app, 1)
 
 
-def test_another_file_is_refused(place: Place) -> None:
+def test_a_file_that_is_not_a_spool_is_refused(place: Place) -> None:
     place.path.write_text("a diary, and no spool at all" * 100)
     app = place.app()
     place.cut()

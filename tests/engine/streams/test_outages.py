@@ -93,7 +93,7 @@ def test_a_user_with_only_stream_commands_can_consume(make_app, start_service, r
 
 
 @pytest.mark.parametrize("how", ["lose_master", "failover"])
-def test_sentinel_failover_under_an_entry_in_flight(make_app, start_service, running, how):
+def test_an_entry_in_flight_survives_a_sentinel_failover(make_app, start_service, running, how):
     sentinels = start_service(services.SentinelSet)
     app, streams = make_app(sentinels.url)
     flight = Flight(streams)
@@ -107,7 +107,7 @@ def test_sentinel_failover_under_an_entry_in_flight(make_app, start_service, run
     assert flight.got.count(1) == 1
 
 
-def test_a_slot_moves_under_an_entry_in_flight(make_app, start_service, running):
+def test_an_entry_in_flight_survives_a_slot_move(make_app, start_service, running):
     cluster = start_service(services.RedisCluster)
     app, streams = make_app(cluster.url)
     elsewhere = next(name for name in "abcdef" if cluster.owner(name) is not cluster.owner("s"))

@@ -119,7 +119,7 @@ def is_drained(client):
     return bool(groups) and (groups[0]["lag"], groups[0]["pending"]) == (0, 0)
 
 
-def test_the_example_and_its_status(client, redis_url):
+def test_the_example_runs_and_status_shows_its_stream(client, redis_url):
     def taskmq(*arguments):
         return subprocess.check_output(
             [sys.executable, "-m", "taskmq", *arguments, "--app", "shop:app"],

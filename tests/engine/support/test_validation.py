@@ -38,26 +38,26 @@ BAD: list[tuple[Check, list[Any], str]] = [
 
 
 @pytest.mark.parametrize(("check", "value"), [(c, v) for c, values in GOOD for v in values])
-def test_passes(check: Check, value: object) -> None:
+def test_valid_values_pass(check: Check, value: object) -> None:
     check("lease", value)
 
 
 @pytest.mark.parametrize(
     ("check", "value", "start"), [(c, v, text) for c, values, text in BAD for v in values]
 )
-def test_refuses_in_one_line(check: Check, value: object, start: str) -> None:
+def test_invalid_values_are_refused_in_one_line(check: Check, value: object, start: str) -> None:
     with pytest.raises(ConfigError) as caught:
         check("lease", value)
     assert str(caught.value).startswith(start)
     assert "\n" not in str(caught.value).replace(repr(value), "")
 
 
-def test_one_of_names_the_nearest() -> None:
+def test_one_of_suggests_the_closest_choice() -> None:
     with pytest.raises(ConfigError, match="did you mean 'threads'"):
         validation.one_of("solo", "threads")("pool", "thread")
 
 
-def test_nearest_stays_silent_without_a_likely_one() -> None:
+def test_nearest_suggests_nothing_without_a_close_match() -> None:
     assert validation.nearest("zzz", ["concurrency"]) == ""
     assert validation.nearest("concurency", ["lease", "concurrency"]) == (
         "; did you mean 'concurrency'?"

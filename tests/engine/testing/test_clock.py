@@ -12,13 +12,13 @@ from taskmq.testing import FakeClock
 pytestmark = pytest.mark.unit
 
 
-def test_stands_still() -> None:
+def test_the_fake_clock_stands_still() -> None:
     clock: Clock = FakeClock(100.0)
     assert [clock.now(), clock.now()] == [100.0, 100.0]
     assert clock.monotonic() == clock.monotonic()
 
 
-def test_advance_moves_both_hands() -> None:
+def test_advance_moves_wall_and_monotonic_time() -> None:
     clock = FakeClock(100.0)
     before = clock.monotonic()
     clock.advance(2.5)

@@ -51,7 +51,7 @@ def _check(kind: type[MemoryTransport]) -> Report:
     return run(lambda name, clock: kind(clock), only=quick)
 
 
-def test_store_without_order_passes_what_applies() -> None:
+def test_store_without_order_passes_the_applicable_cases() -> None:
     report = _check(Unordered)
     assert [(str(outcome.case), outcome.detail) for outcome in report.failures] == []
     skipped = {need for o in report.outcomes if o.status is Status.SKIPPED for need in o.case.needs}

@@ -46,14 +46,14 @@ def third_party(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_kept_promises_end_with_status_0(capsys: pytest.CaptureFixture[str]) -> None:
+def test_passing_cases_exit_with_status_0(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["memory://", "-k", "leader"]) == 0
     lines = capsys.readouterr().out.splitlines()
     assert "passed  leader/named_lease_has_one_owner" in lines
     assert lines[-1].endswith("passed, 0 FAILED, 0 skipped")
 
 
-def test_what_does_not_apply_is_listed_with_the_limitation(
+def test_skipped_cases_are_listed_with_the_limitation(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     assert main(["memory://", "-k", "durability/order"]) == 0
@@ -61,7 +61,7 @@ def test_what_does_not_apply_is_listed_with_the_limitation(
     assert line.startswith("skipped durability/order_goes_on_after_a_reopen  not durable (jobs ")
 
 
-def test_broken_promise_ends_with_status_1(
+def test_a_failing_case_exits_with_status_1(
     third_party: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["third_party:open_forgetful", "-k", "leader"]) == 1

@@ -64,7 +64,7 @@ def test_a_project_can_test_its_tasks(
     run.assert_outcomes(passed=tests)
 
 
-def test_the_plugin_is_not_forced_on_anybody(pytester: pytest.Pytester) -> None:
+def test_the_plugin_is_opt_in(pytester: pytest.Pytester) -> None:
     """A project that happens to have the engine installed does not import it for its tests."""
     pytester.makepyfile("import sys\ndef test_it():\n    assert 'taskmq' not in sys.modules")
     pytester.runpytest_subprocess("-p", "no:cacheprovider", "-q").assert_outcomes(passed=1)

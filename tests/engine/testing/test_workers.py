@@ -53,7 +53,7 @@ def failing(times: int) -> Callable[[], str]:
 # -- as in the functional spec --------------------------------------------------------------------
 
 
-def test_eager_logic() -> None:
+def test_eager_mode_runs_the_task_on_submit() -> None:
     app = App(Config(transport="memory://", eager=True))
 
     @app.task
@@ -65,7 +65,7 @@ def test_eager_logic() -> None:
     assert handle.get() == 3
 
 
-def test_retry_then_success_on_a_real_clock() -> None:
+def test_a_retry_succeeds_on_a_real_clock() -> None:
     app = App(Config(transport="memory://"))
     flaky = app.task(retry=Retry(base=0.05))(failing(1))
     with worker_for(app) as w:
@@ -75,7 +75,7 @@ def test_retry_then_success_on_a_real_clock() -> None:
         assert handle.info["attempt"] == 2
 
 
-def test_worker_crash_redelivery(app: App) -> None:
+def test_a_crashed_workers_job_is_redelivered(app: App) -> None:
     flaky = app.task(retry=Retry(base=1.0, jitter=False))(failing(1))
     with worker_for(app, crash_at={"flaky": 2}) as w:
         handle = flaky.delay()
@@ -88,7 +88,7 @@ def test_worker_crash_redelivery(app: App) -> None:
         assert (info["attempt"], info["deliveries"], info["reclaims"]) == (2, 3, 1)
 
 
-def test_a_job_that_always_kills_its_worker_is_a_dead_letter_after_its_ceiling(app: App) -> None:
+def test_a_job_that_always_crashes_is_a_dead_letter_after_max_deliveries(app: App) -> None:
     @app.task(name="poison", max_deliveries=3)
     def poison() -> None:
         runs.append(current_task().deliveries)
@@ -106,7 +106,7 @@ def test_a_job_that_always_kills_its_worker_is_a_dead_letter_after_its_ceiling(a
 # -- time ------------------------------------------------------------------------------------------
 
 
-def test_a_clock_that_stands_still_is_moved_by_advance_alone(app: App) -> None:
+def test_a_fake_clock_is_moved_only_by_advance(app: App) -> None:
     seen: list[float] = []
 
     @app.task
@@ -144,7 +144,7 @@ def test_without_a_timeout_delayed_jobs_are_left_alone() -> None:
         assert handle.state == "RETRYING"
 
 
-def test_a_clock_that_runs_cannot_be_advanced() -> None:
+def test_a_real_clock_cannot_be_advanced() -> None:
     with worker_for(App(Config())) as w, pytest.raises(TypeError, match="isolated"):
         w.advance(1.0)
 
@@ -238,7 +238,7 @@ def test_a_task_may_kill_its_worker_half_way(app: App, pool: Any) -> None:
 
 
 @pytest.mark.parametrize("pool", ["solo", "threads"])
-def test_a_crash_takes_nobody_elses_job_with_it(app: App, pool: Any) -> None:
+def test_a_crash_does_not_affect_other_jobs(app: App, pool: Any) -> None:
     runs: list[str] = []
     for name in ("flaky", "other"):
         app.task(name=name)(lambda name=name: runs.append(name))
@@ -270,7 +270,7 @@ def test_a_task_that_does_not_exist_cannot_crash(app: App) -> None:
         pass
 
 
-def test_a_short_name_must_be_clear(app: App) -> None:
+def test_a_short_task_name_must_be_unambiguous(app: App) -> None:
     for name in ("mail.send", "sms.send"):
         app.task(name=name)(lambda: None)
     with (
@@ -303,7 +303,7 @@ def test_an_isolated_app_does_not_touch_its_store(production: App, tmp_path: Pat
     assert handle.state == "UNKNOWN"  # in the store of its own
 
 
-def test_an_app_may_be_eager_for_a_while(production: App, tmp_path: Path) -> None:
+def test_an_app_can_be_made_eager_temporarily(production: App, tmp_path: Path) -> None:
     with eager(production):
         assert production.tasks["work"].submit(eta=60).get(timeout=0) == "done"
     assert list(tmp_path.iterdir()) == []

@@ -48,7 +48,7 @@ def _child(url: str, folder: str, seed: int, together: Any, answers: Any) -> Non
 
 
 @pytest.mark.timeout(SECONDS + 5 * PATIENCE)
-def test_processes_do_not_get_in_each_others_way(url: str, tmp_path: Path) -> None:
+def test_concurrent_processes_do_not_interfere(url: str, tmp_path: Path) -> None:
     """At most one holder, nothing lost or doubled, and all sums add up."""
     seed = int(os.environ.get("ATOMICITY_SEED", random.randrange(1 << 30)))  # no secret
     holders = tmp_path / "holders"

@@ -27,7 +27,7 @@ def _subject() -> Subject:
     return Subject(lambda name, clock: MemoryTransport(clock), "memory")
 
 
-def test_is_a_transport() -> None:
+def test_memory_transport_implements_the_protocol() -> None:
     assert isinstance(from_url("memory://", clock=FakeClock()), Transport)
 
 
@@ -45,7 +45,7 @@ def test_url_has_no_options(url: str) -> None:
         from_url(url, clock=FakeClock())
 
 
-def test_transition_that_the_table_does_not_know_is_a_bug() -> None:
+def test_a_transition_outside_the_table_is_a_bug() -> None:
     subject = _subject()
     job_id = subject.add()
     store = subject.transport._store  # type: ignore[attr-defined]  # the store itself is looked at
@@ -79,7 +79,7 @@ def test_closed_listener_is_forgotten() -> None:
 
 
 @pytest.mark.no_cover  # its time is what is tested
-def test_hundred_thousand_jobs_are_no_burden() -> None:
+def test_a_hundred_thousand_jobs_are_handled() -> None:
     """Loose bound on processor time: quadratic code would take minutes."""
     subject = _subject()
     started = time.process_time()
@@ -95,7 +95,7 @@ def test_hundred_thousand_jobs_are_no_burden() -> None:
     assert time.process_time() - started < 30
 
 
-def test_many_jobs_that_fall_due_at_once_are_made_ready_bit_by_bit(
+def test_many_jobs_due_at_once_are_made_ready_in_batches(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Each exchange sees to some, and says that there is more to do at once."""
@@ -114,7 +114,7 @@ def test_many_jobs_that_fall_due_at_once_are_made_ready_bit_by_bit(
     assert subject.take().job_id == ids[1]
 
 
-def test_reservations_given_back_leave_nothing_behind() -> None:
+def test_released_reservations_leave_no_stale_index_entries() -> None:
     """Stale index entries are swept: the heaps stay as small as what they index."""
     subject = _subject()
     subject.add_many(10)
@@ -127,7 +127,7 @@ def test_reservations_given_back_leave_nothing_behind() -> None:
     assert len(lanes.ready[0]._heap) < 200
 
 
-def test_ordered_skips_what_was_moved_or_discarded() -> None:
+def test_ordered_skips_moved_and_discarded_entries() -> None:
     ordered = Ordered[float]()
     for place, name in enumerate("abcd"):
         ordered.put(name, float(place))

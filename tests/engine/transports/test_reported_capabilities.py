@@ -43,9 +43,7 @@ def url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 
 
 @pytest.mark.parametrize("url", STORES, indirect=True)
-def test_status_prints_what_the_store_cannot_do(
-    url: str, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_status_prints_the_stores_limitations(url: str, capsys: pytest.CaptureFixture[str]) -> None:
     store = open_transport(url)
     limitations = store.capabilities.limitations
     store.close()
@@ -71,7 +69,7 @@ def test_a_program_that_needs_order_does_not_start_with_a_broker(
 
 
 @pytest.mark.parametrize("url", ["sqlite"], indirect=True)
-def test_it_starts_with_the_store_alone(url: str, tmp_path: Path) -> None:
+def test_a_program_that_needs_order_starts_with_the_store_alone(url: str, tmp_path: Path) -> None:
     config = "require=('fifo', 'global_priority'), queues={'q': QueueConfig(weight=2)}"
     code, err = start(tmp_path, url, config, "fair_key='a'")
     assert code == 0, err

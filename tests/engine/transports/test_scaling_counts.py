@@ -126,7 +126,7 @@ STORES = pytest.mark.parametrize("store", ["sqlite", "redis", "postgres"], indir
 
 
 @STORES
-def test_a_claim_costs_the_same_behind_which_many_wait(store: Counted) -> None:
+def test_claim_cost_is_independent_of_the_backlog(store: Counted) -> None:
     store.transport.enqueue(jobs(4 * LIMIT))
     store.work_of(["default"])  # what only the first has to do
     alone = store.work_of(["default"])
@@ -137,7 +137,7 @@ def test_a_claim_costs_the_same_behind_which_many_wait(store: Counted) -> None:
 
 
 @STORES
-def test_a_claim_costs_the_same_beside_many_queues(store: Counted) -> None:
+def test_claim_cost_is_independent_of_other_queues(store: Counted) -> None:
     store.transport.enqueue([job for name in MANY[:10] for job in jobs(LIMIT, name)])
     store.work_of(MANY[:10])
     alone = store.work_of(MANY[:10])
@@ -151,7 +151,9 @@ of every queue were counted.)"""
 
 
 @STORES
-def test_a_queue_more_costs_a_few_looks(store: Counted, request: pytest.FixtureRequest) -> None:
+def test_each_additional_queue_adds_a_bounded_cost(
+    store: Counted, request: pytest.FixtureRequest
+) -> None:
     """It takes no turn among the next jobs: what it has is not counted."""
     store.transport.enqueue([job for name in MANY for job in jobs(3, name)])
     some = MANY[: 3 * LIMIT]

@@ -57,7 +57,7 @@ def test_limits_hold_at_any_default_isolation(postgres_url, level, options):
 
 
 @pytest.mark.parametrize("level", ["repeatable read", "serializable"])
-def test_a_callers_transaction_at_any_isolation(postgres_url, level):
+def test_a_callers_transaction_works_at_any_isolation(postgres_url, level):
     set_isolation(postgres_url, level)
     with App(Config(transport=postgres_url)) as app, psycopg.connect(postgres_url) as connection:
         task = app.task(name="limited", concurrency_key="all", concurrency_limit=1)(lambda: 1)
@@ -73,7 +73,7 @@ def test_a_callers_transaction_at_any_isolation(postgres_url, level):
 @pytest.mark.parametrize(
     ("encoding", "message"), [("SQL_ASCII", "é😀"), ("LATIN1", r"\xe9\U0001f600")]
 )
-def test_a_database_that_is_not_utf8(postgres_url, encoding, message):
+def test_a_non_utf8_database_stores_any_text(postgres_url, encoding, message):
     name = f"{postgres_url.rpartition('/')[2]}_other"
     execute(
         postgres_url,

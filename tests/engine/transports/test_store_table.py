@@ -18,23 +18,25 @@ def stores() -> dict[str, Capabilities]:
         return {**found, **more}
 
 
-def test_the_page_says_what_is_declared() -> None:
+def test_the_page_matches_the_declared_capabilities() -> None:
     hint = "python -m tests.engine.transports.store_table writes it"
     assert PAGE.read_text() == store_table.page(), hint
 
 
-def test_every_capability_is_in_words() -> None:
+def test_every_capability_is_described() -> None:
     assert set(WORDS) == set(CAPABILITIES)
 
 
-def test_whoever_cannot_do_something_says_so(stores: dict[str, Capabilities]) -> None:
+def test_a_store_that_lacks_a_capability_lists_a_limitation(
+    stores: dict[str, Capabilities],
+) -> None:
     for name, can in stores.items():
         lacks = [each for each in CAPABILITIES if not getattr(can, each)]
         assert not lacks or can.limitations, f"{name} lacks {lacks} in silence"
         assert all("\n" not in text for text in can.limitations)
 
 
-def test_what_is_left_out_is_for_want_of_something(stores: dict[str, Capabilities]) -> None:
+def test_cases_are_skipped_only_for_missing_capabilities(stores: dict[str, Capabilities]) -> None:
     for can in stores.values():
         applying: list[Case] = cases(can)
         assert len(applying) > len(cases()) // 2

@@ -30,7 +30,7 @@ def start():
         yield started
 
 
-def test_a_canvas_and_a_beat_entry(start, tmp_path):
+def test_a_canvas_and_a_beat_entry_are_shown(start, tmp_path):
     add, client = start(f"sqlite:///{tmp_path}/jobs.db", backend="rpc://")
     chord([add.s(n, n) for n in range(6)], add.s([])).delay()
     (canvas,) = client.get("/api/workflows").json()["workflows"]
@@ -63,7 +63,7 @@ def test_messages_in_redis_are_listed_as_queued(start, redis_url):
     assert {client.get(f"/{path}").status_code for path in (*LISTS, f"jobs/{job}")} == {200}
 
 
-def test_a_broker_without_a_store_says_what_it_cannot_show(start, tmp_path, monkeypatch):
+def test_a_broker_without_a_store_explains_its_missing_pages(start, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     folders = dict.fromkeys(("data_folder_in", "data_folder_out", "control_folder"), str(tmp_path))
     add, client = start("filesystem://", broker_transport_options=folders)

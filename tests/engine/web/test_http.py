@@ -61,7 +61,7 @@ def test_every_page_is_served_as_escaped_html_and_as_json(shop, client):
     assert "no worker is running" in client.get(f"/jobs/{shop.queued}").text
 
 
-def test_search(shop, client):
+def test_search_filters_jobs(shop, client):
     assert ids(client, task="send") == [shop.queued, *shop.dead[::-1], shop.done]
     assert ids(client, state="failed", queue="email") == shop.dead[::-1]
     assert ids(client, id=shop.done) == [shop.done]
@@ -178,7 +178,7 @@ def test_read_only_refuses_every_action(shop, connect, options):
     assert {client.post(f"/api/{name}", json={}).status_code for name in ACTIONS} == {403}
 
 
-def test_it_works_under_a_prefix(shop):
+def test_the_dashboard_works_under_a_prefix(shop):
     dashboard = create_app(shop.app)
     client = TestClient(Starlette(routes=[Mount("/ops/q", dashboard)]), **LOCAL)
     with closing(client):

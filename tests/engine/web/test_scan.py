@@ -32,7 +32,7 @@ def all_ids(store, **fields):
     return found
 
 
-def test_paging_with_each_filter(app):
+def test_paging_works_with_each_filter(app):
     tasks = [app.task(name=name, queue=name)(lambda n: 1 / (n % 3)) for name in "ab"]
     ids = [tasks[n % 2].delay(n).id for n in range(13)]
     with worker_for(app) as worker:

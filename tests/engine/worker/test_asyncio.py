@@ -99,7 +99,7 @@ def test_a_stop_lets_coroutines_end(app: App, run_worker: Callable[..., Any]) ->
     assert job.get() == "done"
 
 
-def test_after_the_shutdown_timeout_coroutines_clean_up_and_go_back(
+def test_after_the_shutdown_timeout_coroutines_clean_up_and_are_released(
     app: App, run_worker: Callable[..., Any]
 ) -> None:
     started, ended = threading.Event(), []
@@ -172,7 +172,9 @@ def test_a_hard_timeout_is_refused_where_nothing_can_be_killed(pool: str) -> Non
 
 
 @pytest.mark.parametrize("pool", ["solo", "threads", "asyncio"])
-def test_a_setting_makes_it_one_loud_warning(pool: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_setting_turns_the_hard_timeout_refusal_into_a_warning(
+    pool: str, caplog: pytest.LogCaptureFixture
+) -> None:
     app = limited(pool, unsupported_limits="warn")
     job = app.tasks["mine.killable"].delay()
     with caplog.at_level(logging.WARNING, "taskmq.worker"):

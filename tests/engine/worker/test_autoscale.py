@@ -17,7 +17,7 @@ def test_grows_by_half_while_every_slot_is_taken() -> None:
     assert seen == [2, 3, 4, 6, 8, 8]
 
 
-def test_shrinks_to_what_was_used_after_a_while() -> None:
+def test_shrinks_to_the_used_slots_after_a_delay() -> None:
     scale = Autoscale(2, 8)
     assert scale.decide(8, busy=3, now=0) == 8
     assert scale.decide(8, busy=5, now=SCALE_DOWN_DELAY / 2) == 8
@@ -27,7 +27,7 @@ def test_shrinks_to_what_was_used_after_a_while() -> None:
     assert scale.decide(2, busy=0, now=3 * SCALE_DOWN_DELAY + 2) == 2
 
 
-def test_a_busy_moment_ends_the_lull() -> None:
+def test_activity_resets_the_scale_down_delay() -> None:
     scale = Autoscale(1, 4)
     scale.decide(4, busy=0, now=0)
     assert scale.decide(4, busy=4, now=SCALE_DOWN_DELAY - 1) == 4

@@ -52,7 +52,7 @@ def a_worker_process(folder: Path) -> None:
     subprocess.run(command, cwd=folder, env=env, check=True, timeout=30, capture_output=True)
 
 
-def test_pause_then_a_new_worker_waits(tmp_path: Path) -> None:
+def test_a_pause_applies_to_a_worker_started_later(tmp_path: Path) -> None:
     with an_app(tmp_path) as app:
         app.pause("email", reason="the provider is down")
         send, other = app.tasks["tasks.send"].delay(), app.tasks["tasks.other"].delay()
@@ -81,7 +81,7 @@ def test_revoke_with_no_worker_alive_holds_for_the_next_worker(tmp_path: Path) -
 @pytest.mark.parametrize(
     "selection", [{"task": "tasks.send"}, {"queue": "email"}, {"key": "k"}, {"workflow": "w"}]
 )
-def test_what_is_revoked_by_what_it_is_holds_for_the_next_worker(
+def test_revoke_by_filter_holds_for_the_next_worker(
     tmp_path: Path, selection: dict[str, Any]
 ) -> None:
     with an_app(tmp_path) as app:
@@ -102,9 +102,7 @@ def test_what_is_revoked_by_what_it_is_holds_for_the_next_worker(
         assert told == [(first.id, "ann"), (second.id, "ann")][:expected]
 
 
-def test_a_waiting_worker_goes_on_at_once_with_the_queue(
-    tmp_path: Path, run_worker: RunWorker
-) -> None:
+def test_resume_wakes_an_idle_worker_at_once(tmp_path: Path, run_worker: RunWorker) -> None:
     with an_app(tmp_path) as app, an_app(tmp_path) as elsewhere:
         app.pause("email")
         job = elsewhere.tasks["tasks.send"].delay()
@@ -115,7 +113,7 @@ def test_a_waiting_worker_goes_on_at_once_with_the_queue(
         assert job.get(PATIENCE) == "sent"
 
 
-def test_a_paused_queue_lets_what_runs_end(run_worker: RunWorker) -> None:
+def test_a_paused_queue_lets_running_jobs_finish(run_worker: RunWorker) -> None:
     app = App(Config(transport="memory://", concurrency=1))
     begun, go = threading.Event(), threading.Event()
 
@@ -179,7 +177,7 @@ def url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 
 
 @pytest.mark.parametrize("pool", ["threads", "solo"])
-def test_a_pause_recalls_what_has_not_started(
+def test_a_pause_recalls_unstarted_jobs(
     url: str, pool: Literal["threads", "solo"], run_worker: RunWorker
 ) -> None:
     with App(Config(transport=url, pool=pool, concurrency=1)) as app:
@@ -204,7 +202,7 @@ def test_a_pause_recalls_what_has_not_started(
         assert {job.info["deliveries"] for job in backlog.jobs} == {1}
 
 
-def test_a_revocation_recalls_what_has_not_started(url: str, run_worker: RunWorker) -> None:
+def test_a_revocation_recalls_unstarted_jobs(url: str, run_worker: RunWorker) -> None:
     with App(Config(transport=url, concurrency=1)) as app:
         backlog = Backlog(app)
         run_worker(app)
@@ -217,7 +215,7 @@ def test_a_revocation_recalls_what_has_not_started(url: str, run_worker: RunWork
         assert backlog.ran == []
 
 
-def test_pauses_are_read_only_while_something_waits_for_a_slot(run_worker: RunWorker) -> None:
+def test_pauses_are_read_only_while_a_job_waits_for_a_slot(run_worker: RunWorker) -> None:
     reads: list[str] = []
 
     class Counting(TransportWrapper):

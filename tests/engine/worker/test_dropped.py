@@ -52,7 +52,7 @@ def events_of(app: App) -> CollectingSink:
 
 
 @pytest.mark.parametrize("waits", ["in the store", "in the worker"])
-def test_a_job_that_expires(app: App, clock: FakeClock, waits: str) -> None:
+def test_an_expired_job_is_reported_as_dropped(app: App, clock: FakeClock, waits: str) -> None:
     job = app.task(name="late")(lambda: None).submit(expires=5)
     sink, hook = events_of(app), Slow(clock, 6)
     if waits == "in the store":
@@ -63,7 +63,7 @@ def test_a_job_that_expires(app: App, clock: FakeClock, waits: str) -> None:
     assert [event.job_id for event in sink.events if isinstance(event, JobDropped)] == [job.id]
 
 
-def test_a_job_without_a_task_when_its_time_in_the_park_is_over(app: App, clock: FakeClock) -> None:
+def test_a_job_past_its_park_ttl_is_reported_as_dropped(app: App, clock: FakeClock) -> None:
     job = App(app.config, transport=app.transport, clock=clock).task(name="x")(lambda: None).delay()
     sink, hook = events_of(app), Slow(clock, 0)
     app.add_hook(hook)  # one of the app is told as one of the worker is
@@ -80,7 +80,7 @@ def test_a_job_without_a_task_when_its_time_in_the_park_is_over(app: App, clock:
     assert job.record.dead_reason == "unknown_task"
 
 
-def test_bytes_that_are_no_envelope(app: App, clock: FakeClock) -> None:
+def test_a_malformed_envelope_is_reported_as_dropped(app: App, clock: FakeClock) -> None:
     from_elsewhere = app.task(name="x")(lambda: None).delay()
     hook = Slow(clock, 0)
     spoil(app, from_elsewhere.id)
@@ -95,7 +95,7 @@ def spoil(app: App, job_id: str) -> None:
 
 @pytest.mark.parametrize("reason", ["malformed", *UNRUNNABLE])
 @pytest.mark.parametrize("parked", [False, True])
-def test_a_job_that_rejects_itself_has_an_attempt_that_tells(
+def test_a_job_that_rejects_itself_is_a_failure_and_not_a_drop(
     app: App, clock: FakeClock, reason: str, parked: bool
 ) -> None:
     """Whatever reason it gives, and if it was parked before because of that."""
@@ -123,7 +123,9 @@ def test_a_job_that_rejects_itself_has_an_attempt_that_tells(
     assert not any(isinstance(event, JobDropped) for event in sink.events)
 
 
-def test_what_maintenance_ends_is_told(app: App, clock: FakeClock, run_worker: RunWorker) -> None:
+def test_jobs_ended_by_maintenance_are_reported_as_dropped(
+    app: App, clock: FakeClock, run_worker: RunWorker
+) -> None:
     """Also of a queue that this worker does not serve."""
     late = app.task(name="late", queue="elsewhere")(lambda: None)
     job, lost, stopped = late.submit(expires=5), late.submit(), late.submit()
@@ -146,7 +148,7 @@ def test_what_maintenance_ends_is_told(app: App, clock: FakeClock, run_worker: R
     assert lost.state is JobState.QUEUED
 
 
-def test_a_hook_that_fails_costs_nothing(
+def test_a_failing_hook_does_not_affect_the_worker(
     app: App, clock: FakeClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     class Broken(WorkerHook):
@@ -160,9 +162,7 @@ def test_a_hook_that_fails_costs_nothing(
     assert "on_dropped of the worker hook failed" in caplog.text
 
 
-def test_what_is_revoked_during_a_turn_of_the_solo_pool_does_not_start(
-    app: App, clock: FakeClock
-) -> None:
+def test_a_job_revoked_during_a_solo_batch_does_not_start(app: App, clock: FakeClock) -> None:
     """The loop is inside a job then, and hears of it only afterwards."""
     ran: list[int] = []
     revoked: list[Any] = []
@@ -195,7 +195,7 @@ def test_what_is_revoked_during_a_turn_of_the_solo_pool_does_not_start(
     assert [event.job_id for event in sink.events if isinstance(event, JobDropped)] == ids
 
 
-def test_a_hook_lets_some_not_start_and_hears_how_the_others_ended(app: App) -> None:
+def test_a_hook_can_drop_deliveries_and_sees_the_other_settlements(app: App) -> None:
     class Choosy(WorkerHook):
         def __init__(self) -> None:
             self.settled: list[tuple[str, type]] = []

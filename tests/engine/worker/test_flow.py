@@ -37,7 +37,7 @@ def test_a_normal_job_overtakes_rate_limited_ones(url: str, run_worker: RunWorke
     app.close()
 
 
-def test_a_rate_is_kept_and_used(url: str) -> None:
+def test_a_rate_limit_is_enforced_and_fully_used(url: str) -> None:
     """After a burst of two, a job starts every 50 ms. An idle hour does not enlarge the burst."""
     clock = FakeClock()
     app = App(Config(transport=url, concurrency=2), clock=clock)
@@ -97,7 +97,7 @@ def test_a_queue_with_a_quota_leaves_slots_to_the_others(url: str, run_worker: R
     app.close()
 
 
-def test_a_store_that_does_not_answer_costs_no_quota(run_worker: RunWorker) -> None:
+def test_a_failed_exchange_uses_no_quota(run_worker: RunWorker) -> None:
     app = App(Config(queues=QUOTA, concurrency=3))
     plan = FaultPlan(FailBefore("exchange", nth=2), FailBefore("exchange", nth=4))
     app = App(app.config, transport=FaultyTransport(app.transport, plan))
@@ -136,7 +136,7 @@ def test_each_worker_keeps_its_own_rate_and_uses_it(url: str, run_worker: RunWor
     app.close()
 
 
-def test_what_is_behind_many_that_are_put_off_starts_soon(url: str, run_worker: RunWorker) -> None:
+def test_a_job_behind_many_rate_limited_ones_starts_soon(url: str, run_worker: RunWorker) -> None:
     app = App(Config(transport=url, concurrency=2))
     started = threading.Event()
     limited = app.task(name="limited", rate_limit="1/h", rate_scope="worker")(lambda n: n)

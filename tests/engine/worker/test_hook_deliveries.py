@@ -50,7 +50,9 @@ def app(request: pytest.FixtureRequest) -> App:
 QUEUES = ["batch", "plain"]
 
 
-def test_they_take_no_slot_and_end_as_the_hook_says(app: App, run_worker: RunWorker) -> None:
+def test_taken_deliveries_use_no_slot_and_are_settled_by_the_hook(
+    app: App, run_worker: RunWorker
+) -> None:
     hook = Collector()
     app.add_hook(hook)
     worker = run_worker(app, queues=QUEUES).worker
@@ -66,7 +68,7 @@ def test_they_take_no_slot_and_end_as_the_hook_says(app: App, run_worker: RunWor
     assert [by_id[each.job_id].get(PATIENCE) for each in taken] == list(range(7))
 
 
-def test_no_more_than_the_hook_may_have_are_reserved(app: App, run_worker: RunWorker) -> None:
+def test_reserving_pauses_at_the_hooks_limit(app: App, run_worker: RunWorker) -> None:
     hook = Collector(most=3)
     app.add_hook(hook)
     worker = run_worker(app, queues=QUEUES).worker
@@ -81,7 +83,7 @@ def test_no_more_than_the_hook_may_have_are_reserved(app: App, run_worker: RunWo
     assert plain.get(PATIENCE) == 1
 
 
-def test_a_stop_waits_for_them(app: App, run_worker: RunWorker) -> None:
+def test_a_stop_waits_for_taken_deliveries(app: App, run_worker: RunWorker) -> None:
     hook = Collector()
     app.add_hook(hook)
     running = run_worker(app, queues=QUEUES)
@@ -98,7 +100,7 @@ def test_a_stop_waits_for_them(app: App, run_worker: RunWorker) -> None:
 
 
 @pytest.mark.parametrize("how", ["stop_now", "within"])
-def test_an_end_that_does_not_wait_gives_them_back(
+def test_an_immediate_stop_releases_taken_deliveries(
     app: App, run_worker: RunWorker, how: str
 ) -> None:
     hook = Collector()
@@ -114,7 +116,7 @@ def test_an_end_that_does_not_wait_gives_them_back(
     assert job.state == JobState.QUEUED
 
 
-def test_what_is_said_of_a_lease_that_got_lost_changes_nothing() -> None:
+def test_settling_a_lost_lease_changes_nothing() -> None:
     clock = FakeClock()
     app = App(Config(transport="memory://", pool="solo", lease=30), clock=clock)
     app.task(name="batched", queue="batch")(lambda: 1)

@@ -77,7 +77,7 @@ def test_a_young_lease_costs_no_renewal() -> None:
     assert bench.lease_until() == before
 
 
-def test_what_was_let_go_is_not_renewed() -> None:
+def test_a_released_delivery_is_not_renewed() -> None:
     bench = Bench()
     before = bench.lease_until()
     bench.keeper.stop_renewing([Ack(bench.deliveries[0])])
@@ -108,7 +108,7 @@ def test_a_lost_lease_cancels_the_task(caplog: pytest.LogCaptureFixture) -> None
     assert caplog.text == ""
 
 
-def test_a_lost_lease_recalls_what_has_not_started(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_lost_lease_recalls_an_unstarted_job(caplog: pytest.LogCaptureFixture) -> None:
     bench = Bench()
     lose(bench)
     bench.keeper.renew()
@@ -163,7 +163,7 @@ def test_a_check_finds_a_lost_lease() -> None:
     assert len(bench.keeper) == 0
 
 
-def test_a_check_asks_nothing_about_short_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_check_skips_short_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
     bench = Bench()
     monkeypatch.setattr(bench.transport, "check", None)  # calling it would raise
     bench.keeper.check()
@@ -173,7 +173,7 @@ def test_a_check_asks_nothing_about_short_jobs(monkeypatch: pytest.MonkeyPatch) 
     assert bench.recalled == []
 
 
-def test_a_check_waits_for_a_store_that_does_not_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_check_tolerates_an_unavailable_store(monkeypatch: pytest.MonkeyPatch) -> None:
     bench = Bench()
 
     def fail(deliveries: object) -> object:
@@ -186,7 +186,7 @@ def test_a_check_waits_for_a_store_that_does_not_answer(monkeypatch: pytest.Monk
     assert len(bench.keeper) == 1
 
 
-def test_no_lease_gets_older_than_a_third() -> None:
+def test_every_lease_is_renewed_within_a_third_of_its_length() -> None:
     bench = Bench()
     for _ in range(100):
         bench.clock.advance(LEASE * RENEW_EVERY)
@@ -212,7 +212,7 @@ def test_a_settlement_that_overtakes_the_renewal_is_no_loss(
     assert (bench.recalled, caplog.text) == ([], "")
 
 
-def test_a_store_that_does_not_answer_is_asked_again(caplog: pytest.LogCaptureFixture) -> None:
+def test_renewal_is_retried_after_a_store_error(caplog: pytest.LogCaptureFixture) -> None:
     bench = Bench()
     extend = bench.transport.extend
 
@@ -241,7 +241,7 @@ def test_a_task_can_renew_its_own_lease() -> None:
     assert context.cancelled
 
 
-def test_what_is_paused_here_is_recalled_once_unless_it_runs() -> None:
+def test_a_pause_recalls_each_unstarted_delivery_once() -> None:
     bench = Bench(3)
     bench.start(bench.deliveries[0])
     bench.keeper.recall_unstarted(lambda delivery: delivery.queue == "other")
@@ -254,7 +254,7 @@ def test_what_is_paused_here_is_recalled_once_unless_it_runs() -> None:
     assert bench.keeper.recalled(bench.deliveries[0]) is None
 
 
-def test_who_is_told_to_stop_makes_no_room_for_another_that_is_recalled_too() -> None:
+def test_unstarted_jobs_are_recalled_before_running_ones_are_cancelled() -> None:
     bench = Bench(2)
     context = bench.start(bench.deliveries[0])
     bench.app.transport.revoke([delivery.job_id for delivery in bench.deliveries])

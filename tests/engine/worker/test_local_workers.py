@@ -55,7 +55,7 @@ def bench(tmp_path: Path) -> Bench:
     return Bench(tmp_path)
 
 
-def test_what_a_dead_neighbour_held_is_taken_back(
+def test_jobs_of_a_dead_local_worker_are_reclaimed(
     bench: Bench, caplog: pytest.LogCaptureFixture
 ) -> None:
     bench.neighbour()
@@ -67,7 +67,7 @@ def test_what_a_dead_neighbour_held_is_taken_back(
     assert bench.store.workers() == []
 
 
-def test_a_neighbour_that_dies_between_two_reads_is_noticed(
+def test_a_local_worker_that_dies_between_two_reads_is_noticed(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     bench.neighbour()
@@ -79,7 +79,7 @@ def test_a_neighbour_that_dies_between_two_reads_is_noticed(
     assert bench.reclaimed()
 
 
-def test_a_living_neighbour_is_left_alone(bench: Bench) -> None:
+def test_a_live_local_worker_is_left_alone(bench: Bench) -> None:
     record = bench.neighbour()
     bench.store.register(msgspec.structs.replace(record, pid=bench.me.pid))
     bench.neighbours.check()
@@ -100,7 +100,7 @@ ELSEWHERE: dict[str, Callable[[WorkerRecord], dict[str, object]]] = {
 
 
 @pytest.mark.parametrize("where", ELSEWHERE)
-def test_who_cannot_be_seen_from_here_is_left_alone(bench: Bench, where: str) -> None:
+def test_a_worker_whose_process_is_not_visible_is_left_alone(bench: Bench, where: str) -> None:
     bench.neighbour("other", **ELSEWHERE[where](bench.me))
     bench.neighbours.check()
     assert not bench.reclaimed()
@@ -114,7 +114,7 @@ def test_a_successor_of_the_same_name_takes_over_before_it_registers(bench: Benc
     assert bench.store.workers()[0].process == bench.me.process
 
 
-def test_two_that_share_a_name_are_anonymous_and_warned(
+def test_workers_that_share_a_name_lose_their_process_mark_and_are_warned(
     bench: Bench, caplog: pytest.LogCaptureFixture
 ) -> None:
     bench.neighbours.check_at_startup()
@@ -135,7 +135,7 @@ def test_two_that_share_a_name_are_anonymous_and_warned(
     assert bench.store.workers()[0].process == bench.me.process
 
 
-def test_a_store_that_does_not_answer_is_asked_again(
+def test_reclaiming_is_retried_after_a_store_error(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     bench.neighbour()

@@ -146,7 +146,7 @@ def test_settles_and_reserves_in_one_exchange() -> None:
     assert [delivery.job_id for delivery in bench.pool.waiting] == [jobs[1].id]
 
 
-def test_urgent_deliveries_go_in_front_of_those_that_wait() -> None:
+def test_urgent_deliveries_go_before_prefetched_ones() -> None:
     bench = Bench(slots=1, took=0.002)
     bench.add(0, 0, 0)
     bench.loop.step()
@@ -173,7 +173,7 @@ def fill(bench: Bench, priority: int) -> list[Any]:
     return jobs
 
 
-def test_what_waits_gives_way_to_something_more_urgent_in_the_store() -> None:
+def test_prefetched_jobs_are_released_for_a_more_urgent_one() -> None:
     bench = Bench(slots=1, took=0.002)  # holds 1 + 10
     bench.app.add_sink(bench.sink)
     jobs = fill(bench, priority=0)
@@ -191,7 +191,7 @@ def test_what_waits_gives_way_to_something_more_urgent_in_the_store() -> None:
     assert {event.task for event in released} == {"noop"}
 
 
-def test_what_was_released_often_enough_is_kept() -> None:
+def test_a_job_released_too_often_is_kept() -> None:
     bench = Bench(slots=1, took=0.002)
     fill(bench, priority=0)
     often = [msgspec.structs.replace(d, yields=MAX_YIELDS) for d in bench.pool.withdraw()]
@@ -218,7 +218,7 @@ def test_jobs_behind_one_that_turns_out_long_are_released() -> None:
     assert len(bench.pool.waiting) == 0, "a stuck slot takes nothing back"
 
 
-def test_what_the_watchdog_gave_back_after_the_last_look_is_looked_for() -> None:
+def test_the_loop_polls_again_after_the_watchdog_releases_jobs() -> None:
     bench = Bench(slots=1, took=0.002)
     jobs = fill(bench, priority=0)
     while bench.pool.running:
@@ -245,7 +245,7 @@ def test_recalled_deliveries_never_start(why: Recall) -> None:
     assert jobs[0].state == JobState.RUNNING
 
 
-def test_what_is_revoked_unstarted_is_told_of_once_the_store_has_it() -> None:
+def test_a_revoked_unstarted_job_is_reported_after_it_is_settled() -> None:
     bench = Bench(slots=1, took=0.002)
     jobs = fill(bench, priority=0)
     bench.app.add_sink(bench.sink)
@@ -292,7 +292,7 @@ def test_dropped_jobs_are_logged_and_reported(caplog: pytest.LogCaptureFixture) 
     assert job.state == JobState.EXPIRED
 
 
-def test_stopping_returns_what_waits_and_finishes_what_runs() -> None:
+def test_stopping_releases_prefetched_jobs_and_finishes_running_ones() -> None:
     bench = Bench(slots=1, took=0.002)
     jobs = fill(bench, priority=0)
     bench.inbox.stop = True
@@ -316,7 +316,7 @@ def test_the_shutdown_timeout_ends_the_wait() -> None:
     assert bench.loop.finish() == 1
 
 
-def test_a_job_that_is_due_later_is_taken_when_its_time_has_come() -> None:
+def test_a_delayed_job_is_reserved_when_it_is_due() -> None:
     bench = Bench(slots=1)
     bench.task.submit(1, eta=10.0)
     bench.loop.step()

@@ -91,7 +91,7 @@ def test_an_outage_is_logged_once_and_reported_at_every_attempt(
     assert caplog.text.count("the store is available again") == 1
 
 
-def test_an_answer_that_was_lost_settles_nothing_twice() -> None:
+def test_a_lost_reply_settles_nothing_twice() -> None:
     plan = FaultPlan(FailAfter("exchange", nth=2))
     app = app_on(FaultyTransport(MemoryTransport(SystemClock()), plan))
     job = app.tasks["echo"].call(1).submit()
@@ -144,7 +144,7 @@ class PoisonedTransport(MemoryTransport):
         return self.exchange(settlements).settled
 
 
-def test_one_settlement_that_breaks_the_store_costs_no_other(
+def test_a_settlement_that_the_store_rejects_does_not_affect_others(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     transport = PoisonedTransport(SystemClock())

@@ -72,7 +72,7 @@ def test_inbox_wakes_when_there_are_enough_and_not_before() -> None:
     assert len(inbox.take()) == 3
 
 
-def test_inbox_does_not_wait_for_what_is_there() -> None:
+def test_inbox_does_not_wait_for_outcomes_that_are_present() -> None:
     inbox = Inbox()
     inbox.put(OUTCOME)
     assert inbox.wait(PATIENCE, 1)
@@ -84,7 +84,7 @@ def test_inbox_reports_that_time_is_up() -> None:
     assert not inbox.wait(0.0, 2)
 
 
-def test_a_ring_before_the_wait_ends_it() -> None:
+def test_a_wake_up_before_the_wait_ends_it() -> None:
     inbox = Inbox()
     inbox.wake()
     assert inbox.wait(PATIENCE)
@@ -138,7 +138,7 @@ def test_tally_counts_by_kind() -> None:
     assert (report.retried, report.released, report.abandoned) == (1, 1, 2)
 
 
-def test_ticker_goes_on_after_a_duty_failed() -> None:
+def test_ticker_continues_after_a_callback_fails() -> None:
     ticker, calls, done = PeriodicRunner(), list[str](), threading.Event()
 
     def fails() -> None:

@@ -26,12 +26,12 @@ def test_long_jobs_get_one_per_slot(took: float) -> None:
     assert credit(slots=8, took=took).target() == 8
 
 
-def test_short_jobs_get_what_the_slots_finish_within_the_horizon() -> None:
+def test_short_jobs_are_prefetched_for_the_horizon() -> None:
     assert credit(slots=4, took=0.005).target() == 4 + 4 * 4
 
 
 @pytest.mark.parametrize("took", [0.0, 1e-9, 20e-6])
-def test_shortest_jobs_get_the_ceiling(took: float) -> None:
+def test_the_shortest_jobs_get_the_maximum_prefetch(took: float) -> None:
     assert credit(slots=8, took=took).target() == MOST_HELD
 
 
@@ -44,12 +44,12 @@ def test_more_slots_than_the_ceiling_all_get_a_job() -> None:
     assert credit(slots=300).target() == 300
 
 
-def test_a_stuck_slot_earns_no_credit() -> None:
+def test_a_stuck_slot_adds_no_prefetch() -> None:
     assert credit(slots=4, took=0.005).target(stuck=3) == 4 + 4
     assert credit(slots=4, took=0.005).target(stuck=4) == 4
 
 
-def test_the_average_follows_what_jobs_take_now() -> None:
+def test_the_average_follows_recent_runtimes() -> None:
     one = credit(took=10.0)
     one.observe(400, 400 * 0.0001)
     assert one.target() == MOST_HELD
@@ -65,7 +65,7 @@ def test_jobs_behind_long_ones_are_surplus() -> None:
     assert one.surplus(held=4, unstarted=3, stuck=0) == 0
 
 
-def test_a_small_error_of_the_average_sends_nothing_back() -> None:
+def test_a_small_change_of_the_average_releases_nothing() -> None:
     one = credit(slots=8, took=0.004)
     held = one.target()
     one.observe(1, 0.02)
@@ -73,30 +73,30 @@ def test_a_small_error_of_the_average_sends_nothing_back() -> None:
     assert one.surplus(held, held - 8, stuck=0) == 0
 
 
-def test_a_lone_outcome_is_never_waited_with() -> None:
+def test_a_single_or_slow_outcome_is_settled_without_waiting() -> None:
     assert credit(took=0.0).batch(1) == (1, 0.0)
     assert credit(took=None).batch(100) == (1, 0.0)
     assert credit(took=1.0).batch(100) == (1, 0.0)
     assert credit(took=10e-6).batch(3, stuck=2) == (1, 0.0)
 
 
-def test_nearly_all_short_ones_are_settled_together() -> None:
+def test_nearly_all_short_jobs_are_settled_together() -> None:
     assert credit(slots=8, took=40e-6).batch(MOST_HELD) == (MOST_HELD - 7, MAX_BATCH_WAIT)
     assert credit(slots=8, took=40e-6).batch(MOST_HELD, stuck=6) == (MOST_HELD - 13, MAX_BATCH_WAIT)
     assert credit(slots=500, took=10e-6).batch(100)[0] == 75
 
 
-def test_of_a_few_short_ones_none_waits_longer_than_the_others_need() -> None:
+def test_a_small_batch_waits_only_for_its_expected_runtime() -> None:
     enough, seconds = credit(took=10e-6).batch(4)
     assert enough == 3
     assert seconds < BATCH_WAIT / 5
 
 
-def test_longer_ones_run_on_while_others_are_settled() -> None:
+def test_longer_jobs_keep_running_while_a_batch_is_settled() -> None:
     assert credit(slots=8, took=200e-6).batch(100) == (75, BATCH_WAIT)
 
 
-def test_whatever_runs_in_other_processes_runs_on() -> None:
+def test_child_processes_keep_running_while_a_batch_is_settled() -> None:
     children = Prefetch(8, None, has_children=True)
     children.observe(1, 10e-6)
     assert children.batch(100) == (75, BATCH_WAIT)
@@ -111,7 +111,7 @@ durations = st.floats(0, 1e5, allow_nan=False)
     history=st.lists(st.tuples(st.integers(1, 200), durations), max_size=20),
     share=st.floats(0, 1),
 )
-def test_bounds_hold_whatever_happened(
+def test_the_target_stays_within_its_bounds(
     slots: int, prefetch: int | None, history: list[tuple[int, float]], share: float
 ) -> None:
     one = Prefetch(slots, prefetch)
@@ -131,7 +131,7 @@ def test_bounds_hold_whatever_happened(
     running=st.integers(0, 64),
     stuck=st.integers(0, 64),
 )
-def test_what_is_given_back_is_not_wanted_again(
+def test_released_surplus_is_not_reserved_again(
     slots: int, took: float, unstarted: int, running: int, stuck: int
 ) -> None:
     one = credit(slots, took=took)

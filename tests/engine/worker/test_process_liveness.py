@@ -38,7 +38,7 @@ def test_a_process_knows_its_own_mark() -> None:
     assert not has_ended(os.getpid(), own_mark())
 
 
-def test_a_process_has_ended_once_it_is_killed_even_if_nobody_waited_for_it(
+def test_an_unreaped_killed_process_has_ended(
     child: "subprocess.Popen[bytes]",
 ) -> None:
     mark = mark_of(child.pid)
@@ -59,12 +59,12 @@ def test_a_stopped_process_has_not_ended(child: "subprocess.Popen[bytes]") -> No
     child.communicate()
 
 
-def test_a_number_that_was_used_again_is_another_process() -> None:
+def test_a_reused_pid_is_another_process() -> None:
     earlier = msgspec.structs.replace(own_mark(), started=own_mark().started - 1)
     assert has_ended(os.getpid(), earlier)
 
 
-def test_no_process_has_a_number_that_is_none() -> None:
+def test_an_invalid_pid_is_not_reported_as_ended() -> None:
     assert not has_ended(0, own_mark())
     assert not has_ended(-1, own_mark())
 
@@ -75,7 +75,7 @@ def proc_of(folder: Path, stat: str) -> Path:
     return folder
 
 
-def test_a_name_with_anything_in_it_is_read_over(
+def test_stat_parsing_handles_any_process_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fields = " ".join(["S", *("0" for _ in range(16)), "3", "0", "77"])
@@ -83,7 +83,7 @@ def test_a_name_with_anything_in_it_is_read_over(
     assert process_liveness._stat(os.getpid()) == ("S", 3, 77)
 
 
-def test_a_main_thread_that_ended_before_the_others_is_no_end(
+def test_a_process_whose_main_thread_exited_has_not_ended(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     mark = msgspec.structs.replace(own_mark(), started=77)
@@ -92,7 +92,9 @@ def test_a_main_thread_that_ended_before_the_others_is_no_end(
     assert not has_ended(os.getpid(), mark)
 
 
-def test_without_proc_nothing_is_claimed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_without_proc_no_process_is_reported_as_ended(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     mark = own_mark()
     monkeypatch.setattr(process_liveness, "PROC", tmp_path)
     assert mark_of_this_process() is None

@@ -23,7 +23,7 @@ def test_only_queues_that_are_served_and_limited_have_a_quota() -> None:
     assert Quotas(["r"], DECLARED).remaining() == {}
 
 
-def test_what_is_held_is_taken_off_until_it_is_let_go() -> None:
+def test_held_deliveries_count_against_the_quota_until_released() -> None:
     subject = Subject(lambda name, clock: MemoryTransport(clock), "quotas")
     subject.add_many(2)
     subject.add(queue="r")

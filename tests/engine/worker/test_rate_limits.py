@@ -98,7 +98,7 @@ def test_a_changed_limit_applies_to_the_backlog_within_seconds(rate):
     assert bench.run(SHORTEST_PERIOD + 4) == list(range(60))
 
 
-def test_a_job_that_has_ended_elsewhere_does_not_hold_up_its_line():
+def test_a_job_that_ended_elsewhere_does_not_block_the_backlog():
     bench = Bench(most_held=0)
     bench.add(bench.limited, [0])
     gone = bench.limited.delay(1)
@@ -147,7 +147,7 @@ def test_a_queue_has_a_rate_of_its_own():
     assert bench.run(4) == [0, 1, 2, 3]
 
 
-def test_the_store_knows_nothing_of_it():
+def test_a_worker_rate_does_not_limit_reservations_from_the_store():
     bench = Bench(slow=QueueConfig(rate_limit=ONE, rate_scope="worker"))
     bench.limited.submit_many([()] * 5, queue="slow")
     assert len(bench.reserve()) == 5
@@ -155,7 +155,7 @@ def test_the_store_knows_nothing_of_it():
     assert not Throttle([bench.free, bench.fleet], {}, bench.clock)
 
 
-def test_keys_are_kept_by_the_fleet_alone():
+def test_rate_keys_need_fleet_scope():
     app = App(Config(transport="memory://"))
     with pytest.raises(ConfigError, match="rate_key needs rate_scope='fleet'"):
         app.task(name="x", rate_limit="1/s", rate_scope="worker", rate_key="k")(int)

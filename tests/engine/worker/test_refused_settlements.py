@@ -92,7 +92,7 @@ def test_an_exception_as_the_reason_of_a_rejection_is_its_error():
     assert (record.dead_reason, record.failure.message) == ("rejected", "no number")
 
 
-def test_the_port_takes_no_value_that_a_store_could_not_read_back():
+def test_settlements_reject_values_that_a_store_could_not_read_back():
     failure = Failure(type="E")
     assert DeadLetter(None, "a\0\ud800", failure).reason == "a\\x00\\ud800"
     with pytest.raises(TypeError, match="reason must be a str"):

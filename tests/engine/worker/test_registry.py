@@ -48,7 +48,7 @@ def test_a_worker_is_registered_while_it_runs(run_worker: Start) -> None:
     assert app.transport.workers() == []
 
 
-def test_heartbeats_carry_what_runs_and_was_done(run_worker: Start) -> None:
+def test_heartbeats_carry_running_and_processed_counts(run_worker: Start) -> None:
     app = App(Config(transport="memory://", heartbeat_interval=0.02))
     beats, begun, go = Beats(), threading.Event(), threading.Event()
     app.add_sink(beats)
@@ -95,7 +95,7 @@ def test_a_job_longer_than_its_lease_runs_once(run_worker: Start, pool: str) -> 
     assert (job.state, job.info["deliveries"]) == (JobState.SUCCEEDED, 1)
 
 
-def test_a_revoked_job_is_told_before_its_lease_is_renewed(run_worker: Start) -> None:
+def test_a_revocation_is_noticed_before_the_lease_is_renewed(run_worker: Start) -> None:
     app = App(Config(transport="memory://", lease=3600.0))
     begun, go = threading.Event(), threading.Event()
 

@@ -67,7 +67,7 @@ def test_short_jobs_behind_a_long_one_go_to_an_idle_worker(run_worker: RunWorker
     assert [job.wait(PATIENCE) for job in jobs] == [JobState.SUCCEEDED] * 3
 
 
-def test_jobs_that_were_reserved_together_with_a_long_one_are_given_back(
+def test_jobs_reserved_together_with_a_long_one_are_released(
     run_worker: RunWorker,
 ) -> None:
     bench = Workbench(concurrency=1)
@@ -92,7 +92,7 @@ def test_jobs_that_were_reserved_together_with_a_long_one_are_given_back(
     bench.let_go(0)
 
 
-def test_a_worker_takes_up_queues_and_leaves_them_while_it_runs(run_worker: RunWorker) -> None:
+def test_a_running_worker_can_add_and_remove_queues(run_worker: RunWorker) -> None:
     bench = Workbench(concurrency=1)
     running = run_worker(bench.app, queues=["default"])
 
@@ -112,7 +112,7 @@ def test_a_worker_takes_up_queues_and_leaves_them_while_it_runs(run_worker: RunW
     assert running.worker.queues == ("more",)
 
 
-def test_a_solo_worker_gives_back_what_waits_behind_its_job(run_worker: RunWorker) -> None:
+def test_a_solo_worker_releases_jobs_behind_its_long_job(run_worker: RunWorker) -> None:
     bench = Workbench(concurrency=1)
     solo = bench.app.config.replace(pool="solo")
     running = run_worker(bench.app, config=solo)
@@ -129,7 +129,7 @@ def test_a_solo_worker_gives_back_what_waits_behind_its_job(run_worker: RunWorke
     assert (report.succeeded, report.released) == (51, 3)
 
 
-def test_what_a_solo_worker_cannot_give_back_at_once_it_runs_later() -> None:
+def test_a_solo_worker_later_runs_jobs_that_it_could_not_release() -> None:
     bench = Workbench(concurrency=1)
     plan = FaultPlan(FailBefore("settle"))
     transport = FaultyTransport(bench.app.transport, plan)
@@ -161,7 +161,7 @@ def test_a_free_slot_takes_the_most_urgent(run_worker: RunWorker) -> None:
     assert bench.started == [0, 3, 5, 4, 1, 2]
 
 
-def test_reserved_jobs_stand_back_for_more_urgent_ones(run_worker: RunWorker) -> None:
+def test_prefetched_jobs_yield_to_more_urgent_ones(run_worker: RunWorker) -> None:
     bench = Workbench(concurrency=2)
     bench.note.submit_many([(number,) for number in range(1000, 1100)])
     Worker(bench.app).run_until_idle(PATIENCE)
@@ -180,7 +180,7 @@ def test_reserved_jobs_stand_back_for_more_urgent_ones(run_worker: RunWorker) ->
     assert ordinary_before < 150, "urgent jobs waited for everything that was reserved"
 
 
-def test_what_runs_is_never_interrupted(run_worker: RunWorker) -> None:
+def test_a_running_job_is_never_preempted(run_worker: RunWorker) -> None:
     bench = Workbench(concurrency=1)
     run_worker(bench.app)
     job = bench.hold.delay(0)
@@ -193,7 +193,7 @@ def test_what_runs_is_never_interrupted(run_worker: RunWorker) -> None:
     assert job.info["deliveries"] == 1
 
 
-def test_revoking_a_running_job_tells_the_task(run_worker: RunWorker) -> None:
+def test_revoking_a_running_job_notifies_the_task(run_worker: RunWorker) -> None:
     app = App(Config(transport="memory://", lease=0.06, heartbeat_interval=0.05), clock=FakeClock())
     started = threading.Event()
 

@@ -17,7 +17,7 @@ def app(request: pytest.FixtureRequest) -> App:
     return App(Config(transport="memory://", pool=request.param, concurrency=3))
 
 
-def test_runs_what_was_submitted_before_and_after_it_started(
+def test_runs_jobs_submitted_before_and_after_it_started(
     app: App, run_worker: Callable[..., Any]
 ) -> None:
     @app.task
@@ -30,7 +30,7 @@ def test_runs_what_was_submitted_before_and_after_it_started(
     assert (before.get(PATIENCE), after.get(PATIENCE)) == (2, 4)
 
 
-def test_wakes_up_from_idleness_again_and_again(app: App, run_worker: Callable[..., Any]) -> None:
+def test_an_idle_worker_wakes_for_every_job(app: App, run_worker: Callable[..., Any]) -> None:
     @app.task
     def echo(number: int) -> int:
         return number
@@ -59,7 +59,7 @@ def test_run_until_idle_runs_everything_that_is_ready(app: App) -> None:
     assert {result.state for result in results} == {JobState.SUCCEEDED}
 
 
-def test_run_until_idle_runs_what_tasks_submit(app: App) -> None:
+def test_run_until_idle_runs_jobs_that_tasks_submit(app: App) -> None:
     @app.task
     def countdown(left: int) -> None:
         if left:
@@ -70,7 +70,7 @@ def test_run_until_idle_runs_what_tasks_submit(app: App) -> None:
 
 
 @pytest.mark.parametrize("pool", ["solo", "threads"])
-def test_run_until_idle_with_a_clock_that_stands_still(pool: str) -> None:
+def test_run_until_idle_works_with_a_fake_clock(pool: str) -> None:
     clock = FakeClock()
     app = App(Config(transport="memory://", pool=pool), clock=clock)
 
@@ -88,7 +88,7 @@ def test_run_until_idle_with_a_clock_that_stands_still(pool: str) -> None:
 
 
 @pytest.mark.parametrize("pool", ["solo", "threads"])
-def test_run_until_idle_sees_to_what_nobody_else_would(pool: str) -> None:
+def test_run_until_idle_runs_maintenance(pool: str) -> None:
     """A job of a queue that this worker does not serve has expired; nothing else is there."""
     clock = FakeClock()
     app = App(Config(transport="memory://", pool=pool), clock=clock)
@@ -195,7 +195,7 @@ class Recorder(WorkerHook):
         self.calls.append(("stop", (report.succeeded, worker.app.transport.workers())))
 
 
-def test_hooks_see_the_life_of_a_worker_in_order(app: App) -> None:
+def test_hooks_see_the_worker_lifecycle_in_order(app: App) -> None:
     app.task(name="noop")(lambda: None).delay()
     hook = Recorder()
     Worker(app, name="w1", hook=hook).run_until_idle(PATIENCE)

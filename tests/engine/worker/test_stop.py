@@ -38,7 +38,7 @@ class Bench:
             assert self.begun.acquire(timeout=PATIENCE)
 
 
-def test_stop_finishes_what_runs_and_takes_nothing_new(run_worker: Start) -> None:
+def test_stop_finishes_running_jobs_and_reserves_no_more(run_worker: Start) -> None:
     bench = Bench(concurrency=2)
     running = run_worker(bench.app)
     first = bench.hold.submit_many([(1,), (2,)])
@@ -53,7 +53,7 @@ def test_stop_finishes_what_runs_and_takes_nothing_new(run_worker: Start) -> Non
     assert bench.app.transport.workers() == []
 
 
-def test_stop_gives_unstarted_jobs_back_at_once(run_worker: Start) -> None:
+def test_stop_releases_unstarted_jobs_at_once(run_worker: Start) -> None:
     bench = Bench(concurrency=1)
     sink = CollectingSink()
     bench.app.add_sink(sink)
@@ -103,7 +103,7 @@ def test_after_the_shutdown_timeout_jobs_are_left_to_their_leases(
     assert "leaves 2 jobs running" in caplog.text
 
 
-def test_a_stop_may_shorten_the_time_that_one_before_has_given(run_worker: Start) -> None:
+def test_a_second_stop_can_shorten_the_grace_period(run_worker: Start) -> None:
     bench = Bench(concurrency=1, shutdown_timeout=3600.0)
     running = run_worker(bench.app)
     job = bench.hold.delay(1)
@@ -139,7 +139,7 @@ def test_stop_before_the_run_ends_it_at_once() -> None:
     assert not worker.stopping
 
 
-def test_start_and_stop_are_events() -> None:
+def test_start_and_stop_emit_events() -> None:
     bench, sink = Bench(concurrency=3), CollectingSink()
     bench.app.add_sink(sink)
     Worker(bench.app, name="w1", queues=["a", "b"]).run_until_idle(PATIENCE)
@@ -177,7 +177,7 @@ def test_a_signal_wakes_an_idle_worker() -> None:
     idle.join()
 
 
-def test_a_second_signal_leaves_at_once() -> None:
+def test_a_second_signal_exits_at_once() -> None:
     bench = Bench(shutdown_timeout=3600.0)
 
     class SignalTwice(WorkerHook):
@@ -195,7 +195,7 @@ def test_a_second_signal_leaves_at_once() -> None:
     assert job.state in (JobState.QUEUED, JobState.RUNNING)
 
 
-def test_a_process_that_ends_hands_over_what_still_runs(run_worker: Start) -> None:
+def test_hand_over_releases_running_jobs(run_worker: Start) -> None:
     bench = Bench(concurrency=2, shutdown_timeout=0.05)
     running = run_worker(bench.app)
     job = bench.hold.delay(1)
@@ -210,7 +210,7 @@ def test_a_process_that_ends_hands_over_what_still_runs(run_worker: Start) -> No
     bench.go.set()
 
 
-def test_what_has_ended_since_is_settled_at_the_handing_over(run_worker: Start) -> None:
+def test_hand_over_settles_jobs_that_finished_after_the_stop(run_worker: Start) -> None:
     bench = Bench(concurrency=1, shutdown_timeout=0.05)
     running = run_worker(bench.app)
     job = bench.hold.delay(7)
@@ -241,7 +241,7 @@ class Slow(TransportWrapper):
         return super().exchange(settlements, reservation)
 
 
-def test_what_is_on_its_way_at_the_handing_over_is_not_lost(run_worker: Start) -> None:
+def test_hand_over_does_not_lose_a_settlement_in_flight(run_worker: Start) -> None:
     """The process ends before it has left."""
     bench = Bench(concurrency=1)
     slow = bench.app._transport = Slow(bench.app.transport)
@@ -257,7 +257,7 @@ def test_what_is_on_its_way_at_the_handing_over_is_not_lost(run_worker: Start) -
     assert running.result().succeeded == 1
 
 
-def test_a_pool_that_can_end_its_jobs_gives_them_back(run_worker: Start) -> None:
+def test_a_pool_that_can_kill_its_jobs_releases_them(run_worker: Start) -> None:
     bench = Bench(concurrency=2, shutdown_timeout=0.05)
     sink = CollectingSink()
     bench.app.add_sink(sink)
@@ -280,7 +280,7 @@ def test_a_pool_that_can_end_its_jobs_gives_them_back(run_worker: Start) -> None
     assert reasons == {"the shutdown timeout expired"}
 
 
-def test_health_follows_the_life_of_a_worker(run_worker: Start) -> None:
+def test_health_follows_the_worker_lifecycle(run_worker: Start) -> None:
     bench = Bench(concurrency=1)
     idle = Worker(bench.app)
     assert (idle.health().live, idle.health().ready) == (True, False)

@@ -50,7 +50,9 @@ def test_a_job_without_limits_has_those_of_its_task(
     assert job.get(PATIENCE) == expected
 
 
-def test_they_may_be_taken_back_and_have_to_fit(app: App, run_worker: Callable[..., Any]) -> None:
+def test_runtime_time_limits_can_be_cleared_and_are_validated(
+    app: App, run_worker: Callable[..., Any]
+) -> None:
     with pytest.raises(RuntimeError, match="is not running"):
         Worker(app).limit_time("limits", 1.0)
     worker = run_worker(app).worker

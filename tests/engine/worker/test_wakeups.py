@@ -60,7 +60,7 @@ def waiting() -> Iterator[Watch]:
     watch.wakeups.stop()
 
 
-def test_whoever_brings_the_news_tells_it(calling: Watch) -> None:
+def test_the_notifying_thread_runs_the_callback(calling: Watch) -> None:
     calling.watch()
     calling.store.enqueue([job("a")])
     assert calling.told.get_nowait() == threading.current_thread().name
@@ -73,7 +73,7 @@ def test_a_thread_waits_for_a_listener_that_does_not_call_back(waiting: Watch) -
 
 
 @pytest.mark.parametrize("kind", ["calling", "waiting"])
-def test_it_tells_once_after_each_watch(kind: str, request: pytest.FixtureRequest) -> None:
+def test_the_callback_fires_once_per_watch(kind: str, request: pytest.FixtureRequest) -> None:
     watch: Watch = request.getfixturevalue(kind)
     for _ in range(3):
         watch.watch()
@@ -85,7 +85,7 @@ def test_it_tells_once_after_each_watch(kind: str, request: pytest.FixtureReques
 
 
 @pytest.mark.parametrize("kind", ["calling", "waiting"])
-def test_what_came_between_look_and_watch_is_told(
+def test_a_change_between_poll_and_watch_is_reported(
     kind: str, request: pytest.FixtureRequest
 ) -> None:
     watch: Watch = request.getfixturevalue(kind)

@@ -120,7 +120,7 @@ def submitted(name: str = "report", *, fails: bool = False) -> WorkflowRun:
 # -- looking ---------------------------------------------------------------------------------------
 
 
-def test_list(run: Run) -> None:
+def test_list_prints_workflows_newest_first(run: Run) -> None:
     first, second = submitted("one"), submitted("two", fails=True)
     work()
     lines = [line.split() for line in run("list").out.splitlines()]
@@ -132,11 +132,11 @@ def test_list(run: Run) -> None:
     assert "(the first 1; --limit shows more)" in run("list", "--limit", "1").out
 
 
-def test_list_of_nothing(run: Run) -> None:
+def test_an_empty_list_prints_none(run: Run) -> None:
     assert run("list").out == "  none\n"
 
 
-def test_show(run: Run) -> None:
+def test_show_prints_progress_and_nodes(run: Run) -> None:
     flow = submitted(fails=True)
     work()
     shown = run("show", flow.id)
@@ -151,7 +151,7 @@ def test_show(run: Run) -> None:
     assert "(the first 1 of 2; --limit shows more)" in run("show", flow.id, "--limit", "1").out
 
 
-def test_show_again_until_it_has_ended(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_watch_repeats_until_the_workflow_ends(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     flow = submitted()
     monkeypatch.setattr("taskmq.cli.workflow.time.sleep", lambda _: work())
     shown = run("show", flow.id, "--watch")
@@ -160,7 +160,7 @@ def test_show_again_until_it_has_ended(run: Run, monkeypatch: pytest.MonkeyPatch
     assert shown.out.rstrip().splitlines()[-1].split()[:2] == ["last", "SUCCEEDED"]
 
 
-def test_show_live_on_a_terminal(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_watch_redraws_in_place_on_a_terminal(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     """With rich, which is installed here."""
     flow = submitted()
 
@@ -174,7 +174,7 @@ def test_show_live_on_a_terminal(run: Run, monkeypatch: pytest.MonkeyPatch) -> N
     assert "2 of 2 jobs" in terminal.getvalue()
 
 
-def test_unknown(run: Run) -> None:
+def test_an_unknown_workflow_exits_with_code_6(run: Run) -> None:
     for command in ("show", "graph", "retry"):
         ran = run(command, "nope")
         assert ran.code == 6
@@ -184,14 +184,14 @@ def test_unknown(run: Run) -> None:
 # -- drawing ---------------------------------------------------------------------------------------
 
 
-def test_graph_as_mermaid(run: Run) -> None:
+def test_graph_renders_mermaid(run: Run) -> None:
     text = run("graph", submitted().id).out
     assert text.startswith("flowchart TD\n")
     assert '    n0["the #quot;first#quot;<br/>QUEUED"]:::queued\n' in text
     assert "    n0 --> n1\n" in text
 
 
-def test_graph_as_dot(run: Run, tmp_path: Path) -> None:
+def test_graph_renders_dot(run: Run, tmp_path: Path) -> None:
     run("graph", submitted().id, "--format", "dot", "-o", "flow.dot")
     text = (tmp_path / "flow.dot").read_text()
     assert text.startswith('digraph "report" {\n')
@@ -199,7 +199,7 @@ def test_graph_as_dot(run: Run, tmp_path: Path) -> None:
     assert "n0 -> n1;" in text
 
 
-def test_graph_as_svg_without_its_program(
+def test_svg_without_graphviz_is_reported(
     run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
@@ -209,7 +209,7 @@ def test_graph_as_svg_without_its_program(
     assert ran.err.count("\n") == 1
 
 
-def test_graph_as_svg(run: Run, require_server: Callable[[str], object]) -> None:
+def test_graph_renders_svg(run: Run, require_server: Callable[[str], object]) -> None:
     require_server("dot")
     ran = run("graph", submitted().id, "--format", "svg")
     assert (ran.code, ran.err) == (0, "")
@@ -221,13 +221,13 @@ def test_graph_as_svg(run: Run, require_server: Callable[[str], object]) -> None
 # -- changing --------------------------------------------------------------------------------------
 
 
-def test_cancel(run: Run) -> None:
+def test_cancel_revokes_the_jobs(run: Run) -> None:
     flow = submitted()
     assert run("cancel", flow.id, "--yes").out == "2 jobs revoked\n"
     assert "REVOKED" in run("list").out
 
 
-def test_pause_and_resume(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_workflow_can_be_paused_and_resumed(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
     flow = submitted()
     paused = run("pause", flow.id, "--reason", "wrong prices")
     assert paused.out == (
@@ -255,7 +255,9 @@ def test_pause_and_resume(run: Run, capsys: pytest.CaptureFixture[str]) -> None:
         assert (ran.code, ran.err) == (1, f"taskmq: error: workflow {flow.id} {message}\n")
 
 
-def test_a_watch_goes_on_while_it_is_paused(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_watch_continues_while_the_workflow_is_paused(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     flow = submitted()
     flow.pause()
 
@@ -269,7 +271,7 @@ def test_a_watch_goes_on_while_it_is_paused(run: Run, monkeypatch: pytest.Monkey
     assert shown.out.rstrip().splitlines()[-1].split()[:2] == ["last", "SUCCEEDED"]
 
 
-def test_retry(run: Run) -> None:
+def test_retry_replays_the_named_nodes(run: Run) -> None:
     flow = submitted(fails=True)
     work()
     assert run("retry", flow.id, "--from", "last").code == 1
@@ -286,7 +288,7 @@ def test_retry(run: Run) -> None:
 # -- described by data -----------------------------------------------------------------------------
 
 
-def test_submit_a_file(run: Run, tmp_path: Path) -> None:
+def test_submit_runs_a_workflow_file(run: Run, tmp_path: Path) -> None:
     (tmp_path / "sums.toml").write_text(DECLARED)
     ran = run("submit", "sums.toml")
     assert (ran.code, ran.err) == (0, "")
@@ -297,7 +299,7 @@ def test_submit_a_file(run: Run, tmp_path: Path) -> None:
     assert [job.priority for job in flow.jobs()].count(3) == 1
 
 
-def test_submit_json_with_a_map(run: Run, tmp_path: Path) -> None:
+def test_submit_accepts_json_with_a_map(run: Run, tmp_path: Path) -> None:
     data = {
         "result": "total",
         "nodes": {
@@ -313,7 +315,7 @@ def test_submit_json_with_a_map(run: Run, tmp_path: Path) -> None:
     assert flow.get(timeout=10) == 6
 
 
-def test_every_mistake_has_its_line(run: Run, tmp_path: Path) -> None:
+def test_every_error_is_reported_on_its_own_line(run: Run, tmp_path: Path) -> None:
     data = {
         "nam": "x",
         "on_failure": "explode",
@@ -358,12 +360,12 @@ def test_every_mistake_has_its_line(run: Run, tmp_path: Path) -> None:
         ({"a": {"task": "tasks.add", "map": [1, 2]}}, "map must name a node that returns a list"),
     ],
 )
-def test_mistakes(run: Run, nodes: Any, message: str) -> None:
+def test_invalid_descriptions_are_refused(run: Run, nodes: Any, message: str) -> None:
     with pytest.raises(InvalidWorkflow, match=message):
         from_data(the_app(), {"nodes": nodes})
 
 
-def test_files_that_cannot_be_read(run: Run, tmp_path: Path) -> None:
+def test_unreadable_files_are_refused(run: Run, tmp_path: Path) -> None:
     (tmp_path / "bad.toml").write_text("name = ")
     (tmp_path / "bad.yaml").write_text("name: x")
     for name, message in {

@@ -35,11 +35,11 @@ fan_out = app.task(name="fan_out")(
         (fan_out.call([]), []),
     ],
 )
-def test_results(work, expected):
+def test_compositions_give_their_results_on_every_submit(work, expected):
     assert [work.submit().get(), work.submit().get()] == [expected, expected]
 
 
-def test_a_group_with_a_failed_member():
+def test_a_group_reports_a_failed_member():
     result = group(add.call(1, 1), fail.call()).submit()
     assert (result.ready(), result.successful(), result.failed()) == (True, False, True)
     assert (result.completed_count(), len(result)) == (1, 2)

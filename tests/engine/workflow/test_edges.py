@@ -121,19 +121,19 @@ def test_a_full_queue_refuses_nothing_that_a_task_adds(tmp_path: Path) -> None:
 # -- pools -----------------------------------------------------------------------------------------
 
 
-def test_all_of_it(app: App) -> None:
+def test_a_workflow_with_every_feature_runs(app: App) -> None:
     assert outcome(app, everything(app)) == "abcdeabc210."
 
 
 @pytest.mark.parametrize("pool", ["threads", "asyncio"])
-def test_all_of_it_in_other_pools(app: App, pool: Any) -> None:
+def test_every_feature_works_in_other_pools(app: App, pool: Any) -> None:
     run = everything(app).submit()
     with worker_for(app, pool=pool, concurrency=4) as worker:
         worker.run_until_idle(timeout=60)
     assert run.get(timeout=10) == "abcdeabc210."
 
 
-def test_all_of_it_in_child_processes(tmp_path: Path) -> None:
+def test_every_feature_works_in_child_processes(tmp_path: Path) -> None:
     """What a task adds crosses the pipe to the worker."""
     url = f"sqlite:///{tmp_path}/jobs.db"
     app = make_app(url, pool="processes", start_method="fork", concurrency=2)
@@ -143,12 +143,12 @@ def test_all_of_it_in_child_processes(tmp_path: Path) -> None:
     app.close()
 
 
-def test_all_of_it_eagerly() -> None:
+def test_every_feature_works_in_eager_mode() -> None:
     app = make_app("memory://", eager=True)
     assert everything(app).submit().get(timeout=10) == "abcdeabc210."
 
 
-def test_asyncio_callers(app: App) -> None:
+def test_every_feature_works_for_asyncio_callers(app: App) -> None:
     async def main() -> Any:
         run = await everything(app).asubmit()
         working = asyncio.to_thread(work, app)
@@ -169,7 +169,7 @@ def test_large_results_are_forwarded_and_handed_over(app: App) -> None:
     assert outcome(app, flow) == BIG + "!"
 
 
-def test_large_arguments_of_what_is_added(app: App) -> None:
+def test_large_arguments_of_added_jobs_are_offloaded(app: App) -> None:
     flow = Workflow()
     flow.map(app.tasks["say"], flow.add(app.tasks["say"], [BIG, BIG]))
     assert outcome(app, flow) == [BIG, BIG]
@@ -187,7 +187,7 @@ class Moody(FilePayloadStore):
         super().put(name, data)
 
 
-def test_a_job_whose_additions_cannot_be_stored_now_is_put_off(tmp_path: Path) -> None:
+def test_a_job_whose_additions_cannot_be_stored_yet_is_deferred(tmp_path: Path) -> None:
     store, clock = Moody(tmp_path), FakeClock()
     app = make_app("memory://", offload_above=100, payloads=store, clock=clock)
     job = app.tasks["twice"].delay(BIG)
@@ -205,7 +205,7 @@ def test_a_job_whose_additions_cannot_be_stored_now_is_put_off(tmp_path: Path) -
 # -- errors ----------------------------------------------------------------------------------------
 
 
-def test_a_skipped_job_says_which_one_failed_and_why(app: App) -> None:
+def test_a_skipped_job_names_the_failed_job_and_its_error(app: App) -> None:
     task = app.tasks
     flow = Workflow()
     bad = flow.add(task["fail"])
@@ -217,7 +217,7 @@ def test_a_skipped_job_says_which_one_failed_and_why(app: App) -> None:
     assert app.result(caught.value.culprit).state is S.FAILED
 
 
-def test_a_replacement_that_fails_is_the_reason(app: App) -> None:
+def test_a_failed_replacement_is_the_cause_of_a_skip(app: App) -> None:
     job = app.tasks["other"].delay("other", "fail")
     work(app)
     with pytest.raises(JobSkipped, match=r"\(fail\) failed: builtins.ValueError: no"):
@@ -225,7 +225,7 @@ def test_a_replacement_that_fails_is_the_reason(app: App) -> None:
     assert job.state is S.SKIPPED
 
 
-def test_a_revoked_job_is_the_reason(app: App) -> None:
+def test_a_revoked_job_is_the_cause_of_a_skip(app: App) -> None:
     flow = Workflow()
     first = flow.add(app.tasks["say"].call("a").options(eta=60), name="first")
     flow.add(app.tasks["say"], first)
@@ -235,7 +235,7 @@ def test_a_revoked_job_is_the_reason(app: App) -> None:
         run.get(timeout=10)
 
 
-def test_a_handler_that_nothing_called_says_so(app: App) -> None:
+def test_an_unneeded_error_handler_explains_its_skip(app: App) -> None:
     flow = Workflow()
     flow.add(app.tasks["say"], "a")
     handler = flow.on_error(app.tasks["losses"])
@@ -246,7 +246,7 @@ def test_a_handler_that_nothing_called_says_so(app: App) -> None:
         app.result(job).get(timeout=10)
 
 
-def test_a_handler_hears_of_a_replacement_that_failed(app: App) -> None:
+def test_an_error_handler_receives_a_failed_replacement(app: App) -> None:
     flow = Workflow()
     flow.add(app.tasks["other"], "fail")
     handler = flow.on_error(app.tasks["losses"])
@@ -263,7 +263,7 @@ class Simple(TransportWrapper):
 
 
 @pytest.mark.parametrize("name", ["instead", "grow"])
-def test_a_store_where_workflows_cannot_grow_is_told_to_whoever_tries(name: str) -> None:
+def test_replace_and_extend_fail_on_a_store_without_dynamic_workflows(name: str) -> None:
     app = make_app("memory://")
     app._transport = Simple(app.transport)
     job = app.tasks[name].delay(1 if name == "grow" else "ab")
@@ -273,7 +273,7 @@ def test_a_store_where_workflows_cannot_grow_is_told_to_whoever_tries(name: str)
     app.close()
 
 
-def test_what_is_no_node(app: App) -> None:
+def test_an_invalid_node_is_refused(app: App) -> None:
     flow, say = Workflow(), app.tasks["say"]
     with pytest.raises(ConfigError, match="a node is a task with its arguments, a call or"):
         flow.add("say")  # type: ignore[arg-type]
@@ -292,7 +292,7 @@ def test_finally_takes_a_task_as_add_does(app: App) -> None:
     assert run.states()[last.name] is S.SUCCEEDED
 
 
-def test_the_ids_of_what_is_added_name_the_node(app: App) -> None:
+def test_ids_of_added_jobs_name_their_node(app: App) -> None:
     run = everything(app).submit()
     work(app)
     planned = {node.id: node.name for node in run.plan.nodes}
@@ -306,7 +306,7 @@ def test_the_ids_of_what_is_added_name_the_node(app: App) -> None:
     assert max(map(len, added)) == 53
 
 
-def test_what_every_app_has_outlives_many_workers() -> None:
+def test_built_in_tasks_allow_many_deliveries() -> None:
     """Maps and collections run no code of the user's."""
     app = App(Config(transport="memory://"))
     assert {app.tasks[name].policy.max_deliveries for name in (COLLECT, MAP)} == {20}

@@ -72,7 +72,7 @@ def state_in_list(app: App, run: WorkflowRun) -> WorkflowState:
     return next(state for head, state in Workflows(app).all() if head.id == run.id)
 
 
-def test_nothing_more_begins_and_all_of_it_goes_on(app: App) -> None:
+def test_a_pause_starts_no_job_and_a_resume_runs_them_all(app: App) -> None:
     """Nested nodes, a replacement, a member that was added, and what waits for them; a job of
     another workflow and one of none are not held up."""
     log = Log(app)
@@ -107,7 +107,7 @@ def test_nothing_more_begins_and_all_of_it_goes_on(app: App) -> None:
 
 
 @pytest.mark.parametrize("kind", ["split", "grow"])
-def test_what_a_node_adds_while_its_workflow_is_paused_waits(app: App, kind: str) -> None:
+def test_jobs_added_during_a_pause_wait(app: App, kind: str) -> None:
     log = Log(app)
     flow = Workflow()
     flow.add(log.join, [flow.add(getattr(log, kind), "stop")])
@@ -139,7 +139,7 @@ def test_a_paused_workflow_can_be_cancelled(app: App) -> None:
     assert set(run.states().values()) == {S.REVOKED}
 
 
-def test_a_wide_one_goes_on_in_order(app: App) -> None:
+def test_a_wide_workflow_resumes_in_order(app: App) -> None:
     """More jobs than one step gives back."""
     ran: list[int] = []
     step = app.task(name="step")(ran.append)
@@ -163,7 +163,7 @@ class Simple(TransportWrapper):
         return Capabilities(durable=False, shared=False, workflows=True)
 
 
-def test_a_store_that_cannot_says_so() -> None:
+def test_pausing_is_refused_on_a_store_without_the_capability() -> None:
     inner = App(Config(transport="memory://"))
     app = App(inner.config, transport=Simple(inner.transport))
     flow = Workflow()
@@ -209,7 +209,7 @@ class Backlog:
         return set(list(self.run.states().values())[:5])
 
 
-def test_a_worker_gives_back_what_has_not_started(run_worker: RunWorker) -> None:
+def test_a_pause_releases_prefetched_jobs(run_worker: RunWorker) -> None:
     with App(Config(transport="memory://", concurrency=1)) as app:
         backlog = Backlog(app)
         run_worker(app)

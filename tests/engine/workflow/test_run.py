@@ -124,7 +124,7 @@ def outcome(app: App, flow: Workflow) -> Any:
     return finish(app, flow).get(timeout=5)
 
 
-def test_results_go_where_nodes_stand(app: App) -> None:
+def test_node_arguments_are_replaced_by_their_results(app: App) -> None:
     flow = Workflow("sum")
     one = flow.add(tasks.add.call(1))
     two = flow.add(tasks.add.call(one, b=1))
@@ -133,7 +133,7 @@ def test_results_go_where_nodes_stand(app: App) -> None:
     assert outcome(app, flow) == 1 + 2 + 3 + 2
 
 
-def test_several_ends_give_a_list(app: App) -> None:
+def test_several_final_nodes_give_a_list(app: App) -> None:
     flow = Workflow()
     first = flow.add(tasks.add.call(1))
     for number in range(3):
@@ -141,7 +141,7 @@ def test_several_ends_give_a_list(app: App) -> None:
     assert outcome(app, flow) == [1, 2, 3]
 
 
-def test_order_alone(app: App) -> None:
+def test_after_orders_nodes_without_passing_results(app: App) -> None:
     flow = Workflow()
     first = flow.add(tasks.note.call("first"))
     flow.add(tasks.note.call("second"), after=first)
@@ -149,14 +149,14 @@ def test_order_alone(app: App) -> None:
     assert noted == [["first"], ["second"]]
 
 
-def test_map_over_a_list_that_is_known(app: App) -> None:
+def test_map_runs_over_a_known_list(app: App) -> None:
     flow = Workflow()
     flow.add(tasks.total.call(flow.map(tasks.double, range(100))))
     assert outcome(app, flow) == 9900
 
 
 @pytest.mark.parametrize("count", [0, 1, 50])
-def test_map_over_a_list_that_a_node_gives(app: App, count: int) -> None:
+def test_map_runs_over_the_result_of_a_node(app: App, count: int) -> None:
     flow = Workflow()
     mapped = flow.map(tasks.double, flow.add(tasks.numbers.call(count)), priority=3)
     flow.add(tasks.total.call(mapped))
@@ -197,13 +197,13 @@ def test_a_nested_workflow_is_a_node(app: App) -> None:
     assert run.plan.nodes[1].after == (0,)
 
 
-def test_retries_hold_the_workflow_up_and_no_more(app: App) -> None:
+def test_retries_only_delay_the_workflow(app: App) -> None:
     flow = Workflow()
     flow.add(tasks.add.call(flow.add(tasks.flaky.call(1)), flow.add(tasks.flaky.call(2))))
     assert outcome(app, flow) == 3
 
 
-def test_a_failure_skips_what_needs_it_and_the_others_finish(app: App) -> None:
+def test_a_failure_skips_its_dependents_and_other_nodes_finish(app: App) -> None:
     flow = Workflow()
     bad = flow.add(tasks.fail.call(), name="bad")
     other = flow.add(tasks.note.call("other"), name="other")
@@ -228,7 +228,7 @@ def test_a_failure_may_cancel_the_others(app: App) -> None:
     assert noted == [["cleanup"]]
 
 
-def test_what_needs_a_lost_result_may_run_all_the_same(app: App) -> None:
+def test_dependents_can_run_despite_a_failed_dependency(app: App) -> None:
     flow = Workflow(on_failure="continue")
     bad = flow.add(tasks.fail.call())
     flow.add(tasks.note.call(bad, flow.add(tasks.add.call(1))))
@@ -279,14 +279,14 @@ def test_a_workflow_can_be_cancelled(app: App) -> None:
     assert set(run.states().values()) == {S.REVOKED}
 
 
-def test_an_error_of_a_task_that_is_the_result(app: App) -> None:
+def test_a_failed_result_node_raises_its_error(app: App) -> None:
     flow = Workflow()
     flow.add(tasks.fail.call())
     with pytest.raises(RemoteError, match="no"):
         outcome(app, flow)
 
 
-def test_what_cannot_be_a_workflow(app: App) -> None:
+def test_invalid_graphs_are_refused(app: App) -> None:
     flow, other = Workflow(), Workflow()
     node = flow.add(tasks.add.call(1))
     with pytest.raises(ConfigError, match="belongs to another workflow"):

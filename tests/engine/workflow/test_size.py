@@ -76,7 +76,7 @@ def test_bytes_are_linear_in_the_nodes_however_deep(app: App) -> None:
     assert max(per_node.values()) < 1000
 
 
-def test_what_is_added_while_it_runs_is_linear_too(app: App, tmp_path: Path) -> None:
+def test_jobs_added_at_run_time_take_linear_space(app: App, tmp_path: Path) -> None:
     per_node, file = {}, tmp_path / "jobs.db"
     for depth in (4, 12):
         flow = Workflow()

@@ -53,7 +53,7 @@ def work(app: App) -> None:
         worker.run_until_idle()
 
 
-def test_a_workflow_before_it_runs(app: App, clock: FakeClock) -> None:
+def test_status_describes_an_unstarted_workflow(app: App, clock: FakeClock) -> None:
     flow = Workflow("report")
     first = flow.add(app.tasks["take"], 1, name="first")
     flow.add(app.tasks["take"], first, name="last")
@@ -71,7 +71,7 @@ def test_a_workflow_before_it_runs(app: App, clock: FakeClock) -> None:
     assert status.finished_at is None
 
 
-def test_timings_and_the_critical_path(app: App, clock: FakeClock) -> None:
+def test_status_has_timings_and_the_critical_path(app: App, clock: FakeClock) -> None:
     begun, take = clock.now(), app.tasks["take"]
     flow = Workflow()
     short, long = flow.add(take, 1, name="short"), flow.add(take, 10, name="long")
@@ -92,7 +92,7 @@ def test_timings_and_the_critical_path(app: App, clock: FakeClock) -> None:
     assert status.finished_at == clock.now()
 
 
-def test_attempts_and_errors(app: App, clock: FakeClock) -> None:
+def test_status_has_attempts_and_errors(app: App, clock: FakeClock) -> None:
     flow = Workflow()
     bad = flow.add(app.tasks["take"], 0, fails=9, name="bad")
     flow.add(app.tasks["take"], bad, name="last")
@@ -110,7 +110,7 @@ def test_attempts_and_errors(app: App, clock: FakeClock) -> None:
     assert run.status().state is WorkflowState.RUNNING
 
 
-def test_what_was_added_stands_under_its_node(app: App) -> None:
+def test_added_jobs_are_counted_under_their_node(app: App) -> None:
     flow = Workflow()
     flow.add(app.tasks["split"], 3, name="split")
     run = flow.submit()
@@ -120,7 +120,7 @@ def test_what_was_added_stands_under_its_node(app: App) -> None:
     assert run.status().total == 5
 
 
-def test_a_retry_of_a_node_replays_what_it_has_added(app: App, clock: FakeClock) -> None:
+def test_retrying_a_node_replays_the_jobs_it_added(app: App, clock: FakeClock) -> None:
     flow = Workflow()
 
     @app.task(name="replaced")
@@ -172,7 +172,7 @@ def test_the_list_is_newest_first(app: App, clock: FakeClock) -> None:
     assert [head.name for head, _ in Workflows(app).all(name="a")] == ["a"]
 
 
-def test_a_cancelled_one_is_revoked(app: App) -> None:
+def test_a_cancelled_workflow_is_revoked(app: App) -> None:
     flow = Workflow()
     flow.add(app.tasks["take"], flow.add(app.tasks["take"], 1))
     run = flow.submit()
@@ -181,7 +181,7 @@ def test_a_cancelled_one_is_revoked(app: App) -> None:
     assert [state.value for _, state in Workflows(app).all()] == ["REVOKED"]
 
 
-def test_a_plan_goes_with_the_last_of_its_jobs(app: App, clock: FakeClock) -> None:
+def test_a_plan_is_deleted_with_its_last_job(app: App, clock: FakeClock) -> None:
     flow = Workflow()
     flow.add(app.tasks["take"], 1)
     old = flow.submit()
@@ -198,7 +198,7 @@ def test_a_plan_goes_with_the_last_of_its_jobs(app: App, clock: FakeClock) -> No
     assert Workflows(app).prune() == 0
 
 
-def test_a_plan_whose_jobs_are_on_their_way_stays(app: App, clock: FakeClock) -> None:
+def test_a_new_plan_without_jobs_is_kept(app: App, clock: FakeClock) -> None:
     flow = Workflow()
     flow.add(app.tasks["take"].call(1).options(result_ttl=0.0))
     flow.submit()
@@ -209,9 +209,7 @@ def test_a_plan_whose_jobs_are_on_their_way_stays(app: App, clock: FakeClock) ->
     assert Workflows(app).prune() == 1
 
 
-def test_a_worker_deletes_plans_in_passing(
-    app: App, clock: FakeClock, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_worker_prunes_plans(app: App, clock: FakeClock, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("taskmq.worker.loop.PLANS_INTERVAL", 0.0)
     flow = Workflow()
     flow.add(app.tasks["take"].call(1).options(result_ttl=0.0))

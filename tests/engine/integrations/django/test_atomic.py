@@ -17,12 +17,12 @@ def database_at(url):
 
 
 @pytest.mark.parametrize(("file", "mode"), [("jobs.db", "on_commit"), ("shop.db", "transaction")])
-def test_sqlite_store(project, file, mode):
+def test_atomic_works_with_a_sqlite_store(project, file, mode):
     project.configure(TASKMQ={"TRANSPORT": f"sqlite:///{file}"}, EXPECTED_MODE=mode)
     project.pass_cases("cases_atomic.py")
 
 
-def test_postgres_store_in_the_same_database(project, postgres_url):
+def test_atomic_works_with_a_postgres_store_in_the_same_database(project, postgres_url):
     project.configure(
         TASKMQ={"TRANSPORT": postgres_url},
         DATABASE=database_at(postgres_url),
@@ -31,12 +31,12 @@ def test_postgres_store_in_the_same_database(project, postgres_url):
     project.pass_cases("cases_atomic.py")
 
 
-def test_redis_store(project, redis_url):
+def test_atomic_works_with_a_redis_store(project, redis_url):
     project.configure(TASKMQ={"TRANSPORT": redis_url}, EXPECTED_MODE="on_commit")
     project.pass_cases("cases_atomic.py")
 
 
-def test_redis_store_with_an_outbox(project, redis_url, postgres_url):
+def test_atomic_works_with_a_redis_store_and_an_outbox(project, redis_url, postgres_url):
     project.configure(
         TASKMQ={"TRANSPORT": redis_url, "OUTBOX": postgres_url},
         DATABASE=database_at(postgres_url),

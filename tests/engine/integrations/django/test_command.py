@@ -41,7 +41,7 @@ def test_help_and_exit_codes_are_those_of_taskmq(project):
     assert (done.returncode, len(done.stderr.splitlines())) == (6, 1)
 
 
-def test_call_command(project):
+def test_call_command_captures_the_output(project):
     program = """
 import bootstrap, io
 from django.core.management import call_command

@@ -40,7 +40,7 @@ def django_6_python(request, recent_python, tmp_path_factory):
 
 
 @pytest.mark.parametrize("store", ["sqlite", "redis", "postgres"])
-def test_with_django_6(project, django_6_python, store, request):
+def test_the_backend_works_with_django_6(project, django_6_python, store, request):
     project.python = django_6_python
     url = "sqlite:///jobs.db" if store == "sqlite" else request.getfixturevalue(f"{store}_url")
     project.settings_module = "settings_with_tasks"

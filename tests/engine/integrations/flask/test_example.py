@@ -5,7 +5,7 @@ from tests.engine.integrations.wsgi_examples import WsgiExample
 
 
 @pytest.mark.parametrize(("store", "pool"), [("sqlite", "threads"), ("redis", "processes")])
-def test_request_job_progress_and_result(tmp_path, monkeypatch, request, store, pool):
+def test_the_example_reports_progress_and_result(tmp_path, monkeypatch, request, store, pool):
     if store == "redis":
         monkeypatch.setenv("FLASK_TASKMQ_TRANSPORT", request.getfixturevalue("redis_url"))
     worker = ["-m", "flask", "--app", "reports", "taskmq", "worker", "--pool", pool]

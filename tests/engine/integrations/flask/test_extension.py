@@ -116,7 +116,7 @@ def test_types_registered_before_init_app_work_with_its_serializer(jobs):
     assert [echo.delay(each).get() for each in values] == values
 
 
-def test_mistakes_are_refused(jobs, tmp_path):
+def test_invalid_configuration_is_refused(jobs, tmp_path):
     with pytest.raises(ConfigError, match=r"call init_app\(app\) first"):
         jobs.call("early").submit()
     with pytest.raises(ConfigError, match="did you mean 'CONCURRENCY'"):

@@ -124,7 +124,7 @@ def are_delayed(messages: Callable[[str], int]) -> bool:
     return any(messages(f"taskmq.delay.{step}") == 1 for step in ("2", "2.5", "3"))
 
 
-def test_jobs_come_by_message_and_leave_none(
+def test_jobs_are_delivered_by_message_and_leave_no_messages(
     open_amqp: Open, messages: Callable[[str], int]
 ) -> None:
     producer, worker = open_amqp(), open_amqp()
@@ -139,7 +139,7 @@ def test_jobs_come_by_message_and_leave_none(
     assert messages("taskmq") == -1  # nothing else was made of that name
 
 
-def test_a_message_wakes_whoever_waits(open_amqp: Open) -> None:
+def test_a_message_wakes_listeners(open_amqp: Open) -> None:
     producer, worker = open_amqp(), open_amqp()
     listener = worker.listen(["q"])
     for _ in range(5):
@@ -166,7 +166,7 @@ def test_messages_lost_by_the_broker_cost_no_job(
     }
 
 
-def test_a_deleted_queue_is_made_again(open_amqp: Open, rabbitmq_url: str) -> None:
+def test_a_deleted_queue_is_declared_again(open_amqp: Open, rabbitmq_url: str) -> None:
     producer, worker = open_amqp(), open_amqp(patience=0.5)
     producer.enqueue([job()])
     with Connection(rabbitmq_url) as connection:
@@ -190,7 +190,7 @@ def test_repeated_messages_run_a_job_once(open_amqp: Open, messages: Callable[[s
     assert messages("taskmq.q") == 0
 
 
-def test_what_is_stored_without_a_message_runs(open_amqp: Open) -> None:
+def test_a_job_stored_without_a_message_still_runs(open_amqp: Open) -> None:
     """The producer died between store and broker."""
     producer, worker = open_amqp(), open_amqp(patience=0.1)
     listener = worker.listen(["q"])
@@ -246,7 +246,7 @@ def test_a_retry_comes_by_message(open_amqp: Open, messages: Callable[[str], int
     assert worker.deliveries.by_message == 2
 
 
-def test_answers_that_nobody_waits_for_are_read_nevertheless(rabbitmq_url: str) -> None:
+def test_unawaited_broker_replies_are_still_read(rabbitmq_url: str) -> None:
     publisher = Publisher(Broker(parse(f"{rabbitmq_url}?state=memory://")))
     with closing(publisher):
         for number in range(1000):
@@ -273,7 +273,7 @@ def test_replayed_jobs_come_by_message(open_amqp: Open) -> None:
     assert worker.deliveries.by_message == 2
 
 
-def test_somebody_elses_message_is_rejected(
+def test_a_foreign_message_is_rejected(
     open_amqp: Open, rabbitmq_url: str, messages: Callable[[str], int]
 ) -> None:
     producer, worker = open_amqp(), open_amqp()
@@ -307,7 +307,7 @@ def test_a_queue_with_other_properties_is_one_clear_error(
 
 
 @pytest.mark.parametrize("options", [{"queue_type": "quorum"}, {"max_priority": 0}])
-def test_other_kinds_of_queues(open_amqp: Open, options: dict[str, object]) -> None:
+def test_other_queue_types_deliver_jobs(open_amqp: Open, options: dict[str, object]) -> None:
     producer, worker = open_amqp(**options), open_amqp(**options)
     producer.enqueue([job() for _ in range(20)])
     taken = take(worker, 20)
@@ -315,7 +315,7 @@ def test_other_kinds_of_queues(open_amqp: Open, options: dict[str, object]) -> N
     assert worker.deliveries.by_message == 20
 
 
-def test_a_purge_takes_the_messages_along(open_amqp: Open, messages: Callable[[str], int]) -> None:
+def test_a_purge_also_deletes_the_messages(open_amqp: Open, messages: Callable[[str], int]) -> None:
     transport = open_amqp()
     transport.enqueue([job() for _ in range(3)])
     assert transport.purge("q") == 3

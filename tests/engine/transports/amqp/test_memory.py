@@ -27,7 +27,7 @@ def transport() -> Iterator[AmqpTransport]:
     opened.close()
 
 
-def test_a_worker_runs_what_the_broker_brings(transport: AmqpTransport) -> None:
+def test_a_worker_runs_jobs_delivered_by_the_broker(transport: AmqpTransport) -> None:
     app = App(Config(), transport=transport)
 
     @app.task
@@ -42,7 +42,7 @@ def test_a_worker_runs_what_the_broker_brings(transport: AmqpTransport) -> None:
     assert deliveries.by_message + deliveries.directly == 20  # of a busy machine, some are late
 
 
-def test_what_it_can_do_is_said(transport: AmqpTransport) -> None:
+def test_capabilities_are_reported(transport: AmqpTransport) -> None:
     capabilities = transport.capabilities
     assert not capabilities.durable  # the jobs are in memory
     assert not capabilities.fifo
@@ -51,7 +51,7 @@ def test_what_it_can_do_is_said(transport: AmqpTransport) -> None:
     assert any("no publisher confirms" in text for text in capabilities.limitations)
 
 
-def test_a_clock_of_a_test_rules_delays() -> None:
+def test_delays_follow_the_injected_clock() -> None:
     clock = FakeClock()
     url = f"kombu+memory://?namespace={new_id()}&state=memory://"
     app = App(Config(), transport=open_transport(url, clock=clock), clock=clock)

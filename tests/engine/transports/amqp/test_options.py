@@ -13,13 +13,13 @@ pytestmark = pytest.mark.unit
 STATE = "state=sqlite:///jobs.db"
 
 
-def test_defaults() -> None:
+def test_a_minimal_url_gives_the_defaults() -> None:
     assert parse(f"amqp://host/vhost?{STATE}") == Options(
         broker="amqp://host/vhost", state="sqlite:///jobs.db"
     )
 
 
-def test_everything() -> None:
+def test_every_option_is_parsed() -> None:
     options = parse(
         "amqps://u:p@host:5671/?state=sqlite:///a.db%3Fsynchronous=full%26busy_timeout=1"
         "&namespace=shop&max_priority=18&queue_expires=60&publish_timeout=1&connect_timeout=2"
@@ -32,7 +32,7 @@ def test_everything() -> None:
     assert options.tls == {"ca": "/ca.pem"}
 
 
-def test_several_brokers() -> None:
+def test_several_brokers_are_parsed() -> None:
     options = parse(f"amqp://u:p@one//;amqps://two:5671/shop?{STATE}")
     assert options.brokers == ("amqp://u:p@one//", "amqps://two:5671/shop")
     assert options.is_amqp
@@ -42,7 +42,7 @@ def test_several_brokers() -> None:
         parse(f"amqp://one;amqp:///shop?{STATE}")
 
 
-def test_any_broker_of_kombu() -> None:
+def test_a_kombu_broker_url_forwards_its_options() -> None:
     options = parse(
         f"kombu+sqs://key@/?{STATE}&transport.region=eu&transport.wait=2&transport.x=1.5"
     )
@@ -75,7 +75,7 @@ def test_quorum_queues_have_no_priorities() -> None:
         (f"amqp://host:port/?{STATE}", "is not a valid URL"),
     ],
 )
-def test_wrong_urls_say_what_to_write(url: str, message: str) -> None:
+def test_invalid_urls_are_refused_with_advice(url: str, message: str) -> None:
     with pytest.raises(ConfigError, match=message) as caught:
         parse(url)
     assert "\n" not in str(caught.value)
@@ -89,6 +89,6 @@ def test_no_error_shows_a_password() -> None:
     assert "secret" not in str(caught.value)
 
 
-def test_a_broker_that_kombu_does_not_know() -> None:
+def test_an_unknown_kombu_broker_is_refused() -> None:
     with pytest.raises(ConfigError, match="kombu cannot load this transport"):
         open_transport("kombu+nosuchbroker://host/?state=memory://")

@@ -140,7 +140,7 @@ def comes_by_message_again(transport: AmqpTransport) -> None:
     wait_for(is_by_message, "a message")
 
 
-def test_refused_connections(tmp_path: Path) -> None:
+def test_refused_connections_are_reported(tmp_path: Path) -> None:
     port = services.service.free_port()
     url = f"amqp://guest:secret@127.0.0.1:{port}/?state=sqlite:///{tmp_path}/jobs.db"
     with opened(url) as transport:
@@ -148,7 +148,7 @@ def test_refused_connections(tmp_path: Path) -> None:
         assert not transport.reserve(wanted())
 
 
-def test_of_several_brokers_the_next_that_answers_is_taken(vhost_url: str, tmp_path: Path) -> None:
+def test_failover_uses_the_next_reachable_broker(vhost_url: str, tmp_path: Path) -> None:
     nobody = f"amqp://127.0.0.1:{services.service.free_port()}//"
     for urls in ([nobody, vhost_url], [vhost_url, nobody]):
         with opened(f"{';'.join(urls)}?state=sqlite:///{tmp_path}/jobs.db") as transport:
@@ -157,7 +157,7 @@ def test_of_several_brokers_the_next_that_answers_is_taken(vhost_url: str, tmp_p
             comes_by_message_again(transport)
 
 
-def test_without_the_broker_jobs_are_stored_if_that_is_wanted(tmp_path: Path) -> None:
+def test_jobs_can_be_stored_without_the_broker_if_configured(tmp_path: Path) -> None:
     port = services.service.free_port()
     url = f"amqp://127.0.0.1:{port}/?without_broker=store&state=sqlite:///{tmp_path}/jobs.db"
     with opened(url) as transport:
@@ -168,14 +168,18 @@ def test_without_the_broker_jobs_are_stored_if_that_is_wanted(tmp_path: Path) ->
         assert set(transport.settle([Ack(each) for each in taken])) == {Settled.DONE}
 
 
-def test_wrong_password_and_virtual_host(server: services.RabbitMQ, tmp_path: Path) -> None:
+def test_a_wrong_password_or_virtual_host_is_reported(
+    server: services.RabbitMQ, tmp_path: Path
+) -> None:
     state = f"state=sqlite:///{tmp_path}/jobs.db"
     for url in (server.url.replace("guest:guest", "guest:wrong"), server.url_of("missing")):
         with opened(f"{url}?{state}") as transport:
             refused(transport, "refuses access")
 
 
-def test_tls(server: services.RabbitMQ, url: str, certificate: Path, tls_port: int) -> None:
+def test_tls_requires_a_trusted_certificate(
+    server: services.RabbitMQ, url: str, certificate: Path, tls_port: int
+) -> None:
     """With a certificate that is trusted, and not without."""
     secure = url.replace("amqp:", "amqps:").replace(f":{server.port}/", f":{tls_port}/")
     with opened(secure) as transport:
@@ -185,7 +189,9 @@ def test_tls(server: services.RabbitMQ, url: str, certificate: Path, tls_port: i
 
 
 @pytest.mark.parametrize("is_used_before", [False, True])
-def test_a_black_hole(server: services.RabbitMQ, url: str, is_used_before: bool) -> None:
+def test_the_transport_recovers_from_a_black_hole(
+    server: services.RabbitMQ, url: str, is_used_before: bool
+) -> None:
     """Packets disappear; no connection is reset."""
     with services.Proxy(server) as proxy, opened(proxy.through(url)) as transport:
         if is_used_before:
@@ -201,7 +207,7 @@ def test_a_black_hole(server: services.RabbitMQ, url: str, is_used_before: bool)
         comes_by_message_again(transport)
 
 
-def test_memory_alarm(server: services.RabbitMQ, url: str) -> None:
+def test_the_transport_recovers_from_a_memory_alarm(server: services.RabbitMQ, url: str) -> None:
     with opened(url) as transport:
         comes_by_message_again(transport)
         server.evaluate(ALARM.format("set", "{" + MEMORY + ", []}"))
@@ -216,7 +222,9 @@ def test_memory_alarm(server: services.RabbitMQ, url: str) -> None:
         comes_by_message_again(transport)
 
 
-def test_connections_closed_by_an_operator(server: services.RabbitMQ, url: str) -> None:
+def test_the_transport_recovers_from_connections_closed_by_an_operator(
+    server: services.RabbitMQ, url: str
+) -> None:
     close = 'rabbit_networking:close_all_user_connections(<<"guest">>, <<"maintenance">>)'
     with opened(url) as transport:
         comes_by_message_again(transport)
@@ -229,7 +237,7 @@ def test_connections_closed_by_an_operator(server: services.RabbitMQ, url: str) 
         assert transport.settle([Ack(taken[0])]) == [Settled.DONE]
 
 
-def test_a_listener_hears_of_jobs_without_the_broker(server: services.RabbitMQ, url: str) -> None:
+def test_a_listener_is_woken_without_the_broker(server: services.RabbitMQ, url: str) -> None:
     with services.Proxy(server) as proxy, opened(proxy.through(url)) as worker:
         comes_by_message_again(worker)
         proxy.refuse()
@@ -245,7 +253,7 @@ def test_a_listener_hears_of_jobs_without_the_broker(server: services.RabbitMQ, 
         proxy.heal()
 
 
-def test_the_broker_is_killed_and_restarted(server: services.RabbitMQ, url: str) -> None:
+def test_the_transport_recovers_from_a_broker_restart(server: services.RabbitMQ, url: str) -> None:
     """A worker and a producer go on all the time, as far as they can; nothing is lost."""
     with opened(url) as producer, opened(url) as worker:
         comes_by_message_again(worker)
@@ -278,7 +286,7 @@ def test_the_broker_is_killed_and_restarted(server: services.RabbitMQ, url: str)
         assert {record and record.deliveries for record in records} == {1}
 
 
-def test_what_waits_at_a_broker_that_is_killed_comes_from_the_store(
+def test_jobs_lost_by_a_killed_broker_are_delivered_from_the_store(
     server: services.RabbitMQ, url: str
 ) -> None:
     with opened(url) as producer:
@@ -304,7 +312,7 @@ def settle_all(worker: AmqpTransport) -> int:
     return len(taken)
 
 
-def test_a_task_may_take_longer_than_the_brokers_patience(
+def test_a_task_may_outlast_the_consumer_timeout(
     server: services.RabbitMQ, vhost_url: str, tmp_path: Path
 ) -> None:
     """A message is acknowledged as soon as its job is claimed, so consumer_timeout never strikes;

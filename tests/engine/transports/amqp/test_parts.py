@@ -34,7 +34,7 @@ def _all(kind: type[BaseException]) -> list[type[BaseException]]:
 
 
 @pytest.mark.parametrize("kind", _all(said.AMQPError), ids=lambda kind: kind.__name__)
-def test_every_error_of_the_driver_is_one_of_ours(kind: type[said.AMQPError]) -> None:
+def test_every_driver_error_is_translated(kind: type[said.AMQPError]) -> None:
     error = translate(kind("two\nlines"), "amqp://user:***@host/")
     assert isinstance(error, TransportError)
     assert "amqp://user:***@host/" in str(error)
@@ -56,13 +56,15 @@ def test_every_error_of_the_driver_is_one_of_ours(kind: type[said.AMQPError]) ->
         (AttributeError("drain_events"), TransportUnavailable, "drain_events"),
     ],
 )
-def test_errors_say_what_is_wrong(error: Exception, kind: type[TransportError], text: str) -> None:
+def test_errors_describe_their_cause(
+    error: Exception, kind: type[TransportError], text: str
+) -> None:
     translated = translate(error, "there")
     assert type(translated) is kind
     assert text in str(translated)
 
 
-def test_our_own_errors_stay_as_they_are() -> None:
+def test_taskmq_errors_are_not_translated() -> None:
     error = TransportUnavailable("ours")
     assert translate(error, "there") is error
 
@@ -77,7 +79,7 @@ def test_a_notice_survives_the_wire() -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"\xff", b"[]", b'{"job": 1, "queue": "q"}', "text"])
-def test_what_is_no_notice(body: bytes) -> None:
+def test_an_invalid_notice_is_not_decoded(body: bytes) -> None:
     assert load(body) is None
 
 
@@ -95,7 +97,7 @@ def test_a_delay_is_cut_by_a_fifth_at_most() -> None:
     assert len(steps) <= 48  # queues at the broker, in all
 
 
-def test_short_and_long_delays() -> None:
+def test_delay_steps_have_a_minimum_and_a_maximum() -> None:
     assert delay_step(0.99) is None
     assert delay_step(1.0) == 1.0
     longest = delay_step(10 * LONGEST_DELAY)
@@ -127,7 +129,7 @@ def test_priorities_keep_their_order(url: str, lowest: int, middle: int, highest
 # -- acknowledging -----------------------------------------------------------------------------
 
 
-def test_one_answer_for_all_that_are_over() -> None:
+def test_consecutive_tags_are_acked_together() -> None:
     tags = Tags()
     for tag in range(1, 6):
         tags.received(tag)
@@ -136,7 +138,7 @@ def test_one_answer_for_all_that_are_over() -> None:
     assert tags.acknowledge([4]) == [(4, True)]
 
 
-def test_answers_never_cover_an_open_message() -> None:
+def test_a_multiple_ack_never_covers_an_unsettled_message() -> None:
     tags = Tags()
     for tag in range(1, 6):
         tags.received(tag)
@@ -157,7 +159,7 @@ def names(arrivals: list[Arrival]) -> list[str]:
     return [each.notice.job for each in arrivals]
 
 
-def test_the_shelf_gives_the_most_urgent_first() -> None:
+def test_buffered_messages_are_taken_most_urgent_first() -> None:
     buffer = NoticeBuffer()
     for each in (arrival("a"), arrival("b", priority=5), arrival("c", "other", 7), arrival("d")):
         buffer.put(each)
@@ -166,7 +168,7 @@ def test_the_shelf_gives_the_most_urgent_first() -> None:
     assert buffer.count(["q", "other"]) == 0
 
 
-def test_what_is_put_back_comes_first() -> None:
+def test_a_returned_message_is_taken_first() -> None:
     buffer = NoticeBuffer()
     for name in "abc":
         buffer.put(arrival(name))
@@ -191,7 +193,7 @@ def test_waiting_ends_with_enough_arrivals() -> None:
     assert buffer.count(["q"]) == 3
 
 
-def test_waiting_ends_with_silence() -> None:
+def test_waiting_ends_when_no_more_messages_arrive() -> None:
     buffer = NoticeBuffer()
     assert not wait(buffer, 1, first=0.01)
     first = threading.Timer(0.01, lambda: buffer.put(arrival("a")))
@@ -209,7 +211,7 @@ def test_early_notices_come_when_they_are_due() -> None:
     assert early.take(["q"], 20.0, 5) == ["b"]
 
 
-def test_early_notices_are_not_kept_without_end() -> None:
+def test_early_notices_are_bounded() -> None:
     early = Early()
     early.keep(Notice(str(number), "q", due=1.0) for number in range(MOST + 5))
     assert len(early.take(["q"], 1.0, 2 * MOST)) == MOST

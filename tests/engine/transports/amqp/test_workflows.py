@@ -111,7 +111,7 @@ def ids(jobs: Sequence[Sealed]) -> list[str]:
     return [each.envelope.id for each in jobs]
 
 
-def test_what_a_settlement_makes_ready_comes_by_message(
+def test_a_job_readied_by_a_settlement_comes_by_message(
     open_amqp: Open, messages: Messages
 ) -> None:
     one, other = open_amqp(), open_amqp()
@@ -128,7 +128,9 @@ def test_what_a_settlement_makes_ready_comes_by_message(
     assert messages("joins") == 0
 
 
-def test_a_worker_with_room_goes_on_without_a_message(open_amqp: Open, messages: Messages) -> None:
+def test_a_worker_with_a_free_slot_takes_a_readied_job_without_a_message(
+    open_amqp: Open, messages: Messages
+) -> None:
     """While nothing else waits here: a chain of jobs costs no messages."""
     worker = open_amqp()
     chain = [job()]
@@ -144,7 +146,7 @@ def test_a_worker_with_room_goes_on_without_a_message(open_amqp: Open, messages:
     assert messages("q") == 0
 
 
-def test_what_it_has_no_room_for_goes_to_others(open_amqp: Open) -> None:
+def test_readied_jobs_beyond_a_workers_slots_go_to_others(open_amqp: Open) -> None:
     one, other = open_amqp(), open_amqp()
     root = job()
     one.enqueue([root, *[job(root) for _ in range(10)]])
@@ -179,7 +181,7 @@ def test_jobs_that_are_added_come_by_message(open_amqp: Open) -> None:
     assert other.deliveries.by_message == 2
 
 
-def test_what_sees_to_the_end_comes_by_message(open_amqp: Open) -> None:
+def test_error_and_cleanup_handlers_come_by_message(open_amqp: Open) -> None:
     one, other = open_amqp(), open_amqp()
     failing = job()
     handler = job(failing, run_if="failed", queue="ends")
@@ -190,7 +192,7 @@ def test_what_sees_to_the_end_comes_by_message(open_amqp: Open) -> None:
     assert other.deliveries.by_message == 2
 
 
-def test_a_fan_out_beyond_what_is_told_comes_as_a_whole(
+def test_a_fan_out_beyond_the_readied_limit_is_fully_delivered(
     open_amqp: Open, messages: Messages
 ) -> None:
     one, other = open_amqp(), open_amqp(patience=0.1)

@@ -68,7 +68,7 @@ class Trips:
         return self._before - before
 
 
-def test_one_round_trip_whatever_the_size(store: PostgresTransport) -> None:
+def test_a_call_is_one_round_trip_at_any_size(store: PostgresTransport) -> None:
     trips = Trips(store)
     store.enqueue([job() for _ in range(512)])
     assert trips.taken() == 1
@@ -104,7 +104,7 @@ def test_one_round_trip_for_every_kind_of_job_and_settlement(store: PostgresTran
     assert trips.taken() == 1
 
 
-def test_times_are_the_servers_own(store: PostgresTransport, postgres_url: str) -> None:
+def test_timestamps_come_from_the_server(store: PostgresTransport, postgres_url: str) -> None:
     with psycopg.connect(postgres_url) as connection:
         row = connection.execute("SELECT extract(epoch FROM clock_timestamp())::float8").fetchone()
         assert row is not None
@@ -115,7 +115,7 @@ def test_times_are_the_servers_own(store: PostgresTransport, postgres_url: str) 
         assert record.enqueued_at >= row[0]
 
 
-def test_text_of_any_kind_travels(store: PostgresTransport) -> None:
+def test_any_text_round_trips(store: PostgresTransport) -> None:
     name = 'a "quoted" \\ {name}, NULL, %s'
     sealed = [job(queue=name), job(id=name, queue=name, task=name, workflow=name)]
     assert [one.created for one in store.enqueue(sealed)] == [True, True]
@@ -147,7 +147,7 @@ def test_a_settlement_whose_jobs_are_refused_changes_nothing(store: PostgresTran
     assert store.settle([Ack(held)]) == [Settled.DONE]
 
 
-def test_maintenance_deletes_later_what_somebody_holds(postgres_url: str) -> None:
+def test_maintenance_deletes_locked_rows_later(postgres_url: str) -> None:
     """Jobs that have succeeded are in lists: one that is locked goes to the end of its own."""
     clock = FakeClock()
     store = from_url(postgres_url, clock=clock)
@@ -182,7 +182,9 @@ def test_workflows_take_one_round_trip(store: PostgresTransport) -> None:
     assert len(exchange.deliveries) == 128
 
 
-def test_workers_claim_beside_each_other(store: PostgresTransport, postgres_url: str) -> None:
+def test_workers_claim_concurrently_without_waiting(
+    store: PostgresTransport, postgres_url: str
+) -> None:
     """What another transaction has claimed and not committed is skipped, not waited for."""
     ids = [one.job_id for one in store.enqueue([job() for _ in range(4)])]
     with psycopg.connect(postgres_url) as other:
@@ -191,7 +193,7 @@ def test_workers_claim_beside_each_other(store: PostgresTransport, postgres_url:
         assert [held.job_id for held in got] == ids[2:]
 
 
-def test_server_that_does_not_answer_is_given_up(postgres_url: str) -> None:
+def test_an_unresponsive_server_times_out(postgres_url: str) -> None:
     store = from_url(f"{postgres_url}?timeout=0.5", clock=SystemClock())
     store.database.prepare()
     with psycopg.connect(postgres_url) as other:
@@ -252,7 +254,7 @@ def test_a_job_that_is_stored_within_a_transaction_meets_its_limit(
     }
 
 
-def test_exchanges_go_beside_each_other_once_turns_are_over(
+def test_exchanges_run_concurrently_again_after_fair_jobs_finish(
     store: PostgresTransport, postgres_url: str
 ) -> None:
     """The line is remembered, and keeps nobody waiting; its next job takes its turn."""
@@ -289,7 +291,7 @@ def test_ended_named_leases_are_forgotten(postgres_url: str) -> None:
     store.close()
 
 
-def test_a_delivery_that_is_named_twice_is_held_twice(store: PostgresTransport) -> None:
+def test_a_delivery_listed_twice_is_extended_twice(store: PostgresTransport) -> None:
     store.enqueue([job(), job()])
     one, other = store.reserve(wanted())
     store.settle([Ack(other)])

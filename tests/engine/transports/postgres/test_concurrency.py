@@ -118,7 +118,7 @@ class Crew:
 OPEN = (JobState.QUEUED, JobState.RETRYING, JobState.RUNNING, JobState.WAITING)
 
 
-def test_workers_and_producers_of_every_kind_of_job(open_store: Open) -> None:
+def test_concurrent_workers_and_producers_handle_every_kind_of_job(open_store: Open) -> None:
     """Plain jobs, chains, keys, limits and turns at once: each ends, no limit is exceeded."""
     crew = Crew({"plain": 1, "chain": 2, "limited": 1, "fair": 1})
     limits = (Limit("concurrency", "few", 3),)
@@ -150,7 +150,7 @@ def test_workers_and_producers_of_every_kind_of_job(open_store: Open) -> None:
     assert sum(each.held + each.running for each in store.stats()) == 0
 
 
-def test_a_key_stands_for_one_job(open_store: Open) -> None:
+def test_concurrent_submits_with_one_key_create_one_job(open_store: Open) -> None:
     answers: list[tuple[str, bool]] = []
 
     def produce() -> None:
@@ -164,7 +164,7 @@ def test_a_key_stands_for_one_job(open_store: Open) -> None:
     assert sum(created for _, created in answers) == 20
 
 
-def test_a_queue_never_holds_more_than_it_may(open_store: Open) -> None:
+def test_a_queue_never_exceeds_its_capacity(open_store: Open) -> None:
     stored: list[str] = []
     refused: list[int] = []
 
@@ -182,7 +182,7 @@ def test_a_queue_never_holds_more_than_it_may(open_store: Open) -> None:
     assert open_store().stats(["q"])[0].ready == 30
 
 
-def test_a_caller_drops_no_job_that_is_just_being_taken(
+def test_a_callers_transaction_does_not_drop_a_job_being_reserved(
     open_store: Open, postgres_url: str
 ) -> None:
     """In a transaction of the caller's nobody is kept out, nor waited for."""
@@ -200,7 +200,7 @@ def test_a_caller_drops_no_job_that_is_just_being_taken(
     assert [record and record.state for record in records] == [JobState.QUEUED, JobState.FAILED]
 
 
-def test_dependents_of_a_job_that_ends_meanwhile_are_set_free(open_store: Open) -> None:
+def test_dependents_of_a_concurrently_finishing_job_become_ready(open_store: Open) -> None:
     """However the end of a job and the enqueue of its dependents meet."""
     store, other = open_store(), open_store()
     wanted = Reservation(queues={"first": 1}, worker="w", lease=60.0, limit=1)
@@ -213,7 +213,7 @@ def test_dependents_of_a_job_that_ends_meanwhile_are_set_free(open_store: Open) 
     assert store.stats(["q"])[0].ready == 120
 
 
-def test_settling_and_revoking_at_once(open_store: Open) -> None:
+def test_concurrent_settling_and_revoking_end_each_job_once(open_store: Open) -> None:
     """Chains that are revoked while they run: each job ends once."""
     store, other = open_store(), open_store()
     wanted = Reservation(queues={"q": 1}, worker="w", lease=60.0, limit=16)

@@ -44,7 +44,9 @@ OPTIONS = parse("postgresql://app:secret@db/jobs")
         (psycopg.InterfaceError("closed"), TransportUnavailable),
     ],
 )
-def test_each_has_its_kind(error: psycopg.Error, kind: type[TransportError]) -> None:
+def test_each_error_is_translated_to_its_type(
+    error: psycopg.Error, kind: type[TransportError]
+) -> None:
     told = translate(error, OPTIONS)
     assert type(told) is kind
     assert "\n" not in str(told)
@@ -56,13 +58,13 @@ def test_a_missing_schema_names_the_command() -> None:
     assert "taskmq migrate-schema" in str(told)
 
 
-def test_conflicts_are_repeated_on_the_same_connection() -> None:
+def test_conflicts_are_retried_on_the_same_connection() -> None:
     deadlock = errors.DeadlockDetected("deadlock")
     assert is_conflict(deadlock)
     assert not breaks_connection(deadlock)
 
 
-def test_a_read_only_server_is_left() -> None:
+def test_the_connection_to_a_read_only_server_is_dropped() -> None:
     assert breaks_connection(errors.ReadOnlySqlTransaction("standby"))
     assert breaks_connection(psycopg.OperationalError("lost"))
     assert not breaks_connection(errors.UniqueViolation("twice"))

@@ -76,7 +76,7 @@ def test_own_reservation_wakes_others_only(postgres_url: str) -> None:
     other.close()
 
 
-def test_lost_connection_wakes_and_is_made_again(postgres_url: str) -> None:
+def test_a_lost_connection_wakes_listeners_and_reconnects(postgres_url: str) -> None:
     store = from_url(postgres_url, clock=SystemClock())
     listener = store.listen(["q"])
     listener.clear()
@@ -133,7 +133,7 @@ def pooler_url(start_service: Callable[..., PgBouncer], quiet_server: Postgres) 
     quiet_server.drop_database(name)
 
 
-def test_behind_a_pooler_in_transaction_mode(pooler_url: str) -> None:
+def test_the_store_works_behind_a_transaction_pooler(pooler_url: str) -> None:
     """Six threads share two sessions of the server, in which nothing is left behind."""
     store = from_url(pooler_url, clock=SystemClock())
     assert not store.capabilities.wakeups
@@ -155,7 +155,7 @@ def test_behind_a_pooler_in_transaction_mode(pooler_url: str) -> None:
     store.close()
 
 
-def test_waiting_behind_a_pooler_looks(pooler_url: str) -> None:
+def test_listeners_poll_behind_a_pooler(pooler_url: str) -> None:
     store, other = (from_url(pooler_url, clock=SystemClock()) for _ in range(2))
     listener = store.listen(["q"])
     listener.clear()
@@ -168,7 +168,7 @@ def test_waiting_behind_a_pooler_looks(pooler_url: str) -> None:
     other.close()
 
 
-def test_behind_a_pooler_others_commits_do_not_keep_workers_looking(
+def test_unrelated_commits_do_not_wake_workers_behind_a_pooler(
     pooler_url: str, quiet_server: Postgres
 ) -> None:
     """A snapshot is the whole server's: intervals grow all the same while no job is got."""
@@ -195,7 +195,7 @@ LISTENING = [case for case in cases() if case.facet == "listen" and "wakeups" no
 
 
 @pytest.mark.parametrize("case", LISTENING[:3], ids=str)
-def test_listeners_keep_their_promises_there(case: Case, pooler_url: str) -> None:
+def test_listener_conformance_cases_pass_behind_a_pooler(case: Case, pooler_url: str) -> None:
     outcome = run_case(case, f"{pooler_url}&application_name={{case}}")
     if outcome.error is not None:
         raise outcome.error

@@ -55,7 +55,7 @@ def running(store, postgres_url):
         yield store.reserve(wanted(DEAD_ROWS))
 
 
-def test_claims_do_not_step_over_dead_rows(store, running, clock):
+def test_claims_do_not_scan_dead_rows(store, running, clock):
     normal, low = submit(store, 40), submit(store, 10, priority=-3)
     got = list(store.reserve(wanted(10)))  # the one full scan
     call = store.database.call

@@ -13,7 +13,7 @@ from taskmq.transports.postgres.options import parse
 pytestmark = pytest.mark.unit
 
 
-def test_ours_are_read_and_libpqs_are_passed_on() -> None:
+def test_taskmq_options_are_read_and_libpq_options_are_passed_on() -> None:
     options = parse(
         "postgresql://app:secret@db:5433/jobs?schema=queue&timeout=2.5&connections=3"
         "&sslmode=require&application_name=shop"
@@ -26,13 +26,13 @@ def test_ours_are_read_and_libpqs_are_passed_on() -> None:
     assert "schema" not in options.conninfo
 
 
-def test_both_schemes_and_several_hosts() -> None:
+def test_both_schemes_and_several_hosts_are_accepted() -> None:
     options = parse("postgres://a,b/jobs?target_session_attrs=read-write&pooler=transaction")
     assert "host=a,b" in options.conninfo.replace("'", "")
     assert options.pooler
 
 
-def test_what_is_printed_has_no_password() -> None:
+def test_printed_options_have_no_password() -> None:
     assert parse("postgresql://app:secret@db/jobs").where == "PostgreSQL at app@db/jobs"
 
 
@@ -64,7 +64,7 @@ def test_hosts_share_the_time_to_connect_unless_the_url_says_otherwise() -> None
         ("create=no", "create must be on or off"),
     ],
 )
-def test_mistakes_are_told_without_the_password(query: str, told: str) -> None:
+def test_errors_do_not_show_the_password(query: str, told: str) -> None:
     with pytest.raises(ConfigError) as error:
         parse(f"postgresql://app:secret@db/jobs?{query}")
     assert told in str(error.value)

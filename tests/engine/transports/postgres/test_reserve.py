@@ -40,7 +40,7 @@ def store(postgres_url: str) -> Iterator[PostgresTransport]:
         yield store
 
 
-def test_what_somebody_is_just_taking_is_left_and_not_due(
+def test_a_locked_job_is_skipped_and_not_reported_as_due(
     store: PostgresTransport, postgres_url: str
 ) -> None:
     store.enqueue([job()])
@@ -51,7 +51,7 @@ def test_what_somebody_is_just_taking_is_left_and_not_due(
     assert len(store.reserve(WANTED)) == 1
 
 
-def test_what_shows_after_the_lock_was_taken_is_due_at_once(
+def test_a_job_seen_after_the_lock_was_taken_is_due_at_once(
     store: PostgresTransport, postgres_url: str
 ) -> None:
     sealed = job()
@@ -67,7 +67,7 @@ def test_what_shows_after_the_lock_was_taken_is_due_at_once(
     assert held.job_id == sealed.envelope.id
 
 
-def test_it_waits_for_whoever_is_alone_and_then_keeps_limits(
+def test_reserve_waits_for_the_exclusive_lock_and_then_keeps_limits(
     store: PostgresTransport, postgres_url: str
 ) -> None:
     store.enqueue([job()])
@@ -85,7 +85,7 @@ def test_it_waits_for_whoever_is_alone_and_then_keeps_limits(
     assert answers == [2], "the plain one, and one of those that may not run beside each other"
 
 
-def test_a_limit_holds_among_many_that_reserve_alone(
+def test_a_limit_holds_among_concurrent_reservations(
     store: PostgresTransport, postgres_url: str
 ) -> None:
     """Limited jobs come while others reserve: at most one of them is handed out."""

@@ -28,7 +28,7 @@ def execute(url: str, statement: str) -> None:
         connection.execute(statement)
 
 
-def test_several_make_it_at_once(postgres_url: str) -> None:
+def test_concurrent_schema_creation_succeeds(postgres_url: str) -> None:
     errors: list[Exception] = []
 
     def make() -> None:
@@ -45,7 +45,7 @@ def test_several_make_it_at_once(postgres_url: str) -> None:
     assert errors == []
 
 
-def test_schemas_are_apart(postgres_url: str) -> None:
+def test_schemas_are_isolated(postgres_url: str) -> None:
     one = from_url(f"{postgres_url}?schema=one", clock=SystemClock())
     two = from_url(f"{postgres_url}?schema=two", clock=SystemClock())
     one.enqueue([seal(Envelope(v=1, id="a", task="t", queue="q"), limit=1000)])
@@ -55,7 +55,9 @@ def test_schemas_are_apart(postgres_url: str) -> None:
     two.close()
 
 
-def test_command_makes_it_and_checks(postgres_url: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_migrate_schema_creates_and_checks_the_schema(
+    postgres_url: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     url = f"{postgres_url}?create=off"
     with pytest.raises(SchemaMismatch, match="run: taskmq migrate-schema"):
         first_call(url)
@@ -67,7 +69,7 @@ def test_command_makes_it_and_checks(postgres_url: str, capsys: pytest.CaptureFi
     first_call(url)
 
 
-def test_command_has_nothing_to_do_elsewhere(capsys: pytest.CaptureFixture[str]) -> None:
+def test_migrate_schema_does_nothing_for_other_stores(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["migrate-schema", "--transport", "memory://"]) == 0
     assert "Nothing to do" in capsys.readouterr().out
 
@@ -79,7 +81,7 @@ def test_older_schema_names_the_command(postgres_url: str) -> None:
         first_call(postgres_url)
 
 
-def test_later_schema_is_used_while_it_says_so(postgres_url: str) -> None:
+def test_a_newer_schema_is_used_while_it_is_compatible(postgres_url: str) -> None:
     first_call(postgres_url)
     execute(postgres_url, f"UPDATE taskmq.meta SET version = {VERSION + 5}")  # noqa: S608
     first_call(postgres_url)
@@ -122,7 +124,7 @@ def test_user_with_the_documented_grants_can_do_everything(postgres_url: str) ->
     execute(postgres_url, f"DROP OWNED BY {name}; DROP ROLE {name}")
 
 
-def test_no_plan_is_compiled(postgres_url: str) -> None:
+def test_jit_compilation_is_disabled(postgres_url: str) -> None:
     """A kind of plan that is switched off counts as very dear where there is no other. Compiled to
     machine code for that, housekeeping of an empty store took a second."""
     first_call(postgres_url)

@@ -71,7 +71,7 @@ def spawn_or_delegate(delivery: Delivery) -> Settlement:
 
 
 @pytest.mark.parametrize("end", [succeed, lose_some, lose_all, spawn_or_delegate])
-def test_members_that_end_at_once_count_each(
+def test_concurrently_finishing_members_are_each_counted(
     open_store: Open, postgres_url: str, end: Callable[[Delivery], Settlement]
 ) -> None:
     """Three workers settle the members of crossing fan-ins at the same moment: no decrement is
@@ -124,7 +124,7 @@ def test_members_that_end_at_once_count_each(
     assert row == (0,)
 
 
-def test_failing_fast_from_two_sides(open_store: Open) -> None:
+def test_concurrent_fail_fast_failures_run_the_handler_once(open_store: Open) -> None:
     """Two members fail at once, in two workers: the others are revoked, the handler runs once."""
     stores = [open_store() for _ in range(2)]
     for number in range(5):

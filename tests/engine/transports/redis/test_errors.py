@@ -33,7 +33,7 @@ def every_class() -> list[type[Exception]]:
 
 
 @pytest.mark.parametrize("error", every_class(), ids=lambda each: each.__name__)
-def test_map_is_total(error: type[Exception]) -> None:
+def test_every_driver_error_is_translated(error: type[Exception]) -> None:
     assert issubclass(error, FAILURES)
     made = error.__new__(error, "broken")
     Exception.__init__(made, "broken")
@@ -57,7 +57,7 @@ def test_map_is_total(error: type[Exception]) -> None:
         ("ERR something new", TransportError),
     ],
 )
-def test_answers_of_the_server(text: str, expected: type[TransportError]) -> None:
+def test_server_errors_map_to_their_types(text: str, expected: type[TransportError]) -> None:
     assert kind(driver.ResponseError(text)) is expected
 
 
@@ -71,7 +71,7 @@ def test_answers_of_the_server(text: str, expected: type[TransportError]) -> Non
         TimeoutError(),
     ],
 )
-def test_trouble_on_the_way_may_be_tried_again(error: Exception) -> None:
+def test_network_errors_are_retryable(error: Exception) -> None:
     assert kind(error) is TransportUnavailable
 
 
@@ -79,7 +79,7 @@ def test_a_missing_reply_is_a_timeout() -> None:
     assert kind(driver.TimeoutError("Timeout reading from socket")) is TransportTimeout
 
 
-def test_what_is_forbidden_is_named_with_what_to_permit() -> None:
+def test_a_permission_error_names_the_needed_grant() -> None:
     error = driver.NoPermissionError("this user has no permissions to run the 'evalsha' command")
     text = str(translate(error, "Redis at h:1", "shop"))
     assert "evalsha" in text

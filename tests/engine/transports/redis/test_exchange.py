@@ -70,7 +70,7 @@ def test_scripts_are_sent_again_to_a_server_that_forgot_them(
     assert len(store.exchange((), wanted(10)).deliveries) == 2
 
 
-def test_bytes_stay_what_they_are(store: RedisTransport) -> None:
+def test_binary_data_round_trips(store: RedisTransport) -> None:
     every_byte = bytes(range(256)) * 300
     sealed = job()
     store.enqueue([sealed])
@@ -83,7 +83,7 @@ def test_bytes_stay_what_they_are(store: RedisTransport) -> None:
 
 
 @pytest.mark.parametrize("protocol", ["2", "3"])
-def test_both_protocols(redis_url: str, protocol: str) -> None:
+def test_both_resp_protocols_work(redis_url: str, protocol: str) -> None:
     store = open_store(f"{redis_url}?namespace=shop&protocol={protocol}")
     listener = store.listen(["q"])
     listener.clear()
@@ -128,7 +128,7 @@ def test_finished_jobs_leave_nothing(store: RedisTransport, redis_server: servic
     assert store.stats() == []
 
 
-def test_finished_jobs_go_by_their_retention(
+def test_finished_jobs_are_deleted_after_their_retention(
     store: RedisTransport, redis_server: services.Redis
 ) -> None:
     store.enqueue([job(result_ttl=0.01) for _ in range(300)])
@@ -149,7 +149,7 @@ def test_the_wheel_holds_the_scripts(tmp_path: Path) -> None:
     assert {Path(name).name for name in names if "/redis/lua/" in name} == here
 
 
-def test_jobs_that_a_settlement_stores_are_part_of_its_step(
+def test_jobs_added_by_a_settlement_are_stored_atomically_with_it(
     store: RedisTransport, redis_server: services.Redis
 ) -> None:
     store.enqueue([job() for _ in range(128)])
@@ -281,7 +281,7 @@ def alike(store: RedisTransport, one: str, other: str) -> JobRecord:
     return first
 
 
-def test_a_plain_job_is_left_as_any_other(store: RedisTransport) -> None:
+def test_a_plain_job_has_the_same_records_as_any_other(store: RedisTransport) -> None:
     jobs = plain_and_other()
     store.enqueue(jobs)
     ids = [each.envelope.id for each in jobs]
@@ -300,7 +300,7 @@ def test_a_plain_job_is_left_as_any_other(store: RedisTransport) -> None:
     assert store.stats() == []
 
 
-def test_a_plain_job_can_take_the_long_way_at_any_time(store: RedisTransport) -> None:
+def test_a_plain_job_can_leave_the_fast_path_at_any_time(store: RedisTransport) -> None:
     """It is extended, asked to stop, given back, and settled with others."""
     both = [plain_and_other() for _ in range(4)]
     store.enqueue([each for pair in both for each in pair])
@@ -322,7 +322,7 @@ def test_a_plain_job_can_take_the_long_way_at_any_time(store: RedisTransport) ->
     assert store.settle([Ack(each) for each in again]) == [Settled.DONE] * 2
 
 
-def test_two_words_about_one_plain_job_are_taken_in_their_order(store: RedisTransport) -> None:
+def test_two_settlements_of_a_plain_job_apply_in_order(store: RedisTransport) -> None:
     store.enqueue([job(), job()])
     first, second = store.exchange((), wanted(2)).deliveries
     outcomes = store.settle([Ack(first), Ack(first), Nack(second), Ack(second)])
@@ -330,7 +330,7 @@ def test_two_words_about_one_plain_job_are_taken_in_their_order(store: RedisTran
     assert outcomes == [done, Settled.REPEATED, done, Settled.LEASE_LOST]
 
 
-def test_plain_jobs_are_delivered_in_line_with_others(store: RedisTransport) -> None:
+def test_plain_jobs_are_delivered_in_order_with_others(store: RedisTransport) -> None:
     one = Limit("concurrency", "one", 1)
     line = [job(), job(), job(limits=(one,)), job(), job(limits=(one,)), job(priority=3), job()]
     store.enqueue(line)

@@ -42,7 +42,7 @@ def subscribers(server: services.Redis) -> int:
     return int(server.cli("PUBSUB", "NUMSUB", "{taskmq}:queue:q").split()[-1])
 
 
-def test_a_killed_connection_wakes_and_hears_again(
+def test_a_killed_connection_wakes_listeners_and_resubscribes(
     server: services.Redis, store: RedisTransport
 ) -> None:
     listener = store.listen(["q"])
@@ -61,7 +61,7 @@ def _hears(store: RedisTransport, listener: Any) -> bool:
     return bool(listener.wait(5.0))
 
 
-def test_no_job_is_slept_through_while_connections_die(
+def test_no_wake_up_is_lost_while_connections_die(
     server: services.Redis, store: RedisTransport
 ) -> None:
     listener, other = store.listen(["q"]), open_store(server.url)
@@ -112,7 +112,7 @@ def test_a_server_that_went_silent_is_noticed(
     store.close()
 
 
-def test_listing_the_workers_publishes_a_sign_of_life(
+def test_listing_the_workers_publishes_a_keep_alive(
     server: services.Redis, store: RedisTransport, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The message replaces a PING, and wakes no listener."""
@@ -132,7 +132,7 @@ def test_listing_the_workers_publishes_a_sign_of_life(
     listener.close()
 
 
-def test_listening_without_a_server_says_so(server: services.Redis) -> None:
+def test_listening_without_a_server_raises(server: services.Redis) -> None:
     server.kill()
     store = open_store(server.url)
     with pytest.raises(TransportUnavailable):
@@ -140,7 +140,7 @@ def test_listening_without_a_server_says_so(server: services.Redis) -> None:
     store.close()
 
 
-def test_rest_costs_no_commands(server: services.Redis, store: RedisTransport) -> None:
+def test_an_idle_listener_sends_no_commands(server: services.Redis, store: RedisTransport) -> None:
     listener = store.listen(["q"])
     listener.clear()
     before = commands(server)
@@ -178,7 +178,7 @@ def test_channels_of_closed_listeners_do_not_pile_up(
     )
 
 
-def test_a_quiet_connection_leaves_all_unused_channels(
+def test_a_quiet_connection_unsubscribes_from_unused_channels(
     server: services.Redis, store: RedisTransport, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(listening, "QUIET", 0.05)

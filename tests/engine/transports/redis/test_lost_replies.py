@@ -49,7 +49,7 @@ def drain(store):
 
 
 @pytest.mark.parametrize("kind", BATCHES)
-def test_a_repeat_stores_nothing_after_the_jobs_have_run(proxy, redis_url, kind):
+def test_a_resend_stores_nothing_after_the_jobs_have_run(proxy, redis_url, kind):
     with closing(open_store(proxy.url)) as store, closing(open_store(redis_url)) as worker:
         store.enqueue([job(result_ttl=0.0, workflow="w")])  # loads the scripts
         store.enqueue(BATCHES["one"]())
@@ -68,7 +68,7 @@ def test_a_repeat_stores_nothing_after_the_jobs_have_run(proxy, redis_url, kind)
 
 
 @pytest.mark.parametrize("kind", BATCHES)
-def test_a_repeat_without_lua_stores_nothing_either(redis_url, kind, monkeypatch):
+def test_a_resend_without_lua_stores_nothing_either(redis_url, kind, monkeypatch):
     commit = Transaction.commit
 
     def lose_the_reply(*arguments):
@@ -87,7 +87,7 @@ def test_a_repeat_without_lua_stores_nothing_either(redis_url, kind, monkeypatch
         assert drain(store) == 0
 
 
-def test_a_repeat_stores_what_did_not_arrive(proxy):
+def test_a_resend_stores_jobs_that_did_not_arrive(proxy):
     with closing(open_store(proxy.url)) as store:
         store.enqueue([job(queue="other")])
         batch = [job()]
@@ -126,7 +126,7 @@ def test_a_producer_keeps_one_receipt(redis_server, redis_url):
 
 
 @pytest.mark.parametrize("lua", ["on", "off"])
-def test_every_call_survives_an_idle_cut(proxy, lua, monkeypatch):
+def test_every_call_survives_a_dropped_idle_connection(proxy, lua, monkeypatch):
     monkeypatch.setattr(links, "MAX_TRUSTED_IDLE", 0.0)
     with closing(open_store(f"{proxy.url}?lua={lua}")) as store:
         for name, call in CALLS.items():
@@ -136,7 +136,7 @@ def test_every_call_survives_an_idle_cut(proxy, lua, monkeypatch):
         assert drain(store) == 2
 
 
-def test_a_stream_entry_survives_an_idle_cut(proxy, redis_server, monkeypatch):
+def test_a_stream_entry_survives_a_dropped_idle_connection(proxy, redis_server, monkeypatch):
     monkeypatch.setattr(links, "MAX_TRUSTED_IDLE", 0.0)
     with closing(App(Config(transport=proxy.url))) as app:
         streams = Streams(app)

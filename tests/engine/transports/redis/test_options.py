@@ -10,7 +10,7 @@ from taskmq.transports.redis.options import parse
 pytestmark = pytest.mark.unit
 
 
-def test_defaults() -> None:
+def test_a_minimal_url_gives_the_defaults() -> None:
     options = parse("redis://")
     assert options.addresses == (("localhost", 6379),)
     assert (options.db, options.namespace, options.tls, options.cluster) == (
@@ -21,7 +21,7 @@ def test_defaults() -> None:
     )
 
 
-def test_everything_of_one_server() -> None:
+def test_every_single_server_option_is_parsed() -> None:
     options = parse("rediss://ann:p%40ss@host:7000/3?namespace=shop&timeout=9&connect_timeout=1.5")
     assert options.addresses == (("host", 7000),)
     assert (options.username, options.password, options.db) == ("ann", "p@ss", 3)
@@ -29,18 +29,18 @@ def test_everything_of_one_server() -> None:
     assert (options.timeout, options.connect_timeout) == (9.0, 1.5)
 
 
-def test_sentinels_and_their_service() -> None:
+def test_a_sentinel_url_is_parsed() -> None:
     options = parse("redis+sentinel://:secret@one:1,two/mymaster/2")
     assert options.addresses == (("one", 1), ("two", 26379))
     assert (options.service, options.db, options.password) == ("mymaster", 2, "secret")
 
 
-def test_unix_socket() -> None:
+def test_a_unix_socket_url_is_parsed() -> None:
     options = parse("unix:///run/redis.sock?db=4")
     assert (options.unix_socket, options.db) == ("/run/redis.sock", 4)
 
 
-def test_cluster_nodes() -> None:
+def test_a_cluster_url_is_parsed() -> None:
     options = parse("redis://one:1,two:2?cluster=1")
     assert (options.cluster, options.addresses) == (True, (("one", 1), ("two", 2)))
 
@@ -63,7 +63,7 @@ def test_cluster_nodes() -> None:
         ("unix://", "no socket"),
     ],
 )
-def test_refusals_say_what_to_write(url: str, hint: str) -> None:
+def test_invalid_urls_are_refused_with_advice(url: str, hint: str) -> None:
     with pytest.raises(ConfigError, match=hint):
         parse(url)
 

@@ -23,7 +23,7 @@ def test_every_file_is_part_of_a_script() -> None:
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_every_file_begins_with_what_it_is(name: str) -> None:
+def test_every_file_begins_with_a_description(name: str) -> None:
     text = (FOLDER / f"{name}.lua").read_text()
     assert text.startswith("-- ")
     assert text.count("\n") <= 260
@@ -42,7 +42,7 @@ def test_transitions_are_those_of_the_engine() -> None:
     assert found == wanted
 
 
-def test_a_module_goes_to_the_table_of_its_name() -> None:
+def test_every_module_has_a_table_of_its_name() -> None:
     declared = (FOLDER / "modules.lua").read_text()
     for name in MODULES:
         assert re.search(rf"\b{name.capitalize()}\b", declared)

@@ -175,7 +175,7 @@ CASES = [*SITUATIONS.items(), *((do, [fields]) for do, fields in MORE)]
 @pytest.mark.parametrize(
     ("do", "fields"), CASES, ids=[f"{do.__name__} {fields or ''}" for do, fields in CASES]
 )
-def test_the_short_way_leaves_and_says_the_same(
+def test_the_fast_path_matches_the_general_path(
     redis_url: str,
     monkeypatch: pytest.MonkeyPatch,
     do: Do,
@@ -222,7 +222,9 @@ def store(redis_url: str) -> Iterator[RedisTransport]:
     store.close()
 
 
-def test_a_lone_job_goes_the_short_way(store: RedisTransport, redis_server: services.Redis) -> None:
+def test_a_single_job_takes_the_fast_path(
+    store: RedisTransport, redis_server: services.Redis
+) -> None:
     store.enqueue([job()])
     redis_server.cli("CONFIG", "RESETSTAT")
     (held,) = store.exchange((), wanted(8)).deliveries
@@ -235,7 +237,7 @@ def test_a_lone_job_goes_the_short_way(store: RedisTransport, redis_server: serv
     assert sum(used.values()) <= MOST_COMMANDS
 
 
-def test_what_was_asked_before_is_said_anew_when_it_differs(store: RedisTransport) -> None:
+def test_a_cached_reservation_is_encoded_again_when_it_changes(store: RedisTransport) -> None:
     """A worker that looks again and again sends what it has encoded once."""
     store.enqueue([job(), job(queue="other"), job(), job()])
     queues = {"q": 1}
@@ -249,7 +251,7 @@ def test_what_was_asked_before_is_said_anew_when_it_differs(store: RedisTranspor
     assert second[0].queue == "other"
 
 
-def test_the_end_of_a_lone_job_is_told(store: RedisTransport) -> None:
+def test_the_end_of_a_single_job_is_published(store: RedisTransport) -> None:
     sealed = job()
     store.enqueue([sealed])
     (held,) = store.exchange((), wanted()).deliveries
@@ -272,7 +274,7 @@ def test_the_end_of_a_lone_job_is_told(store: RedisTransport) -> None:
         (RESULT, {"key": "k"}, False),
     ],
 )
-def test_who_waits_for_a_lone_job_is_told_what_a_look_would_find(
+def test_the_published_record_equals_the_stored_record(
     result: Payload | None, fields: dict[str, Any], is_told: bool, store: RedisTransport
 ) -> None:
     sealed = job(**fields)
@@ -287,7 +289,7 @@ def test_who_waits_for_a_lone_job_is_told_what_a_look_would_find(
 
 
 @pytest.mark.parametrize("word", [b"?", b"\0\0\0\1\xc1", b"\0\0\0\1\x80", b"\0\0\0\1\x80x"])
-def test_what_somebody_else_says_of_a_job_is_no_more_than_a_wake(
+def test_a_foreign_message_on_a_job_channel_only_wakes(
     word: bytes, store: RedisTransport, redis_url: str
 ) -> None:
     listener: Any = store.listen(jobs=["a"])
@@ -300,7 +302,9 @@ def test_what_somebody_else_says_of_a_job_is_no_more_than_a_wake(
     listener.close()
 
 
-def test_others_hear_when_a_lone_lease_ends_first(redis_url: str, store: RedisTransport) -> None:
+def test_listeners_are_woken_when_a_single_lease_is_the_earliest(
+    redis_url: str, store: RedisTransport
+) -> None:
     """Whoever waits for a lease that ends later has to look earlier now."""
     other = open_store(redis_url)
     store.enqueue([job()])

@@ -107,7 +107,7 @@ def test_an_upload_that_the_server_has_lost_stores_nothing(store, redis_url, mon
 
 
 @pytest.mark.parametrize("number", [2, 9, 16])
-def test_a_worker_finishes_what_a_producer_has_committed(store, clock, monkeypatch, number):
+def test_a_worker_finishes_a_batch_that_a_producer_has_committed(store, clock, monkeypatch, number):
     before_call(monkeypatch, "apply_slice", number, disconnect)
     store.enqueue(fan_in())
     clock.advance(slices.ABANDONED_AFTER)

@@ -37,7 +37,7 @@ def _wakes(store: RedisTransport) -> bool:
     return woken
 
 
-def test_sentinels_name_the_server_also_after_a_failover(start_service: Start) -> None:
+def test_sentinels_resolve_the_master_after_a_failover(start_service: Start) -> None:
     group = start_service(services.SentinelSet)
     store = open_store(f"{group.url}?namespace=shop&timeout=2")
     store.enqueue([job() for _ in range(3)])
@@ -51,7 +51,7 @@ def test_sentinels_name_the_server_also_after_a_failover(start_service: Start) -
     store.close()
 
 
-def test_sentinels_that_do_not_answer_take_no_longer_than_the_caller_allows(
+def test_unresponsive_sentinels_respect_the_callers_deadline(
     start_service: Start,
 ) -> None:
     group = start_service(services.SentinelSet)
@@ -83,7 +83,7 @@ def test_a_namespace_lives_in_one_slot_of_a_cluster(start_service: Start) -> Non
         store.close()
 
 
-def test_a_slot_moves_under_a_job_in_flight(start_service: Start) -> None:
+def test_a_job_in_flight_survives_a_slot_move(start_service: Start) -> None:
     cluster = start_service(services.RedisCluster)
     store = open_store(f"{cluster.url}&namespace=shop")
     store.enqueue([job() for _ in range(3)])

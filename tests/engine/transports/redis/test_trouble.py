@@ -45,7 +45,9 @@ def as_app(server: services.Redis) -> str:
     return server.url.replace("://", "://app:pw@") + "?namespace=shop"
 
 
-def test_full_memory_refuses_jobs_but_lets_them_be_done(start_service: Start, stores: Any) -> None:
+def test_full_memory_refuses_new_jobs_but_lets_stored_ones_finish(
+    start_service: Start, stores: Any
+) -> None:
     server = start_service(services.Redis, {"maxmemory": "8mb", "maxmemory-policy": "noeviction"})
     store = stores(server.url)
 
@@ -83,7 +85,9 @@ def test_a_limited_user_can_do_everything(start_service: Start, stores: Any) -> 
         elsewhere.enqueue([job()])
 
 
-def test_without_scripts_it_says_what_to_permit(start_service: Start, stores: Any) -> None:
+def test_denied_scripting_is_reported_with_the_needed_grant(
+    start_service: Start, stores: Any
+) -> None:
     users = ["user default on nopass ~* &* +@all", f"{LIMITED}{NEEDED} -@scripting"]
     server = start_service(services.Redis, users=users)
     with pytest.raises(TransportError, match=r"\+@scripting") as caught:
@@ -93,13 +97,13 @@ def test_without_scripts_it_says_what_to_permit(start_service: Start, stores: An
     assert len(str(caught.value).splitlines()) == 1
 
 
-def test_renamed_scripts_are_named(start_service: Start, stores: Any) -> None:
+def test_renamed_script_commands_are_reported(start_service: Start, stores: Any) -> None:
     server = start_service(services.Redis, {"rename-command": 'EVALSHA ""\nrename-command EVAL ""'})
     with pytest.raises(TransportError, match="rename-command"):
         stores(f"{server.url}?lua=on").enqueue([job()])
 
 
-def test_a_wrong_password_is_said_without_it(start_service: Start, stores: Any) -> None:
+def test_a_wrong_password_is_reported_without_showing_it(start_service: Start, stores: Any) -> None:
     server = start_service(services.Redis, password="right")  # noqa: S106  # of a server that lives for this test
     with pytest.raises(TransportError, match="refused the login") as caught:
         stores(server.url.replace("right", "hunter2")).enqueue([job()])
@@ -128,7 +132,7 @@ def test_a_restart_costs_at_most_one_call(start_service: Start, stores: Any) -> 
     assert len(store.exchange((), wanted(10)).deliveries) == 1
 
 
-def test_silence_is_bounded(start_service: Start, stores: Any) -> None:
+def test_a_silent_server_times_out(start_service: Start, stores: Any) -> None:
     server = start_service(services.Redis)
     proxy = start_service(services.Proxy, server)
     store = stores(f"{proxy.url}?timeout=0.5&connect_timeout=0.5")
@@ -162,13 +166,15 @@ def test_half_open_connections_cost_one_timeout_together(start_service: Start, s
     assert store.stats(["q"])[0].ready == 5
 
 
-def test_a_later_keyspace_is_refused(redis_server: services.Redis, redis_url: str) -> None:
+def test_a_newer_keyspace_version_is_refused(redis_server: services.Redis, redis_url: str) -> None:
     redis_server.cli("HSET", "{taskmq}:meta", "version", "99")
     with pytest.raises(SchemaMismatch, match="99"):
         open_store(redis_url).enqueue([job()])
 
 
-def test_keys_of_others_are_said(redis_server: services.Redis, redis_url: str) -> None:
+def test_foreign_keys_in_the_namespace_are_reported(
+    redis_server: services.Redis, redis_url: str
+) -> None:
     redis_server.cli("SET", "{taskmq}:order", "theirs")
     store = open_store(redis_url)
     with pytest.raises(StoreCorrupt, match="namespace of its own"):

@@ -141,7 +141,7 @@ def test_the_documented_acl_is_enough(start_service, stores):
 # -- clients in different modes --------------------------------------------------------------
 
 
-def test_a_namespace_without_lua_refuses_scripts_and_attracts_detecting_clients(redis_url, stores):
+def test_a_namespace_without_lua_refuses_scripts_and_is_detected_by_clients(redis_url, stores):
     early = stores(f"{redis_url}?lua=on")
     assert early.reserve(wanted()) == ()  # it has checked the version of the empty namespace
     stores(f"{redis_url}?lua=off").enqueue([job()])

@@ -36,7 +36,7 @@ def raised(text: str, code: int | None = None) -> sqlite3.Error:
 
 
 @pytest.mark.parametrize(("code", "text", "kind", "says"), KINDS)
-def test_an_error_is_known_by_its_code(
+def test_an_error_is_classified_by_its_code(
     code: int | None, text: str, kind: type[TransportError], says: str
 ) -> None:
     error = errors.translate(raised(text if code is None else "?", code), PATH)
@@ -47,14 +47,14 @@ def test_an_error_is_known_by_its_code(
 
 
 @pytest.mark.parametrize(("code", "text", "kind", "says"), KINDS)
-def test_an_error_is_known_by_its_text_where_python_has_no_codes(
+def test_an_error_is_classified_by_its_text_where_python_has_no_codes(
     code: int | None, text: str, kind: type[TransportError], says: str
 ) -> None:
     error = errors.translate(raised(text), PATH)
     assert (type(error), says in str(error)) == (kind, True)
 
 
-def test_the_map_is_total() -> None:
+def test_every_error_code_is_mapped() -> None:
     for code in range(256):
         error = errors.translate(raised("whatever", code), PATH)
         assert isinstance(error, TransportError)
@@ -85,7 +85,7 @@ def test_the_texts_are_those_of_sqlite() -> None:
     assert texts == known
 
 
-def test_only_what_may_have_broken_it_costs_the_connection() -> None:
+def test_only_errors_that_may_break_the_connection_close_it() -> None:
     assert not errors.breaks_connection(raised("?", errors.BUSY))
     assert not errors.breaks_connection(raised("?", errors.FULL))
     assert errors.breaks_connection(raised("?", errors.CORRUPT))

@@ -72,7 +72,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
     store.transport.close()
 
 
-def test_cost_of_an_exchange_does_not_depend_on_what_is_stored(store: Store) -> None:
+def test_cost_of_an_exchange_does_not_depend_on_the_backlog(store: Store) -> None:
     store.transport.enqueue(jobs(100))
     shallow = store.steps()
     store.transport.enqueue(jobs(20_000))
@@ -97,7 +97,7 @@ def test_worker_that_finds_nothing_does_not_write(store: Store) -> None:
     assert [(file.stat().st_mtime_ns, file.read_bytes()) for file in files] == before
 
 
-def test_looking_only_says_what_is_there_without_taking_it(store: Store) -> None:
+def test_a_zero_limit_exchange_reports_jobs_without_taking_them(store: Store) -> None:
     store.transport.enqueue([job(priority=3)])
     assert store.exchange(limit=0) == Exchange(waiting_priority=3)
     assert len(store.exchange().deliveries) == 1
@@ -110,7 +110,7 @@ def test_follower_that_asks_for_leadership_does_not_write(store: Store) -> None:
     assert store.transport._database.version() == before
 
 
-def test_more_due_than_an_exchange_looks_after_is_due_at_once_again(
+def test_due_jobs_beyond_the_sweep_limit_are_due_again_at_once(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(reserve, "SWEEP_LIMIT", 10)
@@ -129,7 +129,7 @@ def test_more_due_than_an_exchange_looks_after_is_due_at_once_again(
     assert rounds == 3
 
 
-def test_expired_jobs_of_the_top_level_neither_run_nor_hide_the_next(
+def test_expired_top_priority_jobs_neither_run_nor_hide_others(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(reserve, "SWEEP_LIMIT", 1)
@@ -174,9 +174,7 @@ def test_envelopes_may_be_replaced_by_smaller_and_by_larger_ones(store: Store) -
 
 
 @pytest.mark.parametrize("chosen", [range(40), range(3, 40), range(0, 40, 3), [*range(9), 12, 20]])
-def test_only_the_jobs_that_are_settled_end_wherever_they_are(
-    store: Store, chosen: Sequence[int]
-) -> None:
+def test_a_range_update_ends_only_the_settled_jobs(store: Store, chosen: Sequence[int]) -> None:
     """Those that follow each other are found and changed together."""
     batch = jobs(40)
     random.Random(1).shuffle(batch)  # their ids do not ascend
@@ -255,7 +253,7 @@ def test_file_shrinks_after_a_flood(store: Store) -> None:
     assert store.path.stat().st_size < full / 2
 
 
-def test_log_does_not_grow_without_end_below_readers_that_take_turns(
+def test_the_wal_stays_bounded_under_overlapping_readers(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(database, "LOG_LIMIT_BYTES", 1 << 20)

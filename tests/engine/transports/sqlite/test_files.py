@@ -72,14 +72,14 @@ def test_missing_directory_is_named(tmp_path: Path) -> None:
     assert "no directory" in refusal(tmp_path / "no" / "jobs.db", ConfigError)
 
 
-def test_directory_is_no_file(tmp_path: Path) -> None:
+def test_a_directory_is_refused_as_a_store(tmp_path: Path) -> None:
     assert "is a directory" in refusal(tmp_path, ConfigError)
 
 
 @pytest.mark.skipif(
     not hasattr(os, "geteuid") or os.geteuid() != 0, reason="only root can become another user"
 )
-def test_what_another_user_owns_is_refused_in_one_line(
+def test_another_users_file_is_refused_in_one_line(
     request: pytest.FixtureRequest,
 ) -> None:
     script = (
@@ -108,13 +108,13 @@ def test_what_another_user_owns_is_refused_in_one_line(
 # -- contents ------------------------------------------------------------------------------------
 
 
-def test_text_file_is_no_store(path: Path) -> None:
+def test_a_text_file_is_refused_as_a_store(path: Path) -> None:
     path.write_text("remember the milk\n" * 100)
     assert "is not an SQLite file" in refusal(path, StoreCorrupt)
     assert path.read_text() == "remember the milk\n" * 100
 
 
-def test_later_schema_is_refused_and_left_alone(filled: Path) -> None:
+def test_newer_schema_is_refused_and_left_alone(filled: Path) -> None:
     with sqlite3.connect(filled) as database:
         database.execute(f"PRAGMA user_version = {schema.VERSION + 1}")
     database.close()
@@ -141,20 +141,20 @@ def test_file_that_was_emptied_beside_its_log_is_refused(path: Path) -> None:
 
 
 @pytest.mark.parametrize("size", [1, 50, 99])
-def test_cut_header_is_corrupt(filled: Path, size: int) -> None:
+def test_a_truncated_header_is_corrupt(filled: Path, size: int) -> None:
     os.truncate(filled, size)
     assert "sqlite3" in refusal(filled, StoreCorrupt)
 
 
 @pytest.mark.parametrize("left", [0.9, 0.5, 0.1])
-def test_cut_tail_is_corrupt_and_says_how_to_save_the_rest(filled: Path, left: float) -> None:
+def test_a_truncated_file_is_corrupt_with_salvage_advice(filled: Path, left: float) -> None:
     os.truncate(filled, int(filled.stat().st_size * left))
     says = refusal(filled, StoreCorrupt)
     assert f"`python -m taskmq.transports.sqlite.salvage {filled} " in says
     assert f"`sqlite3 {filled} .recover | sqlite3 " in says
 
 
-def test_damage_inside_is_corrupt_when_it_is_met(filled: Path) -> None:
+def test_a_damaged_page_is_reported_when_it_is_read(filled: Path) -> None:
     content = bytearray(filled.read_bytes())
     for page in range(4096, len(content), 4096):
         content[page : page + 100] = bytes(255 - byte for byte in content[page : page + 100])
@@ -257,7 +257,7 @@ def _pages(store: SqliteTransport) -> int:
     not hasattr(os, "geteuid") or os.geteuid() != 0 or shutil.which("mount") is None,
     reason="only root can mount a small file system",
 )
-def test_really_full_file_system(tmp_path: Path) -> None:
+def test_a_full_file_system_keeps_the_stored_jobs(tmp_path: Path) -> None:
     mount = ["mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", str(tmp_path)]
     if subprocess.run(mount, capture_output=True, check=False).returncode:
         pytest.skip("this system does not let root mount a tmpfs")
@@ -270,7 +270,7 @@ def test_really_full_file_system(tmp_path: Path) -> None:
         subprocess.run(["umount", "-l", str(tmp_path)], check=True)
 
 
-def test_closed_transport_says_so(path: Path) -> None:
+def test_a_closed_transport_raises(path: Path) -> None:
     store = open_store(path)
     store.close()
     store.close()
@@ -296,7 +296,7 @@ def test_failed_work_leaves_no_transaction_behind(path: Path) -> None:
 # -- several processes ---------------------------------------------------------------------------
 
 
-def test_processes_that_open_a_new_file_at_once_all_can(tmp_path: Path) -> None:
+def test_processes_can_open_a_new_file_concurrently(tmp_path: Path) -> None:
     with ExitStack() as stack:
         children = [stack.enter_context(_open_each()) for _ in range(3)]
         for trial in range(TRIALS):

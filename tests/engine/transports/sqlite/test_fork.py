@@ -125,7 +125,7 @@ def test_child_that_ends_does_not_disturb_its_parent(store: SqliteTransport) -> 
     assert len(store.reserve(held)) == 1
 
 
-def test_listener_in_a_child_hears_of_its_parent_and_has_its_own_wake(
+def test_a_childs_listener_sees_parent_commits_and_has_its_own_wake(
     store: SqliteTransport,
 ) -> None:
     listener = store.listen(["q"])

@@ -87,7 +87,7 @@ def test_another_process_wakes_within_milliseconds(store: Store, listener: Sqlit
     assert sorted(waits)[5] < 0.1
 
 
-def test_commit_between_look_and_wait_is_not_missed(store: Store, listener: SqliteListener) -> None:
+def test_commit_between_poll_and_wait_is_not_missed(store: Store, listener: SqliteListener) -> None:
     producer = store.open()
     for _ in range(50):
         listener.clear()
@@ -118,7 +118,7 @@ def test_wake_from_a_signal_handler_ends_a_wait(listener: SqliteListener) -> Non
         signal.signal(signal.SIGUSR1, before)
 
 
-def test_all_who_wait_hear_of_a_commit(store: Store) -> None:
+def test_a_commit_wakes_all_listeners(store: Store) -> None:
     listeners = [store.transport._hub.listen() for _ in range(8)]
     woken = []
     threads = [
@@ -136,7 +136,7 @@ def test_all_who_wait_hear_of_a_commit(store: Store) -> None:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="counts what inotify tells")
-def test_process_at_rest_is_silent(store: Store) -> None:
+def test_an_idle_listener_uses_no_cpu_and_gets_no_wake_up(store: Store) -> None:
     listener = store.transport._hub.listen()
     started, cpu = time.monotonic(), time.process_time()
     assert not listener.wait(3.0)
@@ -174,7 +174,7 @@ def test_a_recreated_log_is_watched_again(store: Store) -> None:
     listener.close()
 
 
-def test_safety_net_catches_what_nothing_notified(
+def test_the_fallback_poll_catches_unnotified_commits(
     store: Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     listener = store.transport._hub.listen()
@@ -194,7 +194,7 @@ def test_safety_net_catches_what_nothing_notified(
     listener.close()
 
 
-def test_descriptors_are_given_back(store: Store) -> None:
+def test_file_descriptors_are_closed(store: Store) -> None:
     def descriptors() -> int:
         gc.collect()
         return len(list(Path("/dev/fd").iterdir()))
@@ -217,7 +217,7 @@ def test_a_close_just_before_the_poll_ends_the_wait(
     assert listener.wait(PATIENCE)
 
 
-def test_closing_a_listener_ends_its_wait_and_a_late_wake_harms_nobody(
+def test_closing_a_listener_ends_its_wait_and_a_late_wake_is_harmless(
     store: Store, tmp_path: Path
 ) -> None:
     listener = store.transport._hub.listen()

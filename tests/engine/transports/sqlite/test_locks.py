@@ -29,7 +29,7 @@ def visitor(url: str) -> str:
     return subprocess.check_output(command, text=True, timeout=30).strip()
 
 
-def test_a_visitor_never_takes_the_log_away(tmp_path: Path) -> None:
+def test_a_short_lived_process_never_deletes_the_wal(tmp_path: Path) -> None:
     url = f"sqlite:///{tmp_path}/jobs.db"
     with App(Config(transport=url)) as app:
         app.task(name="t")(nothing).delay()

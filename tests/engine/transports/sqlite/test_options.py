@@ -48,7 +48,7 @@ def test_options_are_read() -> None:
         ("sqlite:///a%00b.db", "NUL"),
     ],
 )
-def test_a_wrong_url_is_one_line_that_says_what_to_write(url: str, says: str) -> None:
+def test_an_invalid_url_is_refused_in_one_line_with_advice(url: str, says: str) -> None:
     with pytest.raises(ConfigError) as caught:
         parse(url)
     assert says in str(caught.value)

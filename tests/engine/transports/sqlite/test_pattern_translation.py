@@ -34,7 +34,7 @@ ALIKE = {
 
 
 @pytest.mark.parametrize("fields", ALIKE.values(), ids=ALIKE)
-def test_envelopes_are_what_they_were_when_they_are_put_together(
+def test_envelopes_are_rebuilt_exactly_from_their_pattern(
     fields: list[dict[str, Any]],
 ) -> None:
     first, ids, data = envelopes(*fields)
@@ -65,7 +65,7 @@ def test_envelopes_that_differ_elsewhere_have_no_pattern(fields: list[dict[str, 
     assert split(*envelopes(*fields)) is None
 
 
-def test_bytes_that_belong_to_no_envelope_have_no_pattern() -> None:
+def test_invalid_envelope_bytes_have_no_pattern() -> None:
     first, ids, data = envelopes({"args": raw([1])}, {"args": raw([2])})
     assert split(first, ids, [b"garbage", data[1]]) is None
     assert split(first, ids, [data[0], b"garbage"]) is None

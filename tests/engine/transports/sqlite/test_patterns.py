@@ -61,7 +61,7 @@ def held(store: SqliteTransport, limit: int = COUNT) -> list[Delivery]:
     return list(store.reserve(wanted))
 
 
-def test_a_batch_has_one_pattern_and_rows_of_what_is_their_own(store: SqliteTransport) -> None:
+def test_a_batch_stores_one_pattern_and_only_per_job_fields_in_rows(store: SqliteTransport) -> None:
     first, second = batch(), batch()
     store.enqueue([*first, *batch(1, priority=1)])
     store.enqueue([*second, *second])
@@ -72,7 +72,7 @@ def test_a_batch_has_one_pattern_and_rows_of_what_is_their_own(store: SqliteTran
     ]
 
 
-def test_few_jobs_and_large_ones_have_none(store: SqliteTransport) -> None:
+def test_small_batches_and_large_jobs_have_no_pattern(store: SqliteTransport) -> None:
     few = batch(patterns.MIN_JOBS - 1)
     large = batch(headers={"x": "x" * 2_000})
     store.enqueue(few)
@@ -82,7 +82,7 @@ def test_few_jobs_and_large_ones_have_none(store: SqliteTransport) -> None:
     assert found == [sealed.data for sealed in [*few, *large]]
 
 
-def test_jobs_that_are_known_are_left_as_they_are(store: SqliteTransport) -> None:
+def test_already_stored_jobs_are_unchanged(store: SqliteTransport) -> None:
     first, second = batch(), batch()
     store.enqueue(first)
     store.enqueue([*first, *second, *batch(priority=2)])
@@ -95,7 +95,7 @@ def test_jobs_that_are_known_are_left_as_they_are(store: SqliteTransport) -> Non
     ]
 
 
-def test_a_pattern_goes_with_the_last_of_its_jobs(store: SqliteTransport, clock: FakeClock) -> None:
+def test_a_pattern_is_deleted_with_its_last_job(store: SqliteTransport, clock: FakeClock) -> None:
     jobs = batch()
     store.enqueue(jobs)
     *most, last = held(store)
@@ -113,7 +113,7 @@ def test_a_pattern_goes_with_the_last_of_its_jobs(store: SqliteTransport, clock:
     assert (stored(store), asked(store, "SELECT count(*) FROM jobs")) == (0, 0)
 
 
-def test_places_that_are_given_again_are_no_others_pattern(store: SqliteTransport) -> None:
+def test_reused_sequence_numbers_do_not_inherit_a_pattern(store: SqliteTransport) -> None:
     """The newest places are free once their jobs are deleted."""
     first, second = batch(), batch(task="demo.other")
     store.enqueue(first[:1])
@@ -129,7 +129,7 @@ def test_places_that_are_given_again_are_no_others_pattern(store: SqliteTranspor
     assert stored(store) == 1
 
 
-def test_a_purge_and_jobs_that_leave_nothing_take_their_patterns_along(
+def test_purged_and_unretained_jobs_delete_their_patterns(
     store: SqliteTransport,
 ) -> None:
     store.enqueue(batch())

@@ -62,7 +62,7 @@ def test_every_stored_state_has_a_phase_and_no_other_fits() -> None:
 
 
 @pytest.mark.parametrize(("phase", "due_at"), [(2, 1.0), (3, None), (4, None), (5, None)])
-def test_no_job_is_without_the_instant_that_ends_its_phase(phase: int, due_at: object) -> None:
+def test_every_phase_constrains_its_due_time(phase: int, due_at: object) -> None:
     connection = new_database()
     state = min(PHASES[phase])
     with pytest.raises(sqlite3.IntegrityError):
@@ -77,7 +77,7 @@ SETTLED = {E for E in Event if E.value in "retry nack defer release reclaim dead
     ("state", "event"),
     [(s, e) for s, e in TRANSITIONS if e in SETTLED | {Event.REPLAY}],
 )
-def test_a_row_moves_by_the_table(state: JobState, event: Event) -> None:
+def test_a_row_follows_the_transition_table(state: JobState, event: Event) -> None:
     row = a_row(state, visible_at=NOW)
     row.move(event, NOW)
     after = JobState(row.state)
@@ -87,12 +87,12 @@ def test_a_row_moves_by_the_table(state: JobState, event: Event) -> None:
     assert (row.finished_at == NOW) == (after in TERMINAL)
 
 
-def test_what_the_table_does_not_know_cannot_happen() -> None:
+def test_transitions_outside_the_table_are_rejected() -> None:
     with pytest.raises(AssertionError, match="no transition from SUCCEEDED by nack"):
         a_row(JobState.SUCCEEDED).move(Event.NACK, NOW)
 
 
-def test_a_job_that_is_visible_later_is_delayed_and_an_end_lasts_as_long_as_it_says() -> None:
+def test_future_jobs_are_delayed_and_finished_jobs_keep_their_retention() -> None:
     row = a_row(JobState.RUNNING, phase=RUNNING, visible_at=NOW + 5)
     row.move(Event.RETRY, NOW)
     assert (row.phase, row.due_at) == (DELAYED, NOW + 5)
@@ -116,7 +116,7 @@ def test_history_keeps_the_newest_twenty_and_short_details() -> None:
     assert "x" * 501 not in row.history
 
 
-def test_what_belongs_to_a_job_goes_with_it() -> None:
+def test_related_rows_are_deleted_with_their_job() -> None:
     connection = new_database()
     connection.execute(INSERT, ("child", 0, "WAITING", None))
     connection.execute(INSERT, ("other", 0, "WAITING", None))

@@ -76,7 +76,7 @@ def test_parameters_are_question_marks_or_names_but_no_numbers() -> None:
 
 
 @pytest.mark.parametrize("database", [new_database, misled_database])
-def test_jobs_that_are_alike_come_in_the_order_of_the_store(database: object) -> None:
+def test_similar_jobs_are_returned_in_store_order(database: object) -> None:
     assert callable(database)
     connection = database()
     steps = plan(connection, statements.SETTLE["ackable_range"])
